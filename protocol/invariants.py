@@ -28,10 +28,10 @@ def violations(state: NodeState) -> Iterator[str]:
     if back := state.retired & {*state.nodes, *state.peers, *state.exchanges}:
         yield f"{', '.join(sorted(back))} was retired, and is known again (P64)"
     if state.forwarded or state.room_waits:
-        waiting = [one.waiters for one in state.replicas.values()]
-        waiting += [one.waiters for one in (*state.pending.values(), *state.seeking.values())]
-        waiting.append([request for request, one in state.room_waits.items() if one.queued])
-        waiting.append([one.request for one in state.inquiries.values()])
+        waiting = [replica.waiters for replica in state.replicas.values()]
+        waiting += [queue.waiters for queue in (*state.pending.values(), *state.seeking.values())]
+        waiting.append([request for request, wait in state.room_waits.items() if wait.queued])
+        waiting.append([inquiry.request for inquiry in state.inquiries.values()])
         if answered := set(state.room_waits).difference(*waiting):
             yield f"requests {sorted(answered)} are answered, and still wait for a slot"
         if answered := state.forwarded.difference(*waiting):
@@ -39,7 +39,10 @@ def violations(state: NodeState) -> Iterator[str]:
     if not state.awake <= state.replicas.keys():
         yield "a database without a replica here counts against max_databases"
     for internal, living in state.by_name.items():
-        if len(living) > 1 and sum(state.records[one].phase != "quarantined" for one in living) > 1:
+        if (
+            len(living) > 1
+            and sum(state.records[incarnation].phase != "quarantined" for incarnation in living) > 1
+        ):
             yield f"{internal} has more than one database: {', '.join(living)} (P15)"
     yield from deadlines.violations(state)
 

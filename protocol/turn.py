@@ -75,10 +75,10 @@ class Turn:
 
     def _restrict(self, version: int) -> None:
         """Send only what every node can read: no newer field, and no newer message (P75)."""
-        sends = [(one.to, codec.as_of(one.message, version)) for one in self.sends]
+        sends = [(send.to, codec.as_of(send.message, version)) for send in self.sends]
         self.sends = [Send(to, message) for to, message in sends if message is not None]
-        broadcasts = [codec.as_of(one, version) for one in self.broadcasts]
-        self.broadcasts = [one for one in broadcasts if one is not None]
+        broadcasts = [codec.as_of(message, version) for message in self.broadcasts]
+        self.broadcasts = [message for message in broadcasts if message is not None]
 
     # What is made durable.
 

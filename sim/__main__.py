@@ -233,16 +233,16 @@ def _parser() -> argparse.ArgumentParser:
     )
     commands = parser.add_subparsers(dest="command", required=True, metavar="COMMAND")
 
-    one = commands.add_parser("scenario", help="run a scenario and print each decision")
-    one.add_argument("name", help="a file, or the bare name of one in configs/scenarios/")
-    one.add_argument("--seed", type=int, help="instead of the scenario's own")
-    one.add_argument("--trace", metavar="FILE", help="write every input and effect to FILE")
-    one.add_argument(
+    single = commands.add_parser("scenario", help="run a scenario and print each decision")
+    single.add_argument("name", help="a file, or the bare name of one in configs/scenarios/")
+    single.add_argument("--seed", type=int, help="instead of the scenario's own")
+    single.add_argument("--trace", metavar="FILE", help="write every input and effect to FILE")
+    single.add_argument(
         "--until", type=_duration, metavar="TIME", help="stop there, e.g. 12s, without final checks"
     )
-    one.add_argument("--json", action="store_true", help="one JSON object instead of the story")
-    one.add_argument("--html", type=Path, metavar="FILE", help="write a timeline to FILE too")
-    one.set_defaults(run=_scenario)
+    single.add_argument("--json", action="store_true", help="one JSON object instead of the story")
+    single.add_argument("--html", type=Path, metavar="FILE", help="write a timeline to FILE too")
+    single.set_defaults(run=_scenario)
 
     lanes = commands.add_parser("timeline", help="show the recordings of nodes as one page")
     timeline.arguments(lanes)

@@ -63,8 +63,8 @@ def clusters(seed: int) -> Measured:
     begun = time.process_time()
     events = now = 0
     digests = hashlib.blake2b(digest_size=16)
-    for one in range(seed, seed + SEEDS):
-        outcome = play(cluster.scenario(one, NODES))
+    for run_seed in range(seed, seed + SEEDS):
+        outcome = play(cluster.scenario(run_seed, NODES))
         events += outcome.events
         now += outcome.now
         digests.update(outcome.digest.encode())
@@ -111,9 +111,9 @@ def best(seed: int) -> dict[str, Measured]:
     goes."""
     rounds = [{mix.__name__: mix(seed) for mix in (clusters, alone)} for _ in range(ROUNDS)]
     for mix in rounds[0]:
-        assert len({one[mix].digest for one in rounds}) == 1, "rounds of one seed differ"
+        assert len({results[mix].digest for results in rounds}) == 1, "rounds of one seed differ"
     return {
-        mix: max((one[mix] for one in rounds), key=lambda one: one.events_per_s)
+        mix: max((results[mix] for results in rounds), key=lambda result: result.events_per_s)
         for mix in rounds[0]
     }
 

@@ -59,8 +59,8 @@ class Cpu:
         self._databases.discard(process)
         left: list[Work] = []
         if self._busy.pop(process, None) is not None:
-            left = sorted(one for one in self._work if one[2] is process)
-            self._work = [one for one in self._work if one[2] is not process]
+            left = sorted(job for job in self._work if job[2] is process)
+            self._work = [job for job in self._work if job[2] is not process]
             heapify(self._work)
         self._plan()
         return [(call, arguments) for *_, call, arguments in left]

@@ -194,7 +194,7 @@ def _facts(name: str, value: Any) -> Iterator[str]:
     """A state, a line for each of its values."""
     kind = cast("type[Any]", type(value))
     if attrs.has(kind):
-        for field in [one for one in attrs.fields(kind) if one.init]:
+        for field in [field for field in attrs.fields(kind) if field.init]:
             yield from _facts(
                 f"{name}.{field.name}" if name else field.name, getattr(value, field.name)
             )

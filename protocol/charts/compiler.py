@@ -40,14 +40,16 @@ class Chart:
     def __init__(self, declaration: type[StateMachine]) -> None:
         self.declaration = declaration
         states = list(declaration.states_map.values())
-        self.transitions = tuple(one for state in states for one in self._compile(state))
+        self.transitions = tuple(
+            transition for state in states for transition in self._compile(state)
+        )
         self.states = tuple(state.id for state in states if not state.states)
         self._table: dict[tuple[str, str], list[Transition]] = {}
         for state in states:  # a state's own transitions have priority over its parent's
             for source in (state, *state.ancestors()):
-                for one in self.transitions:
-                    if one.source == source.id:
-                        self._table.setdefault((state.id, one.event), []).append(one)
+                for transition in self.transitions:
+                    if transition.source == source.id:
+                        self._table.setdefault((state.id, transition.event), []).append(transition)
 
     def fire(self, state: str, event: str, subject: object = None) -> Transition | None:
         """Run the actions of the first transition whose guards hold, and return it. If there is
@@ -63,15 +65,27 @@ class Chart:
         if self._names((*state.enter, *state.exit)) or state.parallel:
             raise ChartError(f"{state.id}: callbacks and parallel states are not modelled")
         found: list[Transition] = []
-        for one in state.transitions:
-            if one.initial:
+        for transition in state.transitions:
+            if transition.initial:
                 continue
-            if one.internal or len(one.targets) != 1 or one.targets[0].states or not one.event:
+            if (
+                transition.internal
+                or len(transition.targets) != 1
+                or transition.targets[0].states
+                or not transition.event
+            ):
                 raise ChartError(f"{state.id}: a transition needs an event and one atomic target")
-            if self._names((*one.before, *one.after, *one.validators)):
+            if self._names((*transition.before, *transition.after, *transition.validators)):
                 raise ChartError(f"{state.id}: before, after and validators are not modelled")
-            where = self.declaration.__name__, state.id, str(one.event), one.targets[0].id
-            found.append(Transition(*where, self._names(one.cond), self._names(one.on)))
+            where = (
+                self.declaration.__name__,
+                state.id,
+                str(transition.event),
+                transition.targets[0].id,
+            )
+            found.append(
+                Transition(*where, self._names(transition.cond), self._names(transition.on))
+            )
         return found
 
     def _names(self, callbacks: Any) -> tuple[str, ...]:

@@ -28,7 +28,7 @@ def on_set(turn: Turn, order: SetBookmark) -> None:
         detail = f"a database has at most {limits.BOOKMARKS} bookmarks: delete one"
         turn.answer(order.request, "bad-request", detail)
     else:
-        change = max((one.change for one in record.bookmarks), default=0) + 1
+        change = max((bookmark.change for bookmark in record.bookmarks), default=0) + 1
         new = Bookmark(order.name, change, *(order.position or (0, 0)))
         bookmarks = join_bookmarks(record.bookmarks, (new,))
         turn.broadcast(RecordUpdate(evolve(record, bookmarks=bookmarks)))

@@ -151,10 +151,10 @@ def on_sync_request(turn: Turn, sender: Peer, request: messages.SyncRequest) -> 
         turn.send(sender, messages.SyncKeys(request.number, next(pages), some))
     for some in quotas.differing(state, request.keys) if request.cursor == SYNC_START else ():
         turn.send(sender, messages.SyncLimits(request.number, next(pages), some))
-    later = () if request.whole else (one for one in state.names if one > request.cursor.name)
+    later = () if request.whole else (name for name in state.names if name > request.cursor.name)
     names = heapq.nsmallest(limits.SYNC_ROUND, later)
     for at in range(0, len(names), limits.NAMES_PAGE):
-        promises = tuple(state.names[one] for one in names[at : at + limits.NAMES_PAGE])
+        promises = tuple(state.names[name] for name in names[at : at + limits.NAMES_PAGE])
         turn.send(sender, messages.SyncNames(request.number, next(pages), promises))
     rest = None
     if next_leaf < limits.BUCKETS or len(names) == limits.SYNC_ROUND:
@@ -184,7 +184,14 @@ def _listed(state: NodeState, leaf: int) -> Iterator[tuple[str, str, tuple[messa
     for at in range(0, max(1, len(incarnations)), limits.SYNC_PAGE):
         page = incarnations[at : at + limits.SYNC_PAGE]
         upto = page[-1] if at + limits.SYNC_PAGE < len(incarnations) else ""
-        yield after, upto, tuple(messages.Entry(one, digest.short(state, one)) for one in page)
+        yield (
+            after,
+            upto,
+            tuple(
+                messages.Entry(incarnation, digest.short(state, incarnation))
+                for incarnation in page
+            ),
+        )
         after = upto
 
 
@@ -193,10 +200,20 @@ def on_sync_want(turn: Turn, sender: Peer, message: messages.SyncWant) -> None:
     rest."""
     state = turn.state
     _drop(turn, message.dropped)
-    records = tuple(state.records[one] for one in message.want if one in state.records)
-    absent = [one for one in (*message.want, *message.have) if one not in state.records]
-    dropped = tuple(one for one in absent if directory.dropped(state, one))
-    wanted = tuple(one for one in message.have if one in absent and one not in dropped)
+    records = tuple(
+        state.records[incarnation] for incarnation in message.want if incarnation in state.records
+    )
+    absent = [
+        incarnation
+        for incarnation in (*message.want, *message.have)
+        if incarnation not in state.records
+    ]
+    dropped = tuple(incarnation for incarnation in absent if directory.dropped(state, incarnation))
+    wanted = tuple(
+        incarnation
+        for incarnation in message.have
+        if incarnation in absent and incarnation not in dropped
+    )
     turn.send(sender, messages.SyncRecords(message.number, message.batch, records, wanted, dropped))
 
 
@@ -241,7 +258,7 @@ def on_sync_page(turn: Turn, sender: Peer, page: messages.SyncPage) -> None:
     for at in range(0, len(differing), limits.SYNC_BATCH):
         batch = differing[at : at + limits.SYNC_BATCH]
         parts = {
-            kind: tuple(one for one, what in batch if what == kind)
+            kind: tuple(wanted_id for wanted_id, what in batch if what == kind)
             for kind in ("want", "have", "dropped")
         }
         exchange.sent += 1
@@ -288,7 +305,9 @@ def on_sync_records(turn: Turn, sender: Peer, message: messages.SyncRecords) -> 
     """Merge the peer's records, drop what the peer knows to be dropped, and send the records that
     it wants or has in an older version."""
     state = turn.state
-    back = [state.records[one] for one in message.want if one in state.records]
+    back = [
+        state.records[incarnation] for incarnation in message.want if incarnation in state.records
+    ]
     for record in message.records:
         mine = state.records.get(record.incarnation)
         if mine is not None and (joined := join(mine, record)) != record:

@@ -15,8 +15,8 @@ def prepared(replica: Replica, ballot: PromiseRound) -> set[Peer]:
     epoch = _recorded(replica, ballot)
     return {
         peer
-        for peer, one in ballot.statuses.items()
-        if one.state == replica_status.DROP_PREPARED and one.slept > epoch
+        for peer, status in ballot.statuses.items()
+        if status.state == replica_status.DROP_PREPARED and status.slept > epoch
     }
 
 
@@ -24,7 +24,7 @@ def _recorded(replica: Replica, ballot: PromiseRound) -> int:
     """The epoch of the newest record. One that came with a response is not stored yet."""
     records = [
         replica.record,
-        *(one.record for one in (ballot.statuses | ballot.abstaining).values()),
+        *(status.record for status in (ballot.statuses | ballot.abstaining).values()),
     ]
     return max(record.version.epoch for record in records if record is not None)
 
@@ -32,7 +32,7 @@ def _recorded(replica: Replica, ballot: PromiseRound) -> int:
 def _bound(ballot: PromiseRound) -> set[Peer]:
     """The members that have fenced all earlier epochs. That includes one that has rejected this
     epoch because it has promised it to another node, or has promised a later one."""
-    return {peer for peer, one in ballot.statuses.items() if one.promised >= ballot.epoch}
+    return {peer for peer, status in ballot.statuses.items() if status.promised >= ballot.epoch}
 
 
 def can_abort(replica: Replica, ballot: PromiseRound) -> bool:
@@ -57,7 +57,7 @@ def outcome_known(turn: Turn, replica: Replica, ballot: PromiseRound) -> bool:
     if not ordered and (not done or can_abort(replica, ballot)):
         return True
     out = excluded(turn, ballot)
-    unknown = {one.peer for one in replica.record.joined} - _bound(ballot) - done
+    unknown = {member.peer for member in replica.record.joined} - _bound(ballot) - done
     goes_on = ordered or enough(done, replica.record) or unknown <= out
     return goes_on and none_could_serve(replica.record, ballot.granted | out)
 
@@ -72,6 +72,6 @@ def none_could_serve(record: Record, without: set[Peer]) -> bool:
     """Whether Raft has no quorum without these members. A member that waits for a copy may have no
     vote, but at least half of the members have one (P51). So the rest must be no majority of that
     half. With up to four members, any majority of them is enough for this."""
-    rest = sum(one.peer not in without for one in record.joined)
+    rest = sum(member.peer not in without for member in record.joined)
     fewest_voters = (len(record.joined) + 1) // 2
     return rest <= fewest_voters // 2

@@ -41,7 +41,9 @@ def present(replica: Replica) -> tuple[Peer, ...]:
     """The joined members that have not reported a missing replica. If the others were waited for,
     nobody would coordinate."""
     return tuple(
-        one.peer for one in replica.record.joined if one.peer not in replica.membership.absent
+        member.peer
+        for member in replica.record.joined
+        if member.peer not in replica.membership.absent
     )
 
 
@@ -177,7 +179,7 @@ def _lost(turn: Turn, replica: Replica, ballot: PromiseRound) -> bool:
     """Whether no further response can win this epoch. If one node is dead and the other two request
     the same epoch, they reject each other. Waiting for the third would time out both,
     repeatedly."""
-    members = {one.peer for one in replica.record.joined}
+    members = {member.peer for member in replica.record.joined}
     missing = members - ballot.statuses.keys()
     few = len(ballot.rejected) > len(members) - replica.record.quorum
     return few or not missing or (bool(ballot.rejected) and not live(turn, missing))
@@ -199,7 +201,7 @@ def _others_serve(replica: Replica, ballot: PromiseRound) -> bool:
 def voteless(replica: Replica) -> list[Peer]:
     """The joined members that are not voters in the Raft configuration."""
     voters, record = replica.process.voters, replica.record
-    return [one.peer for one in record.joined if record.node_id(one) not in voters]
+    return [member.peer for member in record.joined if record.node_id(member) not in voters]
 
 
 def _lose(

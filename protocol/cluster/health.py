@@ -39,7 +39,7 @@ def condition(turn: Turn, peer: Peer, replicas: int = limits.MEMBERS) -> Conditi
 
 def healthy(turn: Turn, peers: Iterable[Peer]) -> list[Peer]:
     """The live and healthy ones among ``peers``."""
-    return [one for one in peers if liveness.is_live(turn, one) and not condition(turn, one)]
+    return [peer for peer in peers if liveness.is_live(turn, peer) and not condition(turn, peer)]
 
 
 def blocked(turn: Turn, peer: Peer) -> Set[Peer]:
@@ -137,8 +137,8 @@ def _own_condition(turn: Turn) -> Condition | None:
 
 def _closed(turn: Turn, peer: Peer) -> bool:
     """Whether most of the other nodes cannot connect to ``peer``. One that is down has no say."""
-    others = [one for one in turn.state.known if one != peer]
-    return _most(sum(peer in blocked(turn, one) for one in others), len(others))
+    others = [other for other in turn.state.known if other != peer]
+    return _most(sum(peer in blocked(turn, other) for other in others), len(others))
 
 
 def _most(count: int, of: int) -> bool:

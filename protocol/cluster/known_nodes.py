@@ -120,19 +120,19 @@ def add_known(turn: Turn, named: tuple[KnownNode, ...]) -> tuple[Peer, ...]:
     """Add the nodes that a response names. Returns those that are new here."""
     state = turn.state
     new: list[Peer] = []
-    for one in named:
-        before = one.peer in state.nodes
-        if not _note(turn, one.peer, one.joined):
+    for node in named:
+        before = node.peer in state.nodes
+        if not _note(turn, node.peer, node.joined):
             continue
         if not before:
-            new.append(one.peer)
-        row = state.nodes[one.peer]
-        if one.life == row.life and one.store and row.store and one.store != row.store:
+            new.append(node.peer)
+        row = state.nodes[node.peer]
+        if node.life == row.life and node.store and row.store and node.store != row.store:
             # Two stores of one peer claim the same life, and nobody can say which is the later one.
             # So the peer must begin a new life.
-            write(turn, Known(one.peer, row.joined, life=row.life + 1))
-        elif (one.life, one.store) > (row.life, row.store):
-            write(turn, Known(one.peer, row.joined, one.store, one.life))
+            write(turn, Known(node.peer, row.joined, life=row.life + 1))
+        elif (node.life, node.store) > (row.life, row.store):
+            write(turn, Known(node.peer, row.joined, node.store, node.life))
     return tuple(new)
 
 
@@ -220,7 +220,7 @@ def on_retire(turn: Turn, order: Retire) -> None:
             order.request, "not-retired", f"{limits.RETIRED} nodes are retired, which is the bound"
         )
     else:
-        left = sum(one.member(peer) is not None for one in state.records.values())
+        left = sum(record.member(peer) is not None for record in state.records.values())
         retire(turn, peer, because="an operator says that it is gone for good")
         lost = (
             f"databases with a member there: {left}" if left else "no database had a member there"

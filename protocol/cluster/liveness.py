@@ -38,12 +38,12 @@ def eligible(turn: Turn, peer: Peer) -> bool:
     if not is_live(turn, peer) or (turn.state.syncing if peer == me else peers[peer].syncing):
         return False
     needed = majority(len(known))
-    live = [one for one in known if is_live(turn, one)]
+    live = [other for other in known if is_live(turn, other)]
     its_view = peers[peer].reachable if peer != me else live
-    if sum([one == peer or one in its_view for one in known]) < needed:
+    if sum([other == peer or other in its_view for other in known]) < needed:
         return False
     # ``peer`` itself is live, so both this node and ``peer`` count as reaching it.
-    return sum([one in (peer, me) or peer in peers[one].reachable for one in live]) >= needed
+    return sum([other in (peer, me) or peer in peers[other].reachable for other in live]) >= needed
 
 
 def heartbeat(turn: Turn) -> Heartbeat:
@@ -102,9 +102,9 @@ def _note_away(turn: Turn, sender: Peer, beat: Heartbeat) -> None:
                 "node shutting down", None, f"it was told to stop, and {wish}", "R68", peer=sender
             )
         away[sender] = turn.now + beat.away
-    for one in beat.awaited:
-        if one.peer in turn.state.nodes and one.peer not in turn.state.peers:
-            away[one.peer] = max(away.get(one.peer, 0), turn.now + one.left)
+    for away_node in beat.awaited:
+        if away_node.peer in turn.state.nodes and away_node.peer not in turn.state.peers:
+            away[away_node.peer] = max(away.get(away_node.peer, 0), turn.now + away_node.left)
 
 
 def beat(turn: Turn, _key: str = "") -> None:

@@ -73,11 +73,13 @@ def _stored(state: NodeState, peer: Peer) -> int:
 def _replicas(state: NodeState, peer: Peer) -> int:
     """Includes the creations that this node has placed but that have no record yet, and its
     repairs. Otherwise concurrent ones would all choose the same nodes."""
-    placed = [one.creation for one in state.creations.values() if one.creation is not None]
+    placed = [work.creation for work in state.creations.values() if work.creation is not None]
     pending = [creation for creation in placed if creation.incarnation not in state.records]
     created = sum(member.peer == peer for creation in pending for member in creation.members)
     repairs = state.repairs.values()
-    moved = sum(peer in one.goal.members and not one.record.member(peer) for one in repairs)
+    moved = sum(
+        peer in repair.goal.members and not repair.record.member(peer) for repair in repairs
+    )
     return state.catalog.per_node[peer] + created + moved
 
 
@@ -90,10 +92,14 @@ def choose(
     """The members of a new database: at most ``count``, no node twice. ``sources`` have its
     origin already, so they are preferred unless health or zones speak against them. The lowest peer
     id breaks ties."""
-    offers = {one.offer.peer: (one.offer, one.room) for one in answers if one.offer is not None}
+    offers = {
+        answer.offer.peer: (answer.offer, answer.room)
+        for answer in answers
+        if answer.offer is not None
+    }
     chosen: dict[Peer, Member] = {}
     while offers and len(chosen) < count:
-        ranks = {one: rank(state, one, chosen, room) for one, (_, room) in offers.items()}
-        *_, peer = min((it[:2], one not in sources, it, one) for one, it in ranks.items())
+        ranks = {node: rank(state, node, chosen, room) for node, (_, room) in offers.items()}
+        *_, peer = min((it[:2], node not in sources, it, node) for node, it in ranks.items())
         chosen[peer], _ = offers.pop(peer)
     return tuple(chosen.values())

@@ -39,9 +39,9 @@ def may_create(state: NodeState, app: str, name: str) -> bool:
     most, names = value(state, app, "databases"), state.catalog.names
     if most <= 0 or f"{app}/{name}" in names:
         return True
-    pending = {one.name for one in state.pending.values() if one.app == app}
-    pending |= {one.name for one in state.creations.values() if one.order and one.app == app}
-    new = sum(f"{app}/{one}" not in names for one in pending)
+    pending = {request.name for request in state.pending.values() if request.app == app}
+    pending |= {work.name for work in state.creations.values() if work.order and work.app == app}
+    new = sum(f"{app}/{pending_name}" not in names for pending_name in pending)
     return name in pending or state.catalog.per_app[app] + new < most
 
 
@@ -75,12 +75,12 @@ def on_set(turn: Turn, order: SetLimits) -> None:
 def merge(turn: Turn, sender: Peer, received: Iterable[AppLimit]) -> None:
     """Merge limits durably, and pass those that changed to the gateway."""
     changed: list[AppLimit] = []
-    for one in received:
-        known = turn.state.quotas.get(one.key)
-        if known is None or (one := join_limits(known, one)) != known:
-            _put(turn, one)
-            turn.write(f"limit/{one.key}", one)
-            changed.append(one)
+    for limit in received:
+        known = turn.state.quotas.get(limit.key)
+        if known is None or (limit := join_limits(known, limit)) != known:
+            _put(turn, limit)
+            turn.write(f"limit/{limit.key}", limit)
+            changed.append(limit)
     if changed:
         because = "an operator requested it" if sender == turn.me else f"{sender} sent them"
         turn.decide("limits changed", None, because, "R69", limits=len(changed))
@@ -89,22 +89,22 @@ def merge(turn: Turn, sender: Peer, received: Iterable[AppLimit]) -> None:
 
 def load(turn: Turn, rows: list[AppLimit]) -> None:
     """Load the stored limits. Their age is not stored, so each size counts as new."""
-    for one in rows:
-        _put(turn, one)
+    for limit in rows:
+        _put(turn, limit)
     if rows:
         turn.act(Limits(tuple(rows)))
 
 
-def _put(turn: Turn, one: AppLimit) -> None:
+def _put(turn: Turn, limit: AppLimit) -> None:
     state = turn.state
-    if one.kind == "size" and one.value != value(state, one.app, "size"):
-        state.history_grace[one.app] = turn.now + limits.HISTORY_GRACE
-    digest.replace_limit(state, one)
-    state.quotas[one.key] = one
+    if limit.kind == "size" and limit.value != value(state, limit.app, "size"):
+        state.history_grace[limit.app] = turn.now + limits.HISTORY_GRACE
+    digest.replace_limit(state, limit)
+    state.quotas[limit.key] = limit
 
 
 def differing(state: NodeState, theirs: bytes) -> Iterator[tuple[AppLimit, ...]]:
     """All limits in leaves that differ from ``theirs``, in pages."""
     leaves = set(digest.differing_keys(state, theirs))
     rows = sorted(state.quotas.items()) if leaves else []
-    return keys.pages([one for _, one in rows if digest.leaf_of(one.app) in leaves])
+    return keys.pages([limit for _, limit in rows if digest.leaf_of(limit.app) in leaves])

@@ -93,7 +93,9 @@ def count_time(turn: Turn) -> None:
         lacks_one = len(record.joined) > 2 and not quiet.isdisjoint(record.peers)
         return lacks_one or (record.only(turn.me) and len(state.known) > 1)
 
-    if not state.syncing and any(exposed(state.replicas[one].record) for one in state.awake):
+    if not state.syncing and any(
+        exposed(state.replicas[incarnation].record) for incarnation in state.awake
+    ):
         state.promised += 1
         turn.write_identity()
 
@@ -242,7 +244,7 @@ def _complete(turn: Turn, replica: Replica) -> bool:
     if turn.state.syncing or own is None:
         return False
     if not _half(replica.record, own, epochs):
-        if {one.peer for one in replica.record.joined} - {turn.me} - epochs.keys():
+        if {member.peer for member in replica.record.joined} - {turn.me} - epochs.keys():
             return False
         if replica.needs_copy and (not own.raft or own.join != replica.membership.joining):
             return False  # a candidate does not count before it is ordered to join (P6)
@@ -271,7 +273,7 @@ def _half(record: Record, own: Member, reported: Collection[Peer]) -> bool:
     """Whether the number of members is even, and half of them have reported. Any two majorities of
     an even number share two members, so one may forget its promises. The number is even while a
     member joins, and if another fails just then, the database needs the new one's vote."""
-    joined = [one.peer for one in record.joined]
+    joined = [member.peer for member in record.joined]
     others = sum([peer in reported for peer in joined])
     return own.raft != 0 and len(joined) % 2 == 0 and 2 * others >= len(joined)
 

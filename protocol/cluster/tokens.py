@@ -41,7 +41,10 @@ def on_revoke(turn: Turn, order: RevokeTokens) -> None:
         turn.answer(order.request, None, _DROPPED)
         return
     app = record.creation.app
-    if sum(one.app == app for one in state.revocations.values()) >= limits.REVOCATIONS:
+    if (
+        sum(revocation.app == app for revocation in state.revocations.values())
+        >= limits.REVOCATIONS
+    ):
         turn.answer(order.request, "busy", f"{limits.REVOCATIONS} revocations are running: retry")
         return
     key = f"{state.process}/{order.request}"  # no response to an earlier revocation matches it
@@ -52,26 +55,30 @@ def on_revoke(turn: Turn, order: RevokeTokens) -> None:
 
 def on_timer(turn: Turn, key: str) -> None:
     """Send the request of the current phase to those that have not confirmed it, or end it."""
-    state, one = turn.state, turn.state.revocations[key]
-    record, missing = state.records.get(one.incarnation), _missing(state, one)
+    state, revocation = turn.state, turn.state.revocations[key]
+    record, missing = state.records.get(revocation.incarnation), _missing(state, revocation)
     if record is None:
         _end(turn, key, None, _DROPPED)
-    elif turn.now < one.deadline:
+    elif turn.now < revocation.deadline:
         turn.after("revocation", key, limits.REVOCATION_REPEAT)
         for peer in missing:
-            turn.send(peer, TokenGenerationRequest(key, record.with_tokens(*_wanted(one))))
-    elif has_majority(state, one) and one.phase == "publish":
+            turn.send(peer, TokenGenerationRequest(key, record.with_tokens(*_wanted(revocation))))
+    elif has_majority(state, revocation) and revocation.phase == "publish":
         _succeed(turn, key)
     else:
-        what = "may not be revoked on all nodes" if one.phase == "publish" else "are not revoked"
+        what = (
+            "may not be revoked on all nodes"
+            if revocation.phase == "publish"
+            else "are not revoked"
+        )
         detail = f"the tokens {what}: a majority of the nodes must respond, so retry once they do"
         _end(turn, key, "members-unheard", f"{detail}; no response from {', '.join(missing)}")
 
 
-def _wanted(one: Revocation) -> tuple[int, int]:
+def _wanted(revocation: Revocation) -> tuple[int, int]:
     """The least generation, and the least reserved one, that confirm the current phase."""
-    new = one.generation
-    return {"read": (0, 0), "reserve": (0, new), "publish": (new, new)}[one.phase]
+    new = revocation.generation
+    return {"read": (0, 0), "reserve": (0, new), "publish": (new, new)}[revocation.phase]
 
 
 def on_request(turn: Turn, sender: Peer, message: TokenGenerationRequest) -> None:
@@ -83,44 +90,49 @@ def on_request(turn: Turn, sender: Peer, message: TokenGenerationRequest) -> Non
 
 
 def on_response(turn: Turn, sender: Peer, message: TokenGenerationResponse) -> None:
-    one = turn.state.revocations.get(message.round)
-    if one is None:
+    revocation = turn.state.revocations.get(message.round)
+    if revocation is None:
         return
-    generation, reserved = _wanted(one)
+    generation, reserved = _wanted(revocation)
     if message.generation < generation or message.reserved < reserved:
         return  # the response to an earlier phase
-    one.confirmed.add(sender)
-    if one.phase == "read":
-        one.generation = max(one.generation, message.reserved + 1)
-    if not has_majority(turn.state, one):
+    revocation.confirmed.add(sender)
+    if revocation.phase == "read":
+        revocation.generation = max(revocation.generation, message.reserved + 1)
+    if not has_majority(turn.state, revocation):
         return
-    if one.phase != "publish":
-        one.phase, one.confirmed = NEXT[one.phase], set()
-        one.deadline = turn.now + limits.REVOCATION_WINDOW
+    if revocation.phase != "publish":
+        revocation.phase, revocation.confirmed = NEXT[revocation.phase], set()
+        revocation.deadline = turn.now + limits.REVOCATION_WINDOW
         on_timer(turn, message.round)
-    elif not awaited(turn, one):
+    elif not awaited(turn, revocation):
         _succeed(turn, message.round)
 
 
-def has_majority(state: NodeState, one: Revocation) -> bool:
-    return len(one.confirmed.intersection(state.known)) >= majority(len(state.known))
+def has_majority(state: NodeState, revocation: Revocation) -> bool:
+    return len(revocation.confirmed.intersection(state.known)) >= majority(len(state.known))
 
 
-def awaited(turn: Turn, one: Revocation) -> bool:
+def awaited(turn: Turn, revocation: Revocation) -> bool:
     """Whether a live node has not confirmed the current phase yet."""
-    return bool(epochs.live(turn, _missing(turn.state, one)))
+    return bool(epochs.live(turn, _missing(turn.state, revocation)))
 
 
-def _missing(state: NodeState, one: Revocation) -> tuple[Peer, ...]:
-    return tuple(peer for peer in state.known if peer not in one.confirmed)
+def _missing(state: NodeState, revocation: Revocation) -> tuple[Peer, ...]:
+    return tuple(peer for peer in state.known if peer not in revocation.confirmed)
 
 
 def _succeed(turn: Turn, key: str) -> None:
-    one = turn.state.revocations[key]
-    record, missing = turn.state.records.get(one.incarnation), _missing(turn.state, one)
+    revocation = turn.state.revocations[key]
+    record, missing = (
+        turn.state.records.get(revocation.incarnation),
+        _missing(turn.state, revocation),
+    )
     name = record.creation.internal if record else ""
     because = "a majority has stored their next generation"
-    turn.decide("tokens revoked", None, because, "P24", database=name, generation=one.generation)
+    turn.decide(
+        "tokens revoked", None, because, "P24", database=name, generation=revocation.generation
+    )
     later = f"; not reached, and to reject them once they are: {', '.join(missing)}"
     _end(turn, key, None, f"its tokens are revoked{later if missing else ''}")
 

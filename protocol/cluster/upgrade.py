@@ -107,13 +107,13 @@ def announced(state: NodeState, peer: Peer) -> Versions | None:
 def unprepared(state: NodeState) -> list[Peer]:
     """The known nodes that have not announced the version that this one has prepared."""
     wanted = state.versions.prepared
-    return [one for one in state.known if (announced(state, one) or UNKNOWN).prepared < wanted]
+    return [peer for peer in state.known if (announced(state, peer) or UNKNOWN).prepared < wanted]
 
 
 def inactive(state: NodeState) -> list[Peer]:
     """Those, or else the ones that have not announced that they use it."""
     wanted = state.versions.prepared
-    behind = [one for one in state.known if (announced(state, one) or UNKNOWN).active < wanted]
+    behind = [peer for peer in state.known if (announced(state, peer) or UNKNOWN).active < wanted]
     return unprepared(state) or behind
 
 
@@ -144,14 +144,16 @@ def finalize(turn: Turn, request: int, down: list[Peer]) -> None:
         return
     target = possible(state)
     all_of = {peer: announced(state, peer) or UNKNOWN for peer in state.known}
-    latest = max(all_of.values(), key=lambda one: one.newest)
+    latest = max(all_of.values(), key=lambda release: release.newest)
     if target > state.versions.active:
         raise_to(turn, target, 0, "an operator finalizes the upgrade")
         activate(turn)
         turn.answer(request, None, f"the cluster now uses protocol version {target}")
     elif latest.newest > target:
         behind = ", ".join(
-            f"{peer} ({one.release})" for peer, one in all_of.items() if one.newest == target
+            f"{peer} ({release.release})"
+            for peer, release in all_of.items()
+            if release.newest == target
         )
         detail = f"install Torpor {latest.release} on these nodes first: {behind}"
         turn.answer(request, "not-finalized", detail)

@@ -165,7 +165,7 @@ def on_response(turn: Turn, sender: Peer, message: CreateResponse) -> None:
         len(members) == work.replication_factor
     ):
         # Another zone is farther away, so its offers come last.
-        zones = placement.zone_count(turn.state, [one.peer for one in members])
+        zones = placement.zone_count(turn.state, [member.peer for member in members])
         spread = zones >= min(len(members), placement.zone_count(turn.state, live))
         turn.after("offers", internal, limits.OFFER_GRACE if spread else limits.ABSENT_GRACE)
 
@@ -203,9 +203,9 @@ def living_other(turn: Turn, creation: Creation) -> Record | None:
     """A live incarnation of the same name, other than this creation."""
     return next(
         (
-            one
-            for one in turn.state.living(creation.internal)
-            if one.incarnation != creation.incarnation
+            record
+            for record in turn.state.living(creation.internal)
+            if record.incarnation != creation.incarnation
         ),
         None,
     )
@@ -258,7 +258,7 @@ def _with_absent(
     missing = work.replication_factor - len(members)
     if len(members) < max(2, majority(work.replication_factor)):
         return members
-    chosen = {one.peer for one in members}
+    chosen = {member.peer for member in members}
     absent = [
         peer
         for peer in turn.state.known
@@ -288,12 +288,12 @@ def _close(turn: Turn, work: CreationRound) -> None:
         _wait_or_fail(turn, work, "insufficient-nodes", detail)
         return
     stored = [
-        (one.stored, one.creation)
-        for one in denials.values()
-        if one.creation and one.stored and one.creation.dot not in turn.state.context
+        (denial.stored, denial.creation)
+        for denial in denials.values()
+        if denial.creation and denial.stored and denial.creation.dot not in turn.state.context
     ]
     if stored:
-        _, work.creation = max(stored, key=lambda one: one[0])
+        _, work.creation = max(stored, key=lambda pair: pair[0])
         turn.decide(
             "creation resumed",
             None,
@@ -302,14 +302,16 @@ def _close(turn: Turn, work: CreationRound) -> None:
             database=work.internal,
         )
     elif len(members := _with_absent(turn, work, members)) < work.replication_factor:
-        errors = {one.error: peer for peer, one in sorted(work.answers.items()) if one.error}
+        errors = {
+            answer.error: peer for peer, answer in sorted(work.answers.items()) if answer.error
+        }
         kind: Problem = "insufficient-nodes"
         if known >= work.replication_factor:
-            short = {one.shortage for one in work.answers.values() if one.error}
+            short = {answer.shortage for answer in work.answers.values() if answer.error}
             for shortage in ("max-databases", "busy"):  # the one that ends soonest wins
                 kind = shortage if shortage in short else kind
         what = "responded" if kind == "insufficient-nodes" else "have room"
-        if any(one.error and not one.shortage for one in work.answers.values()):
+        if any(answer.error and not answer.shortage for answer in work.answers.values()):
             what = "are healthy"
         detail = f"insufficient nodes {what}: got {len(members)}, need {work.replication_factor}"
         if errors:
@@ -375,7 +377,9 @@ def _store(turn: Turn, work: CreationRound) -> None:
 def _wait_or_fail(turn: Turn, work: CreationRound, problem: Problem, detail: str) -> None:
     """There are too few denials or offers. Nodes that responded *unsure* are syncing and may soon
     be done, so retry. Without such nodes no further response can come, and the creation fails."""
-    unsure = tuple(peer for peer, one in sorted(work.answers.items()) if one.stance == "unsure")
+    unsure = tuple(
+        peer for peer, answer in sorted(work.answers.items()) if answer.stance == "unsure"
+    )
     if not unsure:
         _fail(turn, work, problem, detail)
         return

@@ -208,7 +208,7 @@ def on_record(turn: Turn, record: Record) -> None:
 
 def on_synced(turn: Turn) -> None:
     replicas = turn.state.replicas
-    for record in [one for key, one in turn.state.records.items() if key not in replicas]:
+    for record in [other for key, other in turn.state.records.items() if key not in replicas]:
         on_record(turn, record)
 
 

@@ -35,7 +35,7 @@ def create(turn: Turn, app: str, name: str, request: int) -> None:
         if error is not None and error[0] == "max-databases":
             room.wait(turn, app, name, [request], error[1])
             return
-        queue = [one.app for one in turn.state.pending.values() if one.waits]
+        queue = [waiting.app for waiting in turn.state.pending.values() if waiting.waits]
         most = _concurrency(turn) * limits.CREATIONS_WAITING
         if room.full(queue, app, most) and not turn.state.syncing:
             turn.answer(
@@ -61,28 +61,32 @@ def begin_next(turn: Turn, _key: str = "") -> None:
         return
     _expire_queued(turn)
     pending = turn.state.pending.values()
-    if not any(one.waits for one in pending):
+    if not any(request.waits for request in pending):
         return
     share = limits.CREATION_WAIT if admission.strained(turn.state) else limits.START_SHARE
-    begun = sum(not one.waits and turn.now < one.begun + share for one in pending)
-    created = [turn.state.replicas[one].process.created_at for one in turn.state.awake]
+    begun = sum(not request.waits and turn.now < request.begun + share for request in pending)
+    created = [
+        turn.state.replicas[incarnation].process.created_at for incarnation in turn.state.awake
+    ]
     begun += sum(at != 0 and turn.now < at + share for at in created)  # until they serve
-    of_app = Counter(one.app for one in pending)
-    waiting = sorted((one for one in pending if one.waits), key=lambda one: of_app[one.app])
-    admitted = [one for one in waiting if not admission.overloaded(turn.state, one.app)]
-    for one in admitted[: max(0, _concurrency(turn) - begun)]:
-        one.begun = turn.now
-        _begin(turn, one)
-    if any(one.waits for one in waiting):
+    of_app = Counter(request.app for request in pending)
+    waiting = sorted(
+        (request for request in pending if request.waits), key=lambda request: of_app[request.app]
+    )
+    admitted = [request for request in waiting if not admission.overloaded(turn.state, request.app)]
+    for creation in admitted[: max(0, _concurrency(turn) - begun)]:
+        creation.begun = turn.now
+        _begin(turn, creation)
+    if any(request.waits for request in waiting):
         turn.after("next", "", limits.ROOM_POLL)
 
 
 def _expire_queued(turn: Turn) -> None:
     """Reject the creations that have been queued for too long."""
     pending = turn.state.pending
-    for internal, one in list(pending.items()):
-        one.queued_at = one.queued_at or turn.now
-        if one.waits and turn.now >= one.queued_at + limits.CREATION_WAIT:
+    for internal, creation in list(pending.items()):
+        creation.queued_at = creation.queued_at or turn.now
+        if creation.waits and turn.now >= creation.queued_at + limits.CREATION_WAIT:
             turn.cancel("request", internal)
             for request in pending.pop(internal).waiters:
                 turn.answer(request, "busy", f"{internal} {_BEHIND}")

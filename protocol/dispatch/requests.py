@@ -43,7 +43,7 @@ def on_request(turn: Turn, query: DatabaseRequest) -> None:
         return
     record = directory.chosen(turn.state, internal)
     if record is None:
-        where = ", ".join(f"{one.incarnation} on {', '.join(one.peers)}" for one in living)
+        where = ", ".join(f"{other.incarnation} on {', '.join(other.peers)}" for other in living)
         turn.answer(
             query.request,
             "instance-failed",
@@ -105,23 +105,23 @@ def on_slot_poll(turn: Turn, _key: str) -> None:
     """Retry the first queued request that can proceed, and reject those that are overdue. The next
     one follows in the same step, once this one's messages have taken its slot."""
     full: dict[str, bool] = {}
-    for request, one in room.queue(turn.state):
-        if not _blocked(turn, one, full):
-            one.queued = False
+    for request, wait in room.queue(turn.state):
+        if not _blocked(turn, wait, full):
+            wait.queued = False
             turn.after("slot", "", 0)
-            _retry(turn, one.app, one.name, [request])
+            _retry(turn, wait.app, wait.name, [request])
             return
-        if room.expired(turn, one):
-            turn.answer(request, "max-databases", one.detail)
+        if room.expired(turn, wait):
+            turn.answer(request, "max-databases", wait.detail)
         else:
             turn.after("slot", "", limits.ROOM_POLL)
 
 
-def _blocked(turn: Turn, one: RoomWait, full: dict[str, bool]) -> bool:
+def _blocked(turn: Turn, wait: RoomWait, full: dict[str, bool]) -> bool:
     """Whether a queued request still needs a slot, and would get none. Another client may have
     woken or created its database. If the CPU is the limit, it is not held back: admission control
     rejects it. ``full`` caches the answer for each application."""
-    state, internal = turn.state, DatabaseName.internal_of(one.app, one.name)
+    state, internal = turn.state, DatabaseName.internal_of(wait.app, wait.name)
     if state.living(internal):
         record = directory.chosen(state, internal)
         replica = record and state.replicas.get(record.incarnation)
@@ -139,13 +139,13 @@ def _blocked(turn: Turn, one: RoomWait, full: dict[str, bool]) -> bool:
             )
             for other in state.room_waits.values()
         )
-    elif turn.now < one.not_before:
+    elif turn.now < wait.not_before:
         return True
-    if one.app not in full:
+    if wait.app not in full:
         queued = sum(other.waits for other in state.pending.values())  # these have no slot yet
-        error = admission.start_error(turn, one.app, claimed=queued)
-        full[one.app] = error is not None and error[0] == "max-databases"
-    return full[one.app]
+        error = admission.start_error(turn, wait.app, claimed=queued)
+        full[wait.app] = error is not None and error[0] == "max-databases"
+    return full[wait.app]
 
 
 def _lost(replica: Replica) -> bool:

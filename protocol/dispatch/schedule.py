@@ -36,7 +36,7 @@ def poll(turn: Turn) -> None:
     _find_leaders(turn)
     _poll_absent(turn)
     awake = [replica for replica in _awake(turn) if change.needed(turn, replica)]
-    awake.sort(key=lambda one: len(epochs.live(turn, one.record.peers)))
+    awake.sort(key=lambda candidate: len(epochs.live(turn, candidate.record.peers)))
     for replica in awake[: max(1, _free(turn))]:
         process.probe(turn, replica, "replace")
     asleep = sleepers.poll(turn)
@@ -86,7 +86,9 @@ def on_awake(turn: Turn, replica: Replica) -> None:
 def _free(turn: Turn) -> int:
     """How many more awake databases this node may repair now."""
     state = turn.state
-    under_way = sum(_changes(state.replicas[one], admits=False) for one in state.awake)
+    under_way = sum(
+        _changes(state.replicas[incarnation], admits=False) for incarnation in state.awake
+    )
     return max(0, state.config.starts - under_way)
 
 

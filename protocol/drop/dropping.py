@@ -71,7 +71,7 @@ def on_order(turn: Turn, order: DropDatabase) -> None:
 
 def _send_request(turn: Turn, record: Record, dropping: Dropping) -> None:
     """A member may be down without anybody knowing yet, so move to the next after a few tries."""
-    joined = tuple(one.peer for one in record.joined)
+    joined = tuple(member.peer for member in record.joined)
     members = epochs.candidates(turn, joined) or joined
     member = members[dropping.attempts // limits.DROP_TRIES % len(members)]
     dropping.attempts += 1
@@ -176,7 +176,7 @@ def drop(turn: Turn, replica: Replica, ballot: PromiseRound) -> None:
 
 def _abort(turn: Turn, replica: Replica, ballot: PromiseRound) -> None:
     """No majority has prepared, and clients may have written since. A new record ends the drop."""
-    runs = any(one.state in replica_status.RUNNING for one in ballot.statuses.values())
+    runs = any(status.state in replica_status.RUNNING for status in ballot.statuses.values())
     phase, seal = replica.record.phase, replica.record.seal
     if runs and phase == "hibernating":
         phase, seal = "active", None
@@ -207,7 +207,7 @@ def on_prepared(turn: Turn, sender: Peer, message: DropPrepared) -> None:
         return
     before = _stopped(replica, work)
     work.prepared.add(sender)
-    if work.prepared >= {one.peer for one in replica.record.joined}:
+    if work.prepared >= {member.peer for member in replica.record.joined}:
         _announce(turn, replica)
     elif not before and _stopped(replica, work):
         turn.after("prepared", replica.incarnation, lease_wait(turn))

@@ -92,7 +92,7 @@ def adopt(turn: Turn, record: Record) -> None:
 
 def on_synced(turn: Turn) -> None:
     replicas = turn.state.replicas
-    for record in [one for key, one in turn.state.records.items() if key not in replicas]:
+    for record in [other for key, other in turn.state.records.items() if key not in replicas]:
         adopt(turn, record)
 
 
@@ -154,7 +154,8 @@ def _copies(turn: Turn) -> int:
     """How many copies are being made on this node."""
     state = turn.state
     return sum(
-        state.replicas[one].process.state in ("starting", "ready") for one in state.incomplete
+        state.replicas[incarnation].process.state in ("starting", "ready")
+        for incarnation in state.incomplete
     )
 
 
@@ -163,10 +164,10 @@ def _recent_requests(turn: Turn, replica: Replica) -> int:
     another member its vote before the order comes, so send only as many as can be copied (P51)."""
     since = turn.now - limits.PROMISE_WINDOW
     return sum(
-        one is not replica
-        and one.requests_copy
-        and one.membership.requested_at.get(turn.me, 0) > since
-        for one in [turn.state.replicas[incarnation] for incarnation in turn.state.incomplete]
+        other is not replica
+        and other.requests_copy
+        and other.membership.requested_at.get(turn.me, 0) > since
+        for other in [turn.state.replicas[incarnation] for incarnation in turn.state.incomplete]
     )
 
 

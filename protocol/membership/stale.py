@@ -51,12 +51,12 @@ def on_rollback(turn: Turn, unaware: Collection[Peer], witness: Peer | None = No
         followed = (leader or replica.process.ready_at) and leader != witness
         if not followed or replica.membership.lost or not enough(heard, record):
             _distrust(turn, replica)
-        elif suspects := tuple(one for one in record.joined if one.peer not in heard):
+        elif suspects := tuple(member for member in record.joined if member.peer not in heard):
             row = RolledBack(replica.incarnation, record.version.generation, suspects)
             join.set_rolled_back(turn, replica, row)
             because = (
                 "it was served from a rolled-back directory, without "
-                f"{', '.join(one.peer for one in suspects)}"
+                f"{', '.join(suspect.peer for suspect in suspects)}"
             )
             turn.decide("writes may be missing", replica, because, "P71")
     notify_suspects(turn)
@@ -101,12 +101,12 @@ def notify_suspects(turn: Turn, _key: str = "") -> None:
         if row is None or not row.suspects:
             continue
         record = replica.record
-        left = [one for one in row.suspects if one in record.members]
+        left = [suspect for suspect in row.suspects if suspect in record.members]
         if not left or record.version.generation != row.generation:
             join.set_rolled_back(turn, replica, None)
             continue
-        for one in left:
-            turn.send(one.peer, KeepAsideOrder(incarnation, row.generation, one.join))
+        for member in left:
+            turn.send(member.peer, KeepAsideOrder(incarnation, row.generation, member.join))
         turn.after("suspects", "", limits.SYNC_TIMEOUT)
 
 

@@ -54,7 +54,7 @@ def awake(turn: Turn, replica: Replica) -> Group:
 
 def _ranks(turn: Turn, record: Record) -> dict[Peer, tuple[int, ...]]:
     """Within a zone this node leaves last, since it may be the leader."""
-    joined = [one.peer for one in record.joined] if len(record.joined) > record.wanted else []
+    joined = [member.peer for member in record.joined] if len(record.joined) > record.wanted else []
     ranks = {peer: placement.rank(turn.state, peer, joined) for peer in joined}
     return {peer: (rank.same_zone, peer != turn.me, *rank) for peer, rank in ranks.items()}
 
@@ -63,8 +63,10 @@ def _ranked(turn: Turn, group: Group, offers: dict[Peer, ReplacementOffer]) -> t
     """A hash breaks ties, so that leaders that choose at the same time spread their replicas. A
     candidate has no Raft port: it names one in its join request."""
     record, leaving = group.record, {*group.dead, *group.decommissioning}
-    stay = [one.peer for one in (*record.joined, *group.candidates) if one.peer not in leaving]
-    peers = [peer for peer, one in offers.items() if one.room and not record.member(peer)]
+    stay = [
+        member.peer for member in (*record.joined, *group.candidates) if member.peer not in leaving
+    ]
+    peers = [peer for peer, offer in offers.items() if offer.room and not record.member(peer)]
     peers.sort(key=lambda peer: derived(record.incarnation.encode(), peer), reverse=True)
     peers.sort(key=lambda peer: placement.rank(turn.state, peer, stay, offers[peer].room))
     return tuple(Member(peer, offers[peer].host, 0) for peer in peers)
@@ -89,13 +91,15 @@ def _roomless(turn: Turn, replica: Replica) -> bool:
 
 def _newly_back(turn: Turn, replica: Replica) -> bool:
     """Its clients fail until it is admitted again, so it does not wait for the backoff."""
-    return any(one.peer not in replica.membership.returned for one in returned(turn, replica))
+    return any(member.peer not in replica.membership.returned for member in returned(turn, replica))
 
 
 def returned(turn: Turn, replica: Replica) -> list[Member]:
     """Lost members that came back after their vote was removed, and before a list omitted them."""
     back = {*health.healthy(turn, lost(turn, replica))} - replica.membership.absent
-    return [one for one in replica.record.joined if one.peer in back & {*voteless(replica)}]
+    return [
+        member for member in replica.record.joined if member.peer in back & {*voteless(replica)}
+    ]
 
 
 # --- nodes ----------------------------------------------------------------------------------------
@@ -161,9 +165,9 @@ def next_backoff(turn: Turn, before: Backoff, least: int) -> Backoff:
 
 
 def dead_members(turn: Turn, record: Record) -> tuple[Peer, ...]:
-    peers = [one.peer for one in record.joined]
+    peers = [member.peer for member in record.joined]
     return tuple(
-        one for one in peers if is_dead(turn, one) or health.replaceable(turn, one, record)
+        other for other in peers if is_dead(turn, other) or health.replaceable(turn, other, record)
     )
 
 
@@ -175,14 +179,16 @@ def lost(turn: Turn, replica: Replica) -> tuple[Peer, ...]:
     """The members to replace. Only the Raft leader's node knows who has a vote. Unhealthy ones come
     last, since they may still run, and be needed for the replacement of the others."""
     record, waiting, waited = replica.record, voteless(replica), _waited(turn, replica)
-    others = [one.peer for one in record.joined if one.peer != turn.me]
+    others = [member.peer for member in record.joined if member.peer != turn.me]
     gone = [
         peer
         for peer in others
         if dead_for_most(turn, record, peer)
         or (peer in waiting and waited >= _vote_timeout(replica, peer))
     ]
-    unhealthy = [one for one in others if one not in gone and health.replaceable(turn, one, record)]
+    unhealthy = [
+        other for other in others if other not in gone and health.replaceable(turn, other, record)
+    ]
     return (*gone, *sorted(unhealthy, key=lambda peer: peer not in replica.membership.absent))
 
 
@@ -190,9 +196,11 @@ def dead_for_most(turn: Turn, record: Record, peer: Peer) -> bool:
     """Heartbeats say whom their sender reaches, so one broken link replaces nobody (P50)."""
     if not is_dead(turn, peer):
         return False
-    others = [one for one in epochs.live(turn, record.peers) if one != turn.me]
+    others = [other for other in epochs.live(turn, record.peers) if other != turn.me]
     agree = [
-        one for one in others if record.counts(one) and peer not in turn.state.peers[one].reachable
+        other
+        for other in others
+        if record.counts(other) and peer not in turn.state.peers[other].reachable
     ]
     return 1 + len(agree) >= record.quorum
 

@@ -77,7 +77,7 @@ def plan(group: Group, epoch: int = 0) -> Step | None:
         candidates += (evolve(group.offers[0], join=epoch),)
     # The list never gets shorter than it should be: a dead candidate may still return.
     kept = (*record.joined, *candidates)
-    others = [one for one in record.members if one not in kept]
+    others = [member for member in record.members if member not in kept]
     members = (*kept, *others[: max(0, record.wanted - len(kept))])
     return Step("nominate", members) if members != record.members else None
 
@@ -89,7 +89,7 @@ def settled(group: Group) -> bool:
 
 def staying(group: Group, without: Collection[Peer]) -> int:
     """How many members stay for good. A decommissioned one stays until another can join."""
-    kept = [one.peer for one in group.record.joined if one.peer not in without]
+    kept = [member.peer for member in group.record.joined if member.peer not in without]
     leaving = sum(peer in group.decommissioning for peer in kept)
     return len(kept) - (leaving if leaving and _can_grow(group) else 0)
 
@@ -98,12 +98,15 @@ def _can_grow(group: Group) -> bool:
     """The new member has no data yet, so the others must be a majority of the larger group without
     it. Beside an only member it has no vote until then."""
     joined = group.record.joined
-    return len(joined) == 1 or 2 * sum(one.peer in group.live for one in joined) > len(joined) + 1
+    return (
+        len(joined) == 1
+        or 2 * sum(member.peer in group.live for member in joined) > len(joined) + 1
+    )
 
 
 def stray_voters(record: Record, voters: tuple[str, ...]) -> tuple[str, ...]:
     """The voters that the record does not list, such as a replica that has joined too late."""
-    listed = {record.node_id(one) for one in record.members}
+    listed = {record.node_id(member) for member in record.members}
     return tuple(voter for voter in voters if voter not in listed)
 
 
@@ -115,13 +118,13 @@ def _remove(group: Group) -> Step | None:
         return None
     leaver = max(
         reversed(record.joined),
-        key=lambda one: (
-            one.peer in group.dead,
-            one.peer in group.decommissioning,
-            group.ranks.get(one.peer, (one.peer != group.me,)),
+        key=lambda member: (
+            member.peer in group.dead,
+            member.peer in group.decommissioning,
+            group.ranks.get(member.peer, (member.peer != group.me,)),
         ),
     )
-    members = [one for one in record.members if one != leaver]
+    members = [member for member in record.members if member != leaver]
     if (slot := record.members.index(leaver)) < len(members):
         members.insert(slot, members.pop())  # so all others keep their slots
     after = record.of(tuple(members))
@@ -137,7 +140,7 @@ def _remove(group: Group) -> Step | None:
 def _copying(group: Group, after: Record) -> bool:
     """Whether a member that stays lacks its vote or its data. The one that leaves does not count:
     an earlier attempt may have removed its vote already."""
-    stay = {one.peer for one in after.joined}.difference(group.dead)
+    stay = {member.peer for member in after.joined}.difference(group.dead)
     return not stay.isdisjoint([*group.voteless, *group.dataless])
 
 
@@ -151,7 +154,7 @@ def _admit(group: Group, request: Member, epoch: int) -> Step | None:
     joiner = request if begun else evolve(request, join=epoch)
     after = quorum_of = record.of(_with_joiner(group, joiner))
     if len(after.joined) <= max(2, len(record.joined)):  # the group does not grow
-        quorum_of = record.of(tuple(one for one in after.members if one != joiner))
+        quorum_of = record.of(tuple(member for member in after.members if member != joiner))
     if not own.raft and _too_early(group, quorum_of):
         return None
     if joiner not in after.members:
@@ -160,19 +163,19 @@ def _admit(group: Group, request: Member, epoch: int) -> Step | None:
         return Step("admit", record.members, (record.node_id(own),), quorum_of, joiner)
     if len(after.joined) != 2 and not enough({*group.live} - {own.peer}, after):
         return None  # no majority could store this list
-    left = [one for one in record.members if one not in after.members]
+    left = [member for member in record.members if member not in after.members]
     voters = {
-        *(record.node_id(one) for one in left),
+        *(record.node_id(member) for member in left),
         *stray_voters(after, group.voters),
     }
-    leaver = next((one.peer for one in left if one != own), "")
+    leaver = next((member.peer for member in left if member != own), "")
     return Step("admit", after.members, tuple(sorted(voters)), quorum_of, joiner, leaver)
 
 
 def _too_early(group: Group, quorum_of: Record) -> bool:
     """Replicas join one at a time, so a candidate's failing attempts could keep out for ever the
     member whose vote they need."""
-    voting = [one.peer for one in group.record.joined if one.peer not in group.voteless]
+    voting = [member.peer for member in group.record.joined if member.peer not in group.voteless]
     return bool(group.voteless) and not enough(voting, quorum_of)
 
 
@@ -187,13 +190,13 @@ def _with_joiner(group: Group, joiner: Member) -> Members:
     one: otherwise the quorum would grow while no more members are live."""
     record = group.record
     member = record.counts(joiner.peer)
-    others = tuple(one for one in record.members if one.peer != joiner.peer)
+    others = tuple(listed for listed in record.members if listed.peer != joiner.peer)
     dead = next((peer for peer in group.dead if peer != joiner.peer), "")
     if dead and not member:
-        return tuple(joiner if one.peer == dead else one for one in others)
+        return tuple(joiner if listed.peer == dead else listed for listed in others)
     if not member and staying(group, ()) >= record.wanted:
         return others
-    members = [joiner if one.peer == joiner.peer else one for one in record.members]
+    members = [joiner if listed.peer == joiner.peer else listed for listed in record.members]
     if dead and len(record.joined) > record.wanted:  # it died while this one joined beside it
-        return tuple(one for one in members if one.peer != dead)
+        return tuple(listed for listed in members if listed.peer != dead)
     return tuple(members)

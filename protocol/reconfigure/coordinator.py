@@ -75,7 +75,7 @@ def begin(
         are live, or the goal removes more than a minority of them (or more than one).
     """
     record = replica.record
-    joined = {one.peer for one in record.joined}
+    joined = {listed.peer for listed in record.joined}
     leaving = joined.difference(goal.members or joined)
     if (
         not _may_coordinate(turn, replica)
@@ -111,7 +111,7 @@ def begin_recovery(turn: Turn, record: Record, goal: Goal, requester: Peer, unti
         if peer not in members and not maintenance.is_decommissioning(turn, peer)
     }
     while free and len(members) < record.wanted:
-        members.append(min(free, key=lambda one: (placement.rank(state, one, members), one)))
+        members.append(min(free, key=lambda node: (placement.rank(state, node, members), node)))
         free.remove(members[-1])
     goal = evolve(goal, members=tuple(members))
     _prefetch(turn, _new_round(turn, record, goal, requester, until))
@@ -119,7 +119,7 @@ def begin_recovery(turn: Turn, record: Record, goal: Goal, requester: Peer, unti
 
 def survivors(turn: Turn, record: Record) -> tuple[Peer, ...]:
     """The joined members that are not retired, sorted."""
-    return tuple(sorted({one.peer for one in record.joined} - turn.state.retired))
+    return tuple(sorted({listed.peer for listed in record.joined} - turn.state.retired))
 
 
 def on_fenced_timeout(turn: Turn, incarnation: str) -> None:
@@ -265,7 +265,7 @@ def _advance(turn: Turn, work: ReconfigurationRound, *, overdue: bool) -> None:
         _choose(turn, work, complete or overdue)
     elif work.stage == "accepting":
         _publish(turn, work, complete)
-    rejected = any(getattr(one, "rejected", False) for one in work.responses.values())
+    rejected = any(getattr(response, "rejected", False) for response in work.responses.values())
     running = turn.state.reconfigurations.get(work.record.incarnation) is work
     if running and rejected and (complete or overdue):
         _retry(turn, work)
@@ -276,7 +276,7 @@ def _advance(turn: Turn, work: ReconfigurationRound, *, overdue: bool) -> None:
 
 def _prefetch(turn: Turn, work: ReconfigurationRound) -> None:
     record, goal = work.record, work.goal
-    old = [one.peer for one in record.joined]
+    old = [listed.peer for listed in record.joined]
     wanted = _prefetched(turn, record, goal)
     for peer in dict.fromkeys((*old, *goal.members)):
         _request(turn, work, peer, PrefetchRequest(record, work.token, wanted, _sources(work)))
@@ -306,25 +306,31 @@ def _sources(work: ReconfigurationRound, first: tuple[Peer, ...] = ()) -> tuple[
 def _after_prefetch(turn: Turn, work: ReconfigurationRound, complete: bool) -> None:
     """Fence only if the reconfiguration can be expected to finish: a fence is never taken back."""
     goal = work.goal
-    got = {peer: one for peer, one in work.responses.items() if isinstance(one, PrefetchResponse)}
-    work.offers = {peer: one.offer for peer, one in got.items() if not one.error}
+    got = {
+        peer: response
+        for peer, response in work.responses.items()
+        if isinstance(response, PrefetchResponse)
+    }
+    work.offers = {peer: response.offer for peer, response in got.items() if not response.error}
     witnesses = {peer for peer in work.offers if got[peer].has_log}
     # Raft cannot reach a log at a new address (P79). A member without one can simply join there.
-    old = [one for one in work.record.joined if one.peer in witnesses]
+    old = [listed for listed in work.record.joined if listed.peer in witnesses]
     moved = any(work.offers[member.peer].address != member.address for member in old)
     work.interrupts |= bool(goal.members) and moved
     if _abandoned(turn, work):
         _fail(turn, work, "its requester no longer waits", None)
     elif goal.recovers:
         _force(turn, work, witnesses, complete)
-    elif not work.interrupts and any(one.awake for one in got.values()):
+    elif not work.interrupts and any(response.awake for response in got.values()):
         if complete:  # a member that has moved is the last to respond: it has writes to fetch
             _fail(turn, work, "it is awake", None)
-    elif _can_finish(turn, work, witnesses, not any(one.awake for one in got.values())):
+    elif _can_finish(turn, work, witnesses, not any(response.awake for response in got.values())):
         _fire(turn, work, "propose")
         _request_epoch(turn, work)
     elif complete:
-        errors = [f"{peer}: {one.error}" for peer, one in sorted(got.items()) if one.error]
+        errors = [
+            f"{peer}: {response.error}" for peer, response in sorted(got.items()) if response.error
+        ]
         few = f"only {', '.join(sorted(witnesses)) or 'none'} of its members can take part"
         problem = "origin-unavailable" if errors else "members-unheard"
         _fail(turn, work, f"nothing was changed: {errors[0] if errors else few}", problem)
@@ -332,7 +338,7 @@ def _after_prefetch(turn: Turn, work: ReconfigurationRound, complete: bool) -> N
 
 def _can_finish(turn: Turn, work: ReconfigurationRound, witnesses: set[Peer], asleep: bool) -> bool:
     record = work.record
-    members = work.goal.members or tuple(one.peer for one in record.joined)
+    members = work.goal.members or tuple(listed.peer for listed in record.joined)
     ready = [peer for peer in members if peer in work.offers]
     replica = turn.state.replicas.get(record.incarnation)
     never_ran = replica is not None and bootstrap.pending(replica)
@@ -347,7 +353,7 @@ def _can_finish(turn: Turn, work: ReconfigurationRound, witnesses: set[Peer], as
 def _required(turn: Turn, record: Record, members: tuple[Peer, ...]) -> tuple[Peer, ...]:
     """Which of the next ``members`` must have their copy before the fence: the new ones, and the
     live ones. A live member that leaves deletes its replica, so then it is all of them."""
-    if epochs.live(turn, {one.peer for one in record.joined}.difference(members)):
+    if epochs.live(turn, {listed.peer for listed in record.joined}.difference(members)):
         return members
     return (*epochs.live(turn, members), *(peer for peer in members if not record.counts(peer)))
 
@@ -378,7 +384,7 @@ def on_epoch(turn: Turn, replica: Replica, ballot: PromiseRound) -> None:
     if work is None or work.stage != "promising":
         return
     record = replica.record
-    woke = any(one.ready for one in ballot.statuses.values()) and not work.interrupts
+    woke = any(status.ready for status in ballot.statuses.values()) and not work.interrupts
     if not record.fenced and (woke or _abandoned(turn, work)):
         _fail(turn, work, "it is awake" if woke else "its requester no longer waits", None)
         return
@@ -391,8 +397,8 @@ def _fence(turn: Turn, work: ReconfigurationRound) -> None:
     record = work.record = evolve(work.record, fenced=True)
     links = work.goal.recovers or not successor.stays_in_bucket(record, work.goal)
     request = FenceRequest(record, work.token, work.epoch, links)
-    for one in record.joined:
-        _request(turn, work, one.peer, request)
+    for listed in record.joined:
+        _request(turn, work, listed.peer, request)
     if not work.requests:  # a recovery from the bucket alone
         _choose(turn, work, True)
 
@@ -414,9 +420,15 @@ def _retry(turn: Turn, work: ReconfigurationRound) -> None:
 def _choose(turn: Turn, work: ReconfigurationRound, waited: bool) -> None:
     """``waited``: the other members had their time. If all respond, no lease has to expire."""
     record, goal, state = work.record, work.goal, turn.state
-    got = {peer: one for peer, one in work.responses.items() if isinstance(one, FenceResponse)}
-    got = {peer: one for peer, one in got.items() if not one.rejected}
-    counted = {peer: one for peer, one in got.items() if one.has_log or goal.recovers}
+    got = {
+        peer: response
+        for peer, response in work.responses.items()
+        if isinstance(response, FenceResponse)
+    }
+    got = {peer: response for peer, response in got.items() if not response.rejected}
+    counted = {
+        peer: response for peer, response in got.items() if response.has_log or goal.recovers
+    }
     idle = successor.dormant(record, successor.newest(counted.values())) and not goal.recovers
     if goal.recovers:
         ready = counted.keys() >= work.requests.keys()
@@ -424,7 +436,10 @@ def _choose(turn: Turn, work: ReconfigurationRound, waited: bool) -> None:
         ready = successor.stop_it(record, counted, state.retired, idle)
     if not ready or not (waited or idle):
         return
-    epoch = work.epoch or max([record.version.epoch, *(one.promised for one in got.values())]) + 1
+    epoch = (
+        work.epoch
+        or max([record.version.epoch, *(response.promised for response in got.values())]) + 1
+    )
     version = Version(record.generation.number + 1, epoch, 0, state.store)
     if goal.recovers:
         chosen = successor.recover(record, goal, work.offers, counted.values(), version)
@@ -437,7 +452,7 @@ def _choose(turn: Turn, work: ReconfigurationRound, waited: bool) -> None:
         detail = "no node has a copy of it, and the bucket has none; drop it to free its name"
         _fail(turn, work, detail if chosen is None else "no node takes it", "origin-unavailable")
         return
-    work.unfenced = {one.peer: work.token for one in record.joined if one.peer not in got}
+    work.unfenced = {listed.peer: work.token for listed in record.joined if listed.peer not in got}
     work.not_before = _lease_ends(turn) if work.unfenced and not idle else 0
     newest_first = sorted(got, key=lambda peer: got[peer].end or (), reverse=True)
     work.successor = chosen
@@ -445,7 +460,7 @@ def _choose(turn: Turn, work: ReconfigurationRound, waited: bool) -> None:
     work.deadline = max(work.deadline, work.not_before + limits.RECONFIGURE_WINDOW)
     sources = _sources(work, tuple(newest_first))
     request = AcceptRequest(record, work.token, work.epoch, chosen, sources)
-    for peer in dict.fromkeys((*(one.peer for one in record.joined), *chosen.peers)):
+    for peer in dict.fromkeys((*(listed.peer for listed in record.joined), *chosen.peers)):
         _request(turn, work, peer, request)
 
 
@@ -455,19 +470,27 @@ def _lease_ends(turn: Turn) -> int:
 
 
 def _chosen(work: ReconfigurationRound, got: dict[Peer, AcceptResponse]) -> bool:
-    return work.goal.recovers or enough([p for p, one in got.items() if one.accepted], work.record)
+    return work.goal.recovers or enough(
+        [p for p, response in got.items() if response.accepted], work.record
+    )
 
 
 def _held(chosen: Record, got: dict[Peer, AcceptResponse]) -> bool:
-    return enough([peer for peer, one in got.items() if one.holds], chosen)
+    return enough([peer for peer, response in got.items() if response.holds], chosen)
 
 
 def _publish(turn: Turn, work: ReconfigurationRound, complete: bool) -> None:
     chosen = work.successor
     assert chosen is not None
-    got = {peer: one for peer, one in work.responses.items() if isinstance(one, AcceptResponse)}
+    got = {
+        peer: response
+        for peer, response in work.responses.items()
+        if isinstance(response, AcceptResponse)
+    }
     if not (_chosen(work, got) and _held(chosen, got)):
-        errors = [f"{peer}: {one.error}" for peer, one in sorted(got.items()) if one.error]
+        errors = [
+            f"{peer}: {response.error}" for peer, response in sorted(got.items()) if response.error
+        ]
         if complete and errors:
             _fail(turn, work, errors[0], "origin-unavailable" if work.goal.recovers else None)
         return

@@ -95,7 +95,7 @@ def _result(receipt: Receipt, goal: Goal) -> str:
 
 def _send_request(turn: Turn, record: Record, name: str, restoring: Restoring) -> None:
     """A member may be down without anybody knowing yet, so move on if one does not respond."""
-    joined = tuple(one.peer for one in record.joined)
+    joined = tuple(member.peer for member in record.joined)
     members = epochs.candidates(turn, joined) or joined
     members = (recoverer(turn.state, record),) if restoring.goal.recovers else members
     member = members[restoring.attempts // limits.DROP_TRIES % len(members)]

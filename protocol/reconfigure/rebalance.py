@@ -62,7 +62,9 @@ def _next_move(turn: Turn) -> Move | None:
         for source in reversed(nodes):
             if not _uneven(turn, source, target):
                 continue
-            fit = [one for one in groups if _may_move(turn, one.example.peers, source, target)]
+            fit = [
+                group for group in groups if _may_move(turn, group.example.peers, source, target)
+            ]
             if fit:
                 return Move(source, target, max(fit, key=lambda group: len(group.records)))
     return None

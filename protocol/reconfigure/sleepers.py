@@ -58,7 +58,9 @@ def next_members(
         place = placement.rank(turn.state, peer, members)
         return place, derived(record.incarnation.encode(), peer)
 
-    leaver = max(members, key=lambda one: (urgency(one), one not in live, one in absent, rank(one)))
+    leaver = max(
+        members, key=lambda peer: (urgency(peer), peer not in live, peer in absent, rank(peer))
+    )
     replaced = any(urgency(leaver)) and bool(free)
     if leaver not in live:
         leaves = replaced or len(members) > record.wanted
@@ -104,12 +106,14 @@ def _candidates(turn: Turn) -> Iterator[str]:
         replica = state.replicas[incarnation]
         if replica.membership.absent and _goal(turn, replica):
             sets.append((len(epochs.live(turn, epochs.present(replica))), (incarnation,)))
-    for _, incarnations in sorted(sets, key=lambda one: one[0]):
-        yield from (one for one in incarnations if due(turn, state.replicas[one]))
+    for _, incarnations in sorted(sets, key=lambda pair: pair[0]):
+        yield from (
+            incarnation for incarnation in incarnations if due(turn, state.replicas[incarnation])
+        )
 
 
 def _joined(record: Record) -> list[Peer]:
-    return [one.peer for one in record.joined]
+    return [member.peer for member in record.joined]
 
 
 def due(turn: Turn, replica: Replica) -> bool:
@@ -168,8 +172,8 @@ def _on_end(turn: Turn, work: ReconfigurationRound) -> None:
     own = replica.membership
     refused = {
         peer
-        for peer, one in work.responses.items()
-        if isinstance(one, PrefetchResponse) and one.error
+        for peer, response in work.responses.items()
+        if isinstance(response, PrefetchResponse) and response.error
     }
     if refused:
         turn.state.rebalancing = Backoff()  # or it would offer them every database in turn

@@ -27,13 +27,13 @@ from protocol.wire.records import (
 def newest(responses: Collection[FenceResponse]) -> LogEnd | None:
     """The end of the most up-to-date log. Among a majority, that log has every committed entry
     (Raft, section 5.4.1)."""
-    return max((one.end for one in responses if one.end is not None), default=None)
+    return max((response.end for response in responses if response.end is not None), default=None)
 
 
 def accepted(responses: Collection[FenceResponse]) -> Record | None:
     """The successor that was accepted in the highest epoch. It may be published already, so no
     other one may be proposed (Paxos, phase 2a)."""
-    rows = [one.accepted for one in responses if one.accepted is not None]
+    rows = [response.accepted for response in responses if response.accepted is not None]
     return max(rows, key=lambda row: row.epoch).successor if rows else None
 
 
@@ -142,7 +142,7 @@ def _first_record(
     version: Version,
 ) -> Record:
     known = {member.peer: _without_offer(member, offers) for member in record.joined} | {**offers}
-    peers = goal.members or [one.peer for one in record.joined]
+    peers = goal.members or [member.peer for member in record.joined]
     receipts = record.receipts
     if goal.key:
         undo = generation.end.position if generation.end else Position(0, 0)

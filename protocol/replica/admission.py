@@ -55,7 +55,7 @@ def overloaded(state: NodeState, app: str = "") -> bool:
     False for ``app`` if most awake databases belong to another application."""
     if not state.overloaded or not strained(state):
         return False
-    apps = Counter(state.replicas[one].record.creation.app for one in state.awake)
+    apps = Counter(state.replicas[incarnation].record.creation.app for incarnation in state.awake)
     most, count = apps.most_common(1)[0]
     return app in ("", most) or 2 * count <= len(state.awake)
 
@@ -105,7 +105,9 @@ def start_error(
         return "busy", f"the CPU is too slow for more than {running(state)} awake databases"
     limit = state.config.max_databases
     waiting = [
-        one.record.creation.app for one in _awake(turn) if one.process.requested and _waits(one)
+        replica.record.creation.app
+        for replica in _awake(turn)
+        if replica.process.requested and _waits(replica)
     ]
     free = state.config.starts - len(state.starting)
     if room.full(waiting, app, free + state.config.starts * limits.STARTS_WAITING):
@@ -152,13 +154,19 @@ def has_its_share(state: NodeState, app: str) -> bool:
     """Whether no further database of this application may start."""
     share = _share(state, app)
     return running(state) >= share and (
-        len(_of(app, [state.replicas[one] for one in state.awake - state.queued_starts])) >= share
+        len(
+            _of(
+                app,
+                [state.replicas[incarnation] for incarnation in state.awake - state.queued_starts],
+            )
+        )
+        >= share
     )
 
 
 def _of(app: str, databases: list[Replica]) -> list[Replica]:
     """Those of this application; without one, all."""
-    return [one for one in databases if app in ("", one.record.creation.app)]
+    return [replica for replica in databases if app in ("", replica.record.creation.app)]
 
 
 def _waits(replica: Replica) -> bool:
@@ -191,13 +199,13 @@ def _begin(turn: Turn, evict: bool) -> None:
     if len(state.starting) >= state.config.starts:
         return
     waiting = [state.replicas[incarnation] for incarnation in state.queued_starts]
-    of_app = Counter(one.record.creation.app for one in waiting)
+    of_app = Counter(other.record.creation.app for other in waiting)
     ready = sorted(
-        [one for one in waiting if sealed.revoked(one)],
-        key=lambda one: (
-            not _urgent(turn, one),
-            of_app[one.record.creation.app],
-            one.process.run,
+        [other for other in waiting if sealed.revoked(other)],
+        key=lambda other: (
+            not _urgent(turn, other),
+            of_app[other.record.creation.app],
+            other.process.run,
         ),
     )
     for place, replica in enumerate(ready):
@@ -205,13 +213,15 @@ def _begin(turn: Turn, evict: bool) -> None:
             return
         if running(state) >= state.config.max_databases:
             if evict:
-                _make_room(turn, sum(_urgent(turn, one) for one in ready[place:]))
+                _make_room(turn, sum(_urgent(turn, other) for other in ready[place:]))
                 _preempt(turn, ready[place:])
             return
         app = replica.record.creation.app
         if has_its_share(state, app):
             if evict:
-                _make_room(turn, sum(_urgent(turn, one) for one in _of(app, ready[place:])), app)
+                _make_room(
+                    turn, sum(_urgent(turn, other) for other in _of(app, ready[place:])), app
+                )
             continue
         process.spawn(turn, replica)
 
@@ -248,32 +258,37 @@ def _awake(turn: Turn) -> list[Replica]:
 def _leaving(turn: Turn) -> list[Replica]:
     """The databases that are about to give up their place."""
     return [
-        one
-        for one in _awake(turn)
-        if turn.now < one.sleep.requested_until
-        or (one.state == "hibernating" and not one.sleep.wake_pending)
+        replica
+        for replica in _awake(turn)
+        if turn.now < replica.sleep.requested_until
+        or (replica.state == "hibernating" and not replica.sleep.wake_pending)
     ]
 
 
 def _idle(turn: Turn) -> list[Replica]:
     """The databases that could sleep now, least recently used first."""
     idle = [
-        one
-        for one in _awake(turn)
-        if _may_sleep(turn, one) and turn.now >= one.sleep.requested_until
+        replica
+        for replica in _awake(turn)
+        if _may_sleep(turn, replica) and turn.now >= replica.sleep.requested_until
     ]
     return sorted(
-        idle, key=lambda one: (one.sleep.requested_until, one.sleep.last_used, one.incarnation)
+        idle,
+        key=lambda replica: (
+            replica.sleep.requested_until,
+            replica.sleep.last_used,
+            replica.incarnation,
+        ),
     )
 
 
 def _yielding(turn: Turn, young_too: bool) -> list[Replica]:
     """The databases whose slots a new one can count on."""
-    found = {one.incarnation: one for one in (*_leaving(turn), *_idle(turn))}
-    for one in _awake(turn) if young_too else ():
-        young = turn.now < one.process.woken_at + limits.YOUNG and one.process.queued is None
-        if young and not one.process.created_at and one.sleeps_after(turn.state.config):
-            found[one.incarnation] = one
+    found = {replica.incarnation: replica for replica in (*_leaving(turn), *_idle(turn))}
+    for other in _awake(turn) if young_too else ():
+        young = turn.now < other.process.woken_at + limits.YOUNG and other.process.queued is None
+        if young and not other.process.created_at and other.sleeps_after(turn.state.config):
+            found[other.incarnation] = other
     return list(found.values())
 
 
@@ -302,18 +317,18 @@ def _preempt(turn: Turn, queued: list[Replica]) -> None:
     run here. The other has this node's slot, and gets no quorum until the first has hibernated. So
     the second one yields, and is queued again. A start that has timed out before may be replaying a
     long log, and is left alone."""
-    if strained(turn.state) or not any(one.record.phase == "active" for one in queued):
+    if strained(turn.state) or not any(replica.record.phase == "active" for replica in queued):
         return
-    waking = [one for one in _awake(turn) if one.starting and not one.needs_copy]
+    waking = [replica for replica in _awake(turn) if replica.starting and not replica.needs_copy]
     stalled = [
-        one
-        for one in waking
-        if (one.record.phase, one.process.state) == ("hibernating", "starting")
-        if one.process.queued is None and not one.process.hung
-        if turn.now >= one.process.progressed_at + limits.START_SHARE
+        replica
+        for replica in waking
+        if (replica.record.phase, replica.process.state) == ("hibernating", "starting")
+        if replica.process.queued is None and not replica.process.hung
+        if turn.now >= replica.process.progressed_at + limits.START_SHARE
     ]
-    if stalled and not any(one.process.state == "stopping" for one in waking):
-        last = max(stalled, key=lambda one: one.process.run)
+    if stalled and not any(replica.process.state == "stopping" for replica in waking):
+        last = max(stalled, key=lambda replica: replica.process.run)
         turn.decide("start preempted", last, "one that other members serve needs its slot")
         process.stop(turn, last)
 
@@ -322,7 +337,7 @@ def on_order(turn: Turn, order: PutToSleep) -> None:
     """An operator wants databases to sleep. Send the request to their members."""
     records = turn.state.records
     wanted = [order.incarnation] if order.incarnation else sorted(records)
-    awake = [one for one in wanted if one in records and records[one].phase == "active"]
+    awake = [key for key in wanted if key in records and records[key].phase == "active"]
     for incarnation in awake:
         for peer in records[incarnation].peers:
             turn.send(peer, SleepRequest(incarnation, 0))

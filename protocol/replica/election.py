@@ -204,8 +204,8 @@ def _has_majority(turn: Turn, replica: Replica, election: Election) -> bool:
     responses = election.responses
     supporters = {
         peer
-        for peer, one in responses.items()
-        if one.votes and (not one.leader or one.leader in responses)
+        for peer, response in responses.items()
+        if response.votes and (not response.leader or response.leader in responses)
     }
     return turn.me in supporters and enough(supporters, replica.record)
 

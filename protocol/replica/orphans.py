@@ -51,11 +51,11 @@ def on_found(turn: Turn, found: DataFound) -> None:
 
 def _vanished(state: NodeState, found: DataFound) -> set[str]:
     absent = state.replicas.keys() - {incarnation for _, incarnation in found.places} - state.awake
-    replicas = [state.replicas[one] for one in absent - state.incomplete]
+    replicas = [state.replicas[incarnation] for incarnation in absent - state.incomplete]
     return {
-        one.incarnation
-        for one in replicas
-        if one.state == "hibernating" and not bootstrap.pending(one)
+        replica.incarnation
+        for replica in replicas
+        if replica.state == "hibernating" and not bootstrap.pending(replica)
     }
 
 

@@ -107,7 +107,7 @@ def _own(turn: Turn, replica: Replica) -> Member:
 
 def others(turn: Turn, replica: Replica) -> tuple[str, ...]:
     """The Raft addresses of the other members."""
-    return tuple(one.address for one in replica.record.joined if one.peer != turn.me)
+    return tuple(member.address for member in replica.record.joined if member.peer != turn.me)
 
 
 def begin(turn: Turn, replica: Replica) -> None:
@@ -172,7 +172,7 @@ def launch(turn: Turn, replica: Replica, mode: Mode, join: tuple[str, ...] = ())
         votes,
         incomplete,
         record.generation,
-        tuple((record.node_id(one), one.address) for one in first.voters) if first else (),
+        tuple((record.node_id(voter), voter.address) for voter in first.voters) if first else (),
         _at_recorded_address(turn, own),
     )
     replica.process.election = Election(bool(join) or incomplete) if votes else None

@@ -60,9 +60,9 @@ _KINDS: Final = (
 def worst_first(findings: Iterable[Finding]) -> list[Finding]:
     """By severity. Within one, what has failed comes first, and a mere risk last."""
 
-    def rank(one: Finding) -> tuple[int, int]:
-        kind = one.kind if one.kind in _KINDS else ""
-        return get_args(Severity).index(one.severity), _KINDS.index(kind)
+    def rank(finding: Finding) -> tuple[int, int]:
+        kind = finding.kind if finding.kind in _KINDS else ""
+        return get_args(Severity).index(finding.severity), _KINDS.index(kind)
 
     return sorted(findings, key=rank)
 
@@ -94,7 +94,9 @@ def _have(count: int) -> str:
 def of_node(turn: Turn) -> list[Finding]:
     """All that this node knows to be wrong, worst first."""
     state = turn.state
-    down = [one for one in state.known if not is_live(turn, one) or maintenance.expected(turn, one)]
+    down = [
+        peer for peer in state.known if not is_live(turn, peer) or maintenance.expected(turn, peer)
+    ]
     found = [*_lost(state), *_replication(turn, down), *_membership(turn, down), *_zones(turn)]
     found += _versions(turn)
     found += [*_unhealthy(turn), *_blocked(turn), *_moved(turn)]
@@ -112,7 +114,9 @@ def _lost(state: NodeState) -> Iterator[Finding]:
         then = f"That needs the first node, and at least {nodes} nodes in all."
         yield Finding("warning", "restoring", summary, then, databases=count)
     if lost := [group for group in lost if group.example.members]:
-        first = max((one.example for one in lost), key=lambda it: bool({*it.peers} - state.retired))
+        first = max(
+            (group.example for group in lost), key=lambda it: bool({*it.peers} - state.retired)
+        )
         left, count = {*first.peers} - state.retired, size_of(lost)
         summary = f"{_have(count)} lost {'most' if left else 'all'} replicas for good"
         then = f"torpor drop {_name(first)} frees its name, for the import of a backup"
@@ -125,10 +129,10 @@ def _replication(turn: Turn, down: list[Peer]) -> Iterator[Finding]:
     """Each node that is down, with the databases that miss it; then the others that are short."""
     state = turn.state
     groups = state.catalog.groups("active", "hibernating")
-    groups = [one for one in groups if not quorum_lost(state, one.example)]
+    groups = [group for group in groups if not quorum_lost(state, group.example)]
     for peer in down:
         view, stopped = state.peers.get(peer), maintenance.expected(turn, peer)
-        its = [one for one in groups if peer in one.example.peers]
+        its = [group for group in groups if peer in group.example.peers]
         severity, detail = _shortfall(turn, down, its, peer)
         if not its and not state.catalog.per_node[peer]:
             detail = "It has no replicas, but counts for the majority of the nodes."
@@ -137,15 +141,21 @@ def _replication(turn: Turn, down: list[Peer]) -> Iterator[Finding]:
         summary = f"{peer} is {'stopped for maintenance' if stopped else 'down'}"
         age = view and turn.now - view.last_seen
         yield Finding(severity, "node-down", summary, detail.strip(), peer, size_of(its), age)
-    rest = [one for one in groups if {*down}.isdisjoint(one.example.peers)]
-    if short := [one for one in rest if len(_up(state, down, one.example)) < one.example.wanted]:
+    rest = [group for group in groups if {*down}.isdisjoint(group.example.peers)]
+    if short := [
+        group for group in rest if len(_up(state, down, group.example)) < group.example.wanted
+    ]:
         severity, text = _shortfall(turn, down, short, "")
         summary, _, detail = text.partition(". ")
         yield Finding(severity, "under-replicated", summary, detail, databases=size_of(short))
 
 
 def _up(state: NodeState, down: list[Peer], record: Record) -> list[Peer]:
-    return [one.peer for one in record.joined if one.peer in state.known and one.peer not in down]
+    return [
+        member.peer
+        for member in record.joined
+        if member.peer in state.known and member.peer not in down
+    ]
 
 
 def _shortfall(
@@ -167,13 +177,13 @@ def _shortfall(
 
 def _outlook(turn: Turn, down: list[Peer], records: list[Record], peer: Peer) -> str:
     state = turn.state
-    able = [one for one in records if enough(_up(state, down, one), one)]
+    able = [record for record in records if enough(_up(state, down, record), record)]
     if not able:
-        pair = next((_name(one) for one in records if len(one.joined) == 2), "")
+        pair = next((_name(record) for record in records if len(record.joined) == 2), "")
         then = f" After a retirement: torpor recover {pair}."
         return f"Nothing can be replaced without a quorum.{then if pair else ''}"
     # A candidate that is joining is a member already, so the number of members would mislead.
-    if _staying(turn, down) < min(one.wanted for one in able):
+    if _staying(turn, down) < min(record.wanted for record in able):
         return "No node is free for a replacement: add a node."
     if down and len(observe.available(turn)) < majority(len(state.known)):
         return "Nothing is replaced until a majority of the nodes is up."
@@ -199,8 +209,8 @@ def _unhealthy(turn: Turn) -> Iterator[Finding]:
         if (condition := health.condition(turn, peer)) is None:
             continue
         groups = state.catalog.groups("active", "hibernating")
-        its = [one for one in groups if one.example.counts(peer)]
-        its = [one for one in its if health.condition(turn, peer, one.example.wanted)]
+        its = [group for group in groups if group.example.counts(peer)]
+        its = [group for group in its if health.condition(turn, peer, group.example.wanted)]
         age, then = turn.now - state.unhealthy[peer].since, "It gets no new replicas."
         if its:
             then = f"{_have(size_of(its))} a replica there. {_replacement(turn, peer, its)}"
@@ -232,7 +242,7 @@ def _replacement(turn: Turn, peer: Peer, groups: list[Group]) -> str:
     after, age = turn.state.config.replace_after, health.waited(turn, peer)
     if not health.most_are_healthy(turn):
         return "Nothing is replaced until a majority of the nodes is healthy."
-    if _staying(turn, []) < min(one.example.wanted for one in groups):
+    if _staying(turn, []) < min(group.example.wanted for group in groups):
         return "No node is free for a replacement: add a node."
     if not after:
         return "Automatic replacement is off (database.replace_after)."
@@ -245,14 +255,14 @@ def _blocked(turn: Turn) -> Iterator[Finding]:
     """Links that Raft cannot use, although neither of their nodes is to blame alone."""
     nodes = health.healthy(turn, turn.state.known)
     for peer in nodes:
-        if others := ", ".join(one for one in nodes if one in health.blocked(turn, peer)):
+        if others := ", ".join(other for other in nodes if other in health.blocked(turn, peer)):
             summary = f"{peer} cannot connect to the Raft port of {others}"
             yield Finding("warning", "raft-port-blocked", summary, _REMEDIES["raft-ports"], peer)
 
 
 def _staying(turn: Turn, down: list[Peer]) -> int:
-    live = [one for one in health.healthy(turn, turn.state.known) if one not in down]
-    return sum(not maintenance.is_decommissioning(turn, one) for one in live)
+    live = [peer for peer in health.healthy(turn, turn.state.known) if peer not in down]
+    return sum(not maintenance.is_decommissioning(turn, peer) for peer in live)
 
 
 def _membership(turn: Turn, down: list[Peer]) -> Iterator[Finding]:
@@ -270,7 +280,9 @@ def _membership(turn: Turn, down: list[Peer]) -> Iterator[Finding]:
     for peer in state.known:
         if maintenance.is_decommissioning(turn, peer):
             wanted = [
-                one.example.wanted for one in state.catalog.groups() if peer in one.example.peers
+                group.example.wanted
+                for group in state.catalog.groups()
+                if peer in group.example.peers
             ]
             count = state.catalog.per_node[peer]
             then = f"{_have(count)} a replica there. They move a few at a time."
@@ -312,9 +324,9 @@ def _syncing(turn: Turn, down: list[Peer]) -> Iterator[Finding]:
 def _versions(turn: Turn) -> Iterator[Finding]:
     """Nodes whose release does not fit, and what an upgrade waits for (P75)."""
     state, own = turn.state, turn.state.versions
-    for peer, one in state.refused.items():
-        recent = turn.now - one.at < limits.MISMATCH_SHOWN
-        if (recent or peer in state.known) and (reason := mismatch(one.versions, own)):
+    for peer, refused in state.refused.items():
+        recent = turn.now - refused.at < limits.MISMATCH_SHOWN
+        if (recent or peer in state.known) and (reason := mismatch(refused.versions, own)):
             summary = f"{peer} was refused because of its version"
             yield Finding("warning", "version-mismatch", summary, f"{reason}.", peer)
     releases: dict[str, list[Peer]] = {}
@@ -327,8 +339,10 @@ def _versions(turn: Turn) -> Iterator[Finding]:
         then = f"Start it with Torpor {own.release}, or retire it."
         yield Finding("warning", "upgrade-stalled", summary, then)
     elif len(releases) > 1:
-        each = "; ".join(f"{one} on {', '.join(peers)}" for one, peers in sorted(releases.items()))
-        yield Finding("info", "mixed-versions", f"The nodes run different releases: {each}")
+        by_release = "; ".join(
+            f"{release} on {', '.join(peers)}" for release, peers in sorted(releases.items())
+        )
+        yield Finding("info", "mixed-versions", f"The nodes run different releases: {by_release}")
     elif own.active and upgrade.possible(state) > own.active:
         summary = f"All nodes run {own.release}, and can still be rolled back"
         then = "To use its new formats, and give that up: torpor upgrade finalize"
@@ -380,7 +394,7 @@ def local(state: NodeState, now: int) -> list[Finding]:
     replicas = sorted((state.replicas[key] for key in keys), key=lambda replica: replica.internal)
     found = [*_incomplete(turn), *_lost_promises(turn), *_capacity(turn, replicas)]
     for check in (_outnumbered, _damaged):  # one example shows the way out
-        found += [one for replica in replicas if (one := check(turn, replica))][:1]
+        found += [finding for replica in replicas if (finding := check(turn, replica))][:1]
     found += [_diverged(replica) for replica in replicas if replica.sleep.conflict]
     return [*found, *_put_back(state), *_errors(replicas), *_orphaned(state)]
 
@@ -405,7 +419,7 @@ def _incomplete(turn: Turn) -> Iterator[Finding]:
     state = turn.state
     intact = {key for key in state.incomplete if state.replicas[key].membership.lost == "unhealthy"}
     lacked = lacking(state) - intact
-    groups = [one for one in state.catalog.groups() if len(one.example.members) > 1]
+    groups = [group for group in state.catalog.groups() if len(group.example.members) > 1]
     if sets := [keys for group in groups if (keys := group.records.keys() & lacked)]:
         count = sum(map(len, sets))
         severity, then = "warning", "Stop no further node until they are rebuilt."
@@ -465,20 +479,29 @@ def _capacity(turn: Turn, replicas: list[Replica]) -> Iterator[Finding]:
     live = epochs.live(turn, state.known)
     nodes = {peer for peer in live if not maintenance.is_decommissioning(turn, peer)}
     rejected = [  # by all nodes, so not once another one has joined
-        one
-        for one in replicas
-        if turn.now < (offers := one.membership.offers).until
-        if offers.live and nodes <= {*offers.live, *one.record.peers}
+        replica
+        for replica in replicas
+        if turn.now < (offers := replica.membership.offers).until
+        if offers.live and nodes <= {*offers.live, *replica.record.peers}
     ]
     for waiting, where in (
-        ([one for one in rejected if not observe.settled(turn, one.record)], "any other node"),
         (
-            [one for one in replicas if one.membership.lost and join.too_large(turn, one)],
+            [replica for replica in rejected if not observe.settled(turn, replica.record)],
+            "any other node",
+        ),
+        (
+            [
+                replica
+                for replica in replicas
+                if replica.membership.lost and join.too_large(turn, replica)
+            ],
             "this node's disk",
         ),
     ):
         if waiting:
-            largest = max(waiting, key=lambda one: (one.membership.copy_size, one.internal))
+            largest = max(
+                waiting, key=lambda replica: (replica.membership.copy_size, replica.internal)
+            )
             size = f"{max(1, largest.membership.copy_size >> 20)} MiB beyond node.disk_reserve"
             summary = f"{_have(len(waiting))} found no room for a replica on {where}"
             then = f"A replica of {_name(largest.record)} needs {size}. Check the free space."
@@ -535,7 +558,9 @@ def _moved(turn: Turn) -> Iterator[Finding]:
     """Databases whose records still have a member's earlier address (P79)."""
     for peer in turn.state.known:
         groups = turn.state.catalog.groups("active", "hibernating")
-        if count := size_of(one for one in groups if peer in observe.moved(turn, one.example)):
+        if count := size_of(
+            group for group in groups if peer in observe.moved(turn, group.example)
+        ):
             summary = f"{peer} has a new address, and {_have(count)} its earlier one"
             then = "They are updated, awake ones first, while most of their members are up."
             yield Finding("warning", "address-changed", summary, then, peer, count)
@@ -551,9 +576,9 @@ def error_of(replica: Replica) -> str:
 
 def _errors(replicas: list[Replica]) -> Iterator[Finding]:
     by_error: dict[str, list[Record]] = {}
-    for one in replicas:
-        if (error := error_of(one)) and one.state != "quarantined":
-            by_error.setdefault(error, []).append(one.record)
+    for replica in replicas:
+        if (error := error_of(replica)) and replica.state != "quarantined":
+            by_error.setdefault(error, []).append(replica.record)
     for error, records in by_error.items():
         summary = f"{_names(records)}: {error}"
         yield Finding("warning", "replica-error", summary, databases=len(records))
@@ -565,9 +590,9 @@ def _orphaned(state: NodeState) -> Iterator[Finding]:
         incarnation = min(unknown)
         internal = state.orphans[incarnation].internal
         try:
-            one = DatabaseName.of_internal(internal)
+            name = DatabaseName.of_internal(internal)
             then = (
-                f"It may be the last replica. torpor drop {one.app}/{one.name} --incarnation "
+                f"It may be the last replica. torpor drop {name.app}/{name.name} --incarnation "
                 f"{incarnation} drops it, and then torpor undrop --force brings it back."
             )
         except InvalidName:

@@ -49,23 +49,29 @@ def _chart(chart: Chart) -> Iterator[str]:
     states: list[Any] = list(chart.declaration.states_map.values())
     yield from (f"## {chart.declaration.__name__}", "", "```mermaid", "stateDiagram-v2")
     yield f"    [*] --> {states[0].id}"
-    for state in (one for one in states if one.states):
+    for state in (child for child in states if child.states):
         yield from (
             f"    state {state.id} {{",
-            *(f"        {one.id}" for one in state.states),
+            *(f"        {child.id}" for child in state.states),
             "    }",
         )
     edges: dict[str, dict[str, None]] = {}
-    for one in chart.transitions:
-        edges.setdefault(f"{one.source} --> {one.target}", {})[one.event] = None
+    for transition in chart.transitions:
+        edges.setdefault(f"{transition.source} --> {transition.target}", {})[transition.event] = (
+            None
+        )
     yield from (f"    {edge}: {', '.join(events)}" for edge, events in edges.items())
     yield from ("```", "")
 
 
 def lifecycle() -> str:
     """The page of the state machines: their diagrams, and the lifecycle's guards and actions."""
-    rows = [one for one in LIFECYCLE.transitions if one.guards or one.actions]
-    guards = dict.fromkeys(guard for one in rows for guard in one.guards)
+    rows = [
+        transition
+        for transition in LIFECYCLE.transitions
+        if transition.guards or transition.actions
+    ]
+    guards = dict.fromkeys(guard for transition in rows for guard in transition.guards)
     return "\n".join(
         [
             f"<!-- {NOTICE} -->",
@@ -79,9 +85,9 @@ def lifecycle() -> str:
             "| state | event | guards | actions | next state |",
             "|---|---|---|---|---|",
             *(
-                f"| {one.source} | {one.event} | {', '.join(one.guards)} | "
-                f"{', '.join(one.actions)} | {one.target} |"
-                for one in rows
+                f"| {transition.source} | {transition.event} | {', '.join(transition.guards)} | "
+                f"{', '.join(transition.actions)} | {transition.target} |"
+                for transition in rows
             ),
             "",
             *(_wrapped(f"- `{name}`: {_about(getattr(Subject, name))}", "  ") for name in guards),
@@ -125,7 +131,8 @@ def _spelled(hint: Any) -> str:
         return " | ".join(repr(value) for value in get_args(hint))
     if get_origin(hint) in (Union, types.UnionType):
         return " | ".join(
-            "None" if one is types.NoneType else _spelled(one) for one in get_args(hint)
+            "None" if argument is types.NoneType else _spelled(argument)
+            for argument in get_args(hint)
         )
     if get_origin(hint) is tuple:
         return f"[{_spelled(get_args(hint)[0])}, …]"
@@ -144,12 +151,12 @@ def _cddl_type(hint: Any, nested: dict[str, Any]) -> str:
     if origin is Literal:
         return "(" + " / ".join(f'"{value}"' for value in arguments) + ")"
     if origin in (Union, types.UnionType):
-        (inner,) = (one for one in arguments if one is not types.NoneType)
+        (inner,) = (argument for argument in arguments if argument is not types.NoneType)
         return f"({_cddl_type(inner, nested)} / null)"
     if origin is tuple:
         if len(arguments) == 2 and arguments[1] is Ellipsis:
             return f"[* {_cddl_type(arguments[0], nested)}]"
-        return "[" + ", ".join(_cddl_type(one, nested) for one in arguments) + "]"
+        return "[" + ", ".join(_cddl_type(argument, nested) for argument in arguments) + "]"
     if attrs.has(hint) or hasattr(hint, "_fields"):
         nested.setdefault(hint.__name__, hint)
         return _rule(hint.__name__)

@@ -113,13 +113,13 @@ class KeyView:
 def keys(state: NodeState) -> tuple[KeyView, ...]:
     """All API keys of the directory, sorted by application, name and id. Keys in a node's settings
     are not among them: they belong to that node alone."""
-    views = [_key(one) for one in state.keys.values()]
+    views = [_key(key) for key in state.keys.values()]
     return tuple(sorted(views, key=lambda view: (view.app, view.name, view.id)))
 
 
-def _key(one: ApiKey) -> KeyView:
+def _key(key: ApiKey) -> KeyView:
     return KeyView(
-        one.id, one.name, one.app, one.scope, one.expires, one.revoked, one.store, one.databases
+        key.id, key.name, key.app, key.scope, key.expires, key.revoked, key.store, key.databases
     )
 
 
@@ -188,13 +188,14 @@ def replicated_elsewhere(state: NodeState, now: int, incarnation: str) -> bool:
     if record is None or state.config.peer in record.peers or record.phase == "quarantined":
         return False
     return (
-        len(health.healthy(Turn(state, now), [one.peer for one in record.joined])) >= record.wanted
+        len(health.healthy(Turn(state, now), [member.peer for member in record.joined]))
+        >= record.wanted
     )
 
 
 def replicas(state: NodeState) -> tuple[DatabaseView, ...]:
     """The databases with a replica on this node, sorted by internal name."""
-    views = [_database(one.record, one) for one in state.replicas.values()]
+    views = [_database(replica.record, replica) for replica in state.replicas.values()]
     return tuple(sorted(views, key=lambda view: view.internal))
 
 
@@ -205,7 +206,7 @@ def page(state: NodeState, prefix: str, cursor: str, limit: int) -> tuple[list[R
     records: list[Record] = []
     for label in labels:
         internal = DatabaseName.internal_of(*label.split("/"))
-        records += [state.records[one] for one in sorted(state.by_name[internal])]
+        records += [state.records[incarnation] for incarnation in sorted(state.by_name[internal])]
     return records, labels[-1] if more else ""
 
 
@@ -214,7 +215,7 @@ def names(
 ) -> tuple[tuple[str, ...], str]:
     """A :func:`page` of one application's names, without ``app/`` (R35)."""
     records, after = page(state, f"{app}/{prefix}", f"{app}/{cursor}", limit)
-    created = dict.fromkeys(one.creation.name for one in records)
+    created = dict.fromkeys(record.creation.name for record in records)
     return tuple(created), after.removeprefix(f"{app}/")
 
 

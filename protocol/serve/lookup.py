@@ -49,7 +49,7 @@ def may_be_behind(state: NodeState) -> bool:
 def begin(turn: Turn, query: DatabaseRequest | DescribeDatabase, internal: str) -> None:
     """A client that creates nothing has named a database that this node does not know."""
     state = turn.state
-    if sum(one.app == query.app for one in state.inquiries.values()) >= limits.INQUIRIES:
+    if sum(inquiry.app == query.app for inquiry in state.inquiries.values()) >= limits.INQUIRIES:
         turn.answer(
             query.request, "busy", f"{limits.INQUIRIES} unknown names are looked up already"
         )
@@ -66,16 +66,18 @@ def begin(turn: Turn, query: DatabaseRequest | DescribeDatabase, internal: str) 
 def on_timer(turn: Turn, token: str) -> None:
     """Repeat the request, or give up. A syncing node may not know yet how many nodes exist
     (P61)."""
-    state, one = turn.state, turn.state.inquiries[token]
+    state, inquiry = turn.state, turn.state.inquiries[token]
     few = len(epochs.live(turn, state.known)) < majority(len(state.known))
-    if turn.now >= one.deadline or (few and not state.syncing):
-        detail = f"this node knows no database {one.name!r}, but reaches too few nodes to be sure"
+    if turn.now >= inquiry.deadline or (few and not state.syncing):
+        detail = (
+            f"this node knows no database {inquiry.name!r}, but reaches too few nodes to be sure"
+        )
         turn.answer(_end(turn, token), "members-unheard", detail)
         return
     turn.after("inquiry", token, limits.INQUIRY_AGAIN)
     for peer in () if state.syncing else state.known:
-        if not one.answers.get(peer):
-            turn.send(peer, LookupRequest(token, one.internal))
+        if not inquiry.answers.get(peer):
+            turn.send(peer, LookupRequest(token, inquiry.internal))
 
 
 def on_request(turn: Turn, sender: Peer, message: LookupRequest) -> None:
@@ -92,24 +94,26 @@ def on_request(turn: Turn, sender: Peer, message: LookupRequest) -> None:
 
 def on_miss(turn: Turn, sender: Peer, message: LookupMiss) -> None:
     """A stored creation of which no node at all has a record has never begun."""
-    one, known = turn.state.inquiries.get(message.token), turn.state.known
-    if one is None:
+    inquiry, known = turn.state.inquiries.get(message.token), turn.state.known
+    if inquiry is None:
         return
-    one.answers[sender] = message.sure
-    answers = [one.answers[peer] for peer in known if peer in one.answers]
+    inquiry.answers[sender] = message.sure
+    answers = [inquiry.answers[peer] for peer in known if peer in inquiry.answers]
     if sum(answers) >= majority(len(known)) or len(answers) == len(known):
-        detail = f"there is no database {one.name!r}"
+        detail = f"there is no database {inquiry.name!r}"
         turn.answer(_end(turn, message.token), "no-such-database", detail)
 
 
 def found(turn: Turn, internal: str) -> list[int]:
     """A record of this name has arrived. The caller must retry the returned requests."""
-    tokens = [token for token, one in turn.state.inquiries.items() if one.internal == internal]
+    tokens = [
+        token for token, inquiry in turn.state.inquiries.items() if inquiry.internal == internal
+    ]
     waiting: list[int] = []
     for token in tokens if tokens and turn.state.living(internal) else ():
-        one, request = turn.state.inquiries[token], _end(turn, token)
-        if one.describes:
-            on_describe(turn, DescribeDatabase(turn.now, request, one.app, one.name))
+        ended, request = turn.state.inquiries[token], _end(turn, token)
+        if ended.describes:
+            on_describe(turn, DescribeDatabase(turn.now, request, ended.app, ended.name))
         else:
             waiting.append(request)
     return waiting

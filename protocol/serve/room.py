@@ -36,17 +36,17 @@ def wait(
         jitter = int(derived(state.entropy, "room", name, turn.now, size=4), 16)
         pause = limits.ROOM_POLL + jitter % limits.CREATION_RETRY
     for request in requests:
-        one = waits.get(request) or RoomWait(app, name, turn.now + state.config.room_deadline)
+        entry = waits.get(request) or RoomWait(app, name, turn.now + state.config.room_deadline)
         apps = [other.app for other in waits.values() if other.queued]
-        if expired(turn, one):
+        if expired(turn, entry):
             turn.answer(request, "max-databases", detail)
         elif request not in waits and full(apps, app, limits.ROOM_WAITING):
             turn.answer(request, "busy", f"{len(apps)} requests wait for a slot already: {detail}")
         else:
             if request not in waits:
                 turn.act(ExtendWake(app, name, detail[: limits.DETAIL]))
-            one.queued, one.detail, one.not_before = True, detail, turn.now + pause
-            waits[request] = one
+            entry.queued, entry.detail, entry.not_before = True, detail, turn.now + pause
+            waits[request] = entry
             if not state.timers.is_set("slot", ""):
                 turn.after("slot", "", limits.ROOM_POLL)
 
@@ -57,11 +57,11 @@ def take_waiters(turn: Turn, replica: Replica, detail: str) -> None:
     wait(turn, replica.record.creation.app, replica.record.creation.name, waiters, detail)
 
 
-def expired(turn: Turn, one: RoomWait) -> bool:
+def expired(turn: Turn, wait: RoomWait) -> bool:
     """Whether a request that gets no slot now is rejected. Waiting is useless if databases that
     never hibernate have all slots (R4)."""
     state = turn.state
-    if turn.now >= one.deadline:
+    if turn.now >= wait.deadline:
         return True
     limit = state.config.max_databases
     return sum(not state.replicas[key].sleeps_after(state.config) for key in state.awake) >= limit
@@ -70,6 +70,6 @@ def expired(turn: Turn, one: RoomWait) -> bool:
 def queue(state: NodeState) -> list[tuple[int, RoomWait]]:
     """The queued requests in order of arrival, beginning with the application that has the
     fewest."""
-    queued = [(request, one) for request, one in state.room_waits.items() if one.queued]
-    of_app = Counter(one.app for _, one in queued)
+    queued = [(request, wait) for request, wait in state.room_waits.items() if wait.queued]
+    of_app = Counter(wait.app for _, wait in queued)
     return sorted(queued, key=lambda entry: (of_app[entry[1].app], entry[1].deadline, entry[0]))

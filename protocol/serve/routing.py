@@ -136,7 +136,9 @@ def on_seek(turn: Turn, incarnation: str) -> None:
 
 def on_live(turn: Turn, peer: Peer) -> None:
     """A heartbeat of a member arrived. Clients may have waited for that."""
-    for incarnation in [one for one in turn.state.seeking if peer in turn.state.records[one].peers]:
+    for incarnation in [
+        sought for sought in turn.state.seeking if peer in turn.state.records[sought].peers
+    ]:
         record = turn.state.records[incarnation]
         if serves(turn, record):
             for request in end_wait(turn, incarnation):

@@ -86,7 +86,7 @@ class Catalog:
 
     def groups(self, *phases: Phase) -> list[Group]:
         """All groups, or those in one of these phases."""
-        return [one for key, one in self._groups.items() if not phases or key.phase in phases]
+        return [group for key, group in self._groups.items() if not phases or key.phase in phases]
 
     def put(self, record: Record) -> None:
         """Add a record, or replace its earlier version."""

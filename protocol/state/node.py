@@ -436,7 +436,7 @@ class NodeState:
     def spare(self, without: str = "") -> int:
         """Bytes for further replicas: what is free after the reserve, the headroom, the offers and
         the copies in progress. What was promised to the incarnation ``without`` is free."""
-        promised = {key: one.size for key, one in self.offered.items()}
+        promised = {key: offer.size for key, offer in self.offered.items()}
         for key in self.incomplete:
             if self.replicas[key].membership.joining:
                 promised[key] = self.replicas[key].membership.copy_size

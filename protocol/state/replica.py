@@ -396,7 +396,7 @@ class Replica:
         (P54). If there is only one other member, that one cannot lead once this one has a vote,
         so this one continues the copy that it has begun. A candidate beside two members has no
         vote, and cannot start without them."""
-        stamps, joining = [one.join for one in self.record.joined], self.membership.joining
+        stamps, joining = [member.join for member in self.record.joined], self.membership.joining
         begun = joining != 0 and joining in stamps and not self.membership.copied
         alone = len(self.record.members) == 1 or (begun and len(stamps) == 2)
         return self.membership.lost in ("missing", "damaged", "stale") and not alone

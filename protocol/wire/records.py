@@ -168,8 +168,10 @@ def join_bookmarks(left: tuple[Bookmark, ...], right: tuple[Bookmark, ...]) -> t
     limit the oldest deletions are forgotten, and only then the oldest bookmarks."""
     if left == right:
         return left
-    latest = {one.name: one for one in sorted((*left, *right))}.values()
-    kept = sorted(latest, key=lambda one: (one.generation > 0, one.change, one.name))
+    latest = {bookmark.name: bookmark for bookmark in sorted((*left, *right))}.values()
+    kept = sorted(
+        latest, key=lambda bookmark: (bookmark.generation > 0, bookmark.change, bookmark.name)
+    )
     return tuple(sorted(kept[-2 * limits.BOOKMARKS :]))
 
 
@@ -260,7 +262,11 @@ class Record:
     @property
     def bookmarked(self) -> dict[str, Position]:
         """The positions that retention has to keep, by their names."""
-        return {one.name: Position(*one[2:]) for one in self.bookmarks if one.generation}
+        return {
+            bookmark.name: Position(*bookmark[2:])
+            for bookmark in self.bookmarks
+            if bookmark.generation
+        }
 
     def member(self, peer: Peer) -> Member | None:
         return next((member for member in self.members if member.peer == peer), None)
@@ -269,7 +275,7 @@ class Record:
         return member.node_id(self.incarnation, self.generation.number)
 
     def receipt(self, key: str) -> Receipt | None:
-        return next((one for one in self.receipts if one.key == key), None)
+        return next((receipt for receipt in self.receipts if receipt.key == key), None)
 
     def counts(self, peer: Peer) -> bool:
         """Whether the peer counts for quorums. A candidate, with no Raft port yet, does not
@@ -279,12 +285,12 @@ class Record:
 
     def only(self, peer: Peer) -> bool:
         """Whether this peer is the only joined member. There may be a candidate beside it."""
-        return [one.peer for one in self.joined] == [peer]
+        return [member.peer for member in self.joined] == [peer]
 
     @property
     def joined(self) -> tuple[Member, ...]:
         """The members that count for quorums."""
-        return tuple([one for one in self.members if one.raft])
+        return tuple([member for member in self.members if member.raft])
 
     @property
     def wanted(self) -> int:
@@ -294,7 +300,9 @@ class Record:
     @property
     def membership(self) -> Membership:
         """The only part of the record that determines whether a member is missing or has moved."""
-        return self.wanted, tuple([(one.peer, one.host, one.raft) for one in self.members])
+        return self.wanted, tuple(
+            [(member.peer, member.host, member.raft) for member in self.members]
+        )
 
     @property
     def quorum(self) -> int:
@@ -364,7 +372,7 @@ def join(left: Record, right: Record) -> Record:
     assert left.incarnation == right.incarnation
     if left.version == right.version and (left.phase, left.seal) != (right.phase, right.seal):
         # Only a rolled-back store writes a version twice. All nodes must choose alike (P62).
-        left, right = sorted((left, right), key=lambda one: (one.phase, one.seal or ()))
+        left, right = sorted((left, right), key=lambda record: (record.phase, record.seal or ()))
     later = left if left.version >= right.version else right
     if left.version.generation == right.version.generation and "quarantined" in (
         left.phase,
@@ -456,4 +464,4 @@ class AppLimit:
 
 def join_limits(left: AppLimit, right: AppLimit) -> AppLimit:
     """The later version. The value breaks a tie, which only a rolled-back store can cause."""
-    return max(left, right, key=lambda one: (one.change, one.store, one.value))
+    return max(left, right, key=lambda setting: (setting.change, setting.store, setting.value))

@@ -93,7 +93,7 @@ def without_newer(value: Any, version: int) -> Any:
     defaults."""
     kind = cast("Any", type(value))
     if kind is tuple:
-        return tuple([without_newer(one, version) for one in value])
+        return tuple([without_newer(item, version) for item in value])
     if not attrs.has(kind) or newest_in(kind) <= version:
         return value
     fields = {name: without_newer(getattr(value, name), version) for name, _ in shape(kind)}
@@ -127,7 +127,7 @@ def spelled(kind: Any, done: dict[Any, str] | None = None) -> str:
         return str(getattr(kind, "__name__", kind))
     name = "union" if _alternatives(kind) else str(get_origin(kind))
     literal = get_origin(kind) is Literal
-    inside = (repr(one) if literal else spelled(one, done) for one in get_args(kind))
+    inside = (repr(argument) if literal else spelled(argument, done) for argument in get_args(kind))
     return f"{name}[{', '.join(inside)}]"
 
 
@@ -174,11 +174,14 @@ def _class_encoder(kind: Any) -> Encode:
 
 
 def _union_encoder(alternatives: tuple[Any, ...]) -> Encode | None:
-    if all(one in _PLAIN for one in alternatives):
+    if all(alternative in _PLAIN for alternative in alternatives):
         return None
-    assert all(attrs.has(one) for one in alternatives), f"{alternatives} cannot be told apart"
+    assert all(attrs.has(alternative) for alternative in alternatives), (
+        f"{alternatives} cannot be told apart"
+    )
     table = {
-        one: (position, cast("Encode", encoder(one))) for position, one in enumerate(alternatives)
+        alternative: (position, cast("Encode", encoder(alternative)))
+        for position, alternative in enumerate(alternatives)
     }
 
     def encode(value: Any) -> Any:
@@ -301,11 +304,11 @@ def _class_decoder(kind: Any) -> Decode:
 
 
 def _union_decoder(alternatives: tuple[Any, ...]) -> Decode:
-    if all(one in _PLAIN for one in alternatives):
+    if all(alternative in _PLAIN for alternative in alternatives):
         # Where a hint says int, Python also allows a bool.
         allowed = {*alternatives, bool} if int in alternatives else set(alternatives)
         return lambda v: v if type(v) in allowed else _fail(f"one of {alternatives}", v)
-    decoders = [decoder(one) for one in alternatives]
+    decoders = [decoder(alternative) for alternative in alternatives]
 
     def decode(value: Any) -> Any:
         position, fields = array(value, 2, "[which class, fields]")

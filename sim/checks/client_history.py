@@ -250,7 +250,11 @@ class History(Answers):
 
     @property
     def dropped_incarnations(self) -> set[str]:
-        return {one for one, former in self._former.items() if former.dropped_at is not None}
+        return {
+            incarnation
+            for incarnation, former in self._former.items()
+            if former.dropped_at is not None
+        }
 
     def dropping(self, incarnation: str) -> None:
         if incarnation not in self._former:
@@ -315,7 +319,7 @@ class History(Answers):
         """A new incarnation responds, so the old ones are dropped. None of them may have accepted
         writes long after its drop was reported as failed."""
         for incarnation, former in self._former.items():
-            written = max((one.written_at for one in former.tables.values()), default=-1)
+            written = max((table.written_at for table in former.tables.values()), default=-1)
             failed = former.failed_at
             if failed is not None and written > failed + DROP_GRACE:
                 what = f"{incarnation} was not dropped at {failed} µs, was written at {written}"

@@ -26,11 +26,11 @@ def directory(cluster: list[Machine]) -> bool:
         if machine.node is not None and machine.node.alive
     ]
     whole = {state.config.peer for state in states if state.whole}
-    fresh = {one.name for one in cluster if not one.lost_data} - whole
+    fresh = {machine.name for machine in cluster if not machine.lost_data} - whole
     while more := {
-        one.config.peer
-        for one in states
-        if one.config.peer not in whole and _can_finish_sync(one, whole, fresh)
+        state.config.peer
+        for state in states
+        if state.config.peer not in whole and _can_finish_sync(state, whole, fresh)
     }:
         whole |= more
     return any(state.syncing and not _can_finish_sync(state, whole, fresh) for state in states)
@@ -56,9 +56,11 @@ def replicas(world: World, cluster: list[Machine], internal: str) -> bool:
         for record in machine.node.engine.state.living(internal):
             original = {member.peer for member in record.creation.members if member.raft}
             left = sum(
-                _has(world, machines[one.peer], record.incarnation, one.peer in original)
-                and not (record.fenced and _has_forgotten(machines[one.peer], record.incarnation))
-                for one in record.joined
+                _has(world, machines[member.peer], record.incarnation, member.peer in original)
+                and not (
+                    record.fenced and _has_forgotten(machines[member.peer], record.incarnation)
+                )
+                for member in record.joined
             )
             if left < record.quorum:
                 return True

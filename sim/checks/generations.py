@@ -62,7 +62,7 @@ class _Order:
 
 
 def _majority(some: Collection[str], record: Record) -> bool:
-    return 2 * sum(one.peer in some for one in record.joined) > len(record.joined)
+    return 2 * sum(member.peer in some for member in record.joined) > len(record.joined)
 
 
 def _rows(writes: Writes, through: int) -> Rows:
@@ -92,13 +92,13 @@ class Generations:
 
     def lineage(self, incarnation: str, generation: int, begun: int) -> Lineage:
         """Of a generation that answers a query which began at ``begun`` (µs)."""
-        one = self._published.get((incarnation, generation))
-        if one is None:
+        published = self._published.get((incarnation, generation))
+        if published is None:
             return _CREATED
-        if one.replaced_at is not None and begun > one.replaced_at:
+        if published.replaced_at is not None and begun > published.replaced_at:
             what = f"generation {generation} of {incarnation} answers a query of {begun} µs"
-            raise Violation("H5", f"{what}, and was replaced at {one.replaced_at}")
-        return one.lineage
+            raise Violation("H5", f"{what}, and was replaced at {published.replaced_at}")
+        return published.lineage
 
     def before(self, machine: Site, record: Record, writes: int) -> Position:
         """The position before the last ``writes`` entries with rows, across generations."""
@@ -129,9 +129,9 @@ class Generations:
         return order.origin, responded
 
     def _writes(self, machine: Site, incarnation: str, generation: int) -> Writes:
-        one = self._published.get((incarnation, generation))
-        if one is not None and one.writes is not None:
-            return one.writes
+        published = self._published.get((incarnation, generation))
+        if published is not None and published.writes is not None:
+            return published.writes
         return machine.world.groups.ledger(incarnation, generation)
 
     def rows(self, machine: Site, origin: Origin) -> Rows | None:
@@ -139,10 +139,10 @@ class Generations:
         if not origin.history:
             return ()
         generation, index = origin.position
-        one = self._published.get((origin.history, generation))
-        if one is None or one.rows is None:
+        published = self._published.get((origin.history, generation))
+        if published is None or published.rows is None:
             return None
-        return one.rows + _rows(self._writes(machine, origin.history, generation), index)
+        return published.rows + _rows(self._writes(machine, origin.history, generation), index)
 
     # What nodes store, send and start.
 
@@ -176,7 +176,10 @@ class Generations:
         if record is None:
             return
         key = record.incarnation, record.generation.number
-        if any(one.start.incarnation == record.incarnation for one in machine.processes.values()):
+        if any(
+            process.start.incarnation == record.incarnation
+            for process in machine.processes.values()
+        ):
             if response.has_log:
                 raise Violation("H5", f"{machine.name} reports the end of a log that may grow")
         self._fenced[key].add(machine.name)
@@ -224,7 +227,9 @@ class Generations:
             self._end(machine, record.incarnation, end, complete=previous is not None)
         rows = self.rows(machine, generation.origin)
         lineage = previous.lineage if previous is not None else Lineage(1, rows or ())
-        keys = [one.key for one in record.receipts if one.generation == generation.number]
+        keys = [
+            receipt.key for receipt in record.receipts if receipt.generation == generation.number
+        ]
         if keys:
             lineage = Lineage(generation.number, rows or (), self._written(machine, record))
             self._ordered(record.incarnation, keys[0], generation)
@@ -277,27 +282,33 @@ class Generations:
     def _end(self, machine: Site, incarnation: str, end: LogEnd, *, complete: bool) -> None:
         """``complete``: the end has every committed write. That of a recovery need not."""
         key = incarnation, end.generation
-        one = self._published.get(key)
-        if one is None or one.end == end:  # an evicted successor repeats the end before it
+        published = self._published.get(key)
+        if (
+            published is None or published.end == end
+        ):  # an evicted successor repeats the end before it
             return
         ledger = machine.world.groups.ledger(*key)
-        one.writes = {index: rows for index, rows in ledger.items() if index <= end.index}
+        published.writes = {index: rows for index, rows in ledger.items() if index <= end.index}
         for site in machine.sites.values():
             history = site.disk.histories.get(incarnation)
             if history is not None and (tail := history.tails.get(end)) is not None:
-                one.writes = {at: rows for at, rows in one.writes.items() if at <= tail.after}
-                one.writes |= {at: rows for at, rows in tail.writes.items() if at > tail.after}
+                published.writes = {
+                    at: rows for at, rows in published.writes.items() if at <= tail.after
+                }
+                published.writes |= {
+                    at: rows for at, rows in tail.writes.items() if at > tail.after
+                }
         if complete:
-            one.end = end
+            published.end = end
             self._ended.append(key)
             self._complete(machine, key)
 
     def _complete(self, machine: Site, key: Key) -> None:
-        one = self._published[key]
+        published = self._published[key]
         for index, rows in machine.world.groups.ledger(*key).items():
-            if one.writes is not None and one.writes.get(index) != rows:
+            if published.writes is not None and published.writes.get(index) != rows:
                 what = f"{key[0]} has committed {list(rows)} at {Position(key[1], index)}"
-                raise Violation("H4", f"{what}, which its end {one.end} lacks")
+                raise Violation("H4", f"{what}, which its end {published.end} lacks")
 
     def rest(self, cluster: Collection[Site], records: Collection[str]) -> None:
         """No ended generation has committed anything since, and each restore can be undone."""
@@ -312,11 +323,15 @@ class Generations:
             if successor.lineage.first != key[1] + 1:
                 continue
             histories = [site.disk.histories.get(incarnation) for site in cluster]
-            found = [one.rows(end.position) for one in histories if one and one.holds(end.position)]
+            found = [
+                history.rows(end.position)
+                for history in histories
+                if history and history.holds(end.position)
+            ]
             expected = self.rows(machine, Origin(incarnation, end.position))
             evicted = any(
-                one.record.generation.evicted
-                for (whose, _), one in self._published.items()
+                published.record.generation.evicted
+                for (whose, _), published in self._published.items()
                 if whose == incarnation
             )
             if expected is not None and expected not in found and not evicted:

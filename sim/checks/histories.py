@@ -49,15 +49,15 @@ def check_forked(machine: Site, internal: str, origin: Origin) -> None:
     """When a fork is acknowledged, a majority of its members has the origin, or the bucket has."""
     rows = [wire.decode_row(row) for key, row in machine.disk.rows.items() if key[:7] == "record/"]
     found = [
-        one for one in rows if (one.creation.internal, one.creation.origin) == (internal, origin)
+        row for row in rows if (row.creation.internal, row.creation.origin) == (internal, origin)
     ]
     if not found:
         raise Violation("H6", f"{internal} is acknowledged as a fork of {origin}, and is none")
     record: Record = found[0]
-    disks = [machine.sites[one.peer] for one in record.creation.members]
+    disks = [machine.sites[member.peer] for member in record.creation.members]
     holders = sum(
-        one.lost_data or one.disk.history(record.incarnation).origin_rows(origin) is not None
-        for one in disks
+        site.lost_data or site.disk.history(record.incarnation).origin_rows(origin) is not None
+        for site in disks
     )
     if 2 * holders <= len(disks) and not record.generation.evicted:
         raise Violation("H6", f"{internal} is acknowledged, and {holders} members have its origin")
@@ -124,7 +124,11 @@ def _check_contents(world: World, place: str, incarnation: str, history: History
     for number, log in history.logs.items():
         ledger = world.groups.ledgers.get((incarnation, number), {})
         last = max(ledger, default=0)
-        ends = [one.end.index for one in history.chain.values() if one.end and one.end[0] == number]
+        ends = [
+            segment.end.index
+            for segment in history.chain.values()
+            if segment.end and segment.end[0] == number
+        ]
         for index in log.writes.keys() | ledger.keys():
             # A published generation commits the tail that it names.
             promoted = last < index <= max(ends, default=0)

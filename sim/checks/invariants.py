@@ -271,7 +271,7 @@ class Checks:
         self._named = {
             key: attempt for key, attempt in self._named.items() if key[0] != machine.name
         }
-        self._limits = {key: one for key, one in self._limits.items() if key[0] != machine.name}
+        self._limits = {key: limit for key, limit in self._limits.items() if key[0] != machine.name}
         self._revoked = {key for key in self._revoked if key[0] != machine.name}
         self.quorums.wiped(machine.peer)
         self.generations.wiped(machine)
@@ -285,14 +285,18 @@ class Checks:
         """Forget the creations that this machine coordinated. A rolled-back store may repeat its
         last attempts if no peer knew how far it had got (P62)."""
         self._creations = {
-            key: one for key, one in self._creations.items() if key[1].coordinator != machine.name
+            key: creation
+            for key, creation in self._creations.items()
+            if key[1].coordinator != machine.name
         }
         if machine.disk.rolled_back and (identity := machine.disk.rows.get("identity")):
             store, replicas = wire.decode_row(identity).store, machine.disk.directories
-            self._restored |= {(key, store) for key, one in replicas.items() if one.rolled_back}
+            self._restored |= {
+                (key, store) for key, replica in replicas.items() if replica.rolled_back
+            }
         own = _promises(machine, "identity")
         others = machine.sites.values()
-        witnesses = {one.peer for one in others if _promises(one, f"known/{machine.peer}") > own}
+        witnesses = {site.peer for site in others if _promises(site, f"known/{machine.peer}") > own}
         self.quorums.roll_back(machine.peer, witnesses)
 
     # Where processes begin and end.
@@ -401,16 +405,21 @@ class Checks:
         """At rest, all nodes of a cluster have the same directory, and each name has one
         living incarnation (P10, P15)."""
         nodes = {
-            one.name: one.node.engine.state
-            for one in cluster
-            if one.node is not None and one.node.alive
+            machine.name: machine.node.engine.state
+            for machine in cluster
+            if machine.node is not None and machine.node.alive
         }
-        self.generations.rest(cluster, {one for state in nodes.values() for one in state.records})
+        self.generations.rest(
+            cluster, {incarnation for state in nodes.values() for incarnation in state.records}
+        )
         roots: dict[bytes, list[str]] = {}
         for name, state in nodes.items():
             roots.setdefault(digest.root(state), []).append(name)
             for internal, living in state.by_name.items():
-                if sum(state.records[one].phase != "quarantined" for one in living) > 1:
+                if (
+                    sum(state.records[incarnation].phase != "quarantined" for incarnation in living)
+                    > 1
+                ):
                     raise Violation(
                         "P10",
                         f"{name} knows {len(living)} living incarnations of {internal}: {living}",
@@ -418,7 +427,7 @@ class Checks:
         if (
             len(
                 {
-                    tuple(sorted(state.keys.items(), key=lambda one: one[0]))
+                    tuple(sorted(state.keys.items(), key=lambda item: item[0]))
                     for state in nodes.values()
                 }
             )

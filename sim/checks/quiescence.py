@@ -44,7 +44,7 @@ def stay_asleep(world: World) -> bool:
 def none_hangs(world: World) -> bool:
     """Whether every start that a fault has made hang is over."""
     machines = world.machines.values()
-    return not any(one.hangs for machine in machines for one in machine.processes.values())
+    return not any(process.hangs for machine in machines for process in machine.processes.values())
 
 
 def uploaded(world: World) -> bool:
@@ -67,7 +67,7 @@ def waiting_for_sleepers(world: World) -> set[tuple[str, str]]:
         for incarnation, replica in state.replicas.items():
             if not replica.starting or replica.process.state != "starting" or replica.needs_copy:
                 continue
-            sleepers = [one.config.peer for one in states if _sleeps_intact(one, incarnation)]
+            sleepers = [state.config.peer for state in states if _sleeps_intact(state, incarnation)]
             if sleepers and enough([state.config.peer, *sleepers], replica.record):
                 found.add((state.config.peer, replica.record.creation.internal))
     return found
@@ -87,19 +87,25 @@ def quiet(world: World) -> bool:
     decommission in progress.
     """
     machines = world.machines.values()
-    if any(one.lost_data or one.halted for one in machines):
+    if any(machine.lost_data or machine.halted for machine in machines):
         return False
     for machine in machines:
         replica = machine.node.engine.state.replicas if machine.node is not None else {}
-        found = [machine.disk.directory(one) for one in replica]
-        if any(one is None or one.marker is None or not one.complete for one in found):
+        found = [machine.disk.directory(incarnation) for incarnation in replica]
+        if any(
+            directory is None or directory.marker is None or not directory.complete
+            for directory in found
+        ):
             return False
         if not machine.disk.synced():  # its latest decisions have not been sent yet
             return False
-    replica = [one for state in _states(list(machines)) for one in state.replicas.values()]
+    replica = [replica for state in _states(list(machines)) for replica in state.replicas.values()]
     left = any(
-        one.closing or one.following or one.membership.lost or one.membership.joining
-        for one in replica
+        incarnation.closing
+        or incarnation.following
+        or incarnation.membership.lost
+        or incarnation.membership.joining
+        for incarnation in replica
     )
     return settled(world) and not left and not _moving(_states(list(machines)))
 
@@ -148,7 +154,10 @@ def _settled(cluster: list[Machine]) -> bool:
 
 def _has_leaders(machine: Machine) -> bool:
     running = machine.processes.values()
-    return all(one.group is not None and one.group.leader_of(one) is not None for one in running)
+    return all(
+        process.group is not None and process.group.leader_of(process) is not None
+        for process in running
+    )
 
 
 def _sees_all_live(state: NodeState, now: int, names: frozenset[str]) -> bool:
@@ -198,7 +207,7 @@ def check_dropped(world: World, cluster: list[Machine]) -> None:
         known = (
             dropped & (state.records.keys() | state.replicas.keys()) if state is not None else ()
         )
-        running = {one.start.incarnation for one in machine.processes.values()}
+        running = {process.start.incarnation for process in machine.processes.values()}
         left = dropped & machine.disk.directories.keys()
         if state is not None:
             left -= state.orphans.keys()  # they go to the trash later

@@ -47,7 +47,7 @@ VALID_VETOES: Final = (
 def check_decision(node: str, decision: Decision) -> None:
     """Raise Violation for a decision that only a fault would justify."""
     why = decision.because
-    vetoed = decision.event == "sleep vetoed" and not any(one in why for one in VALID_VETOES)
+    vetoed = decision.event == "sleep vetoed" and not any(veto in why for veto in VALID_VETOES)
     late = decision.event == "offer released" and why == "no confirm came in time"
     if vetoed or late or decision.event in NEEDLESS:
         raise Violation(
@@ -60,8 +60,12 @@ def check_idle(node: str, output: Effects) -> None:
     """Raise Violation for any activity while all databases hibernate. Heartbeats are allowed, and
     so is storing what they report about a peer's store."""
     activity = [type(send.message).__name__ for send in output.sends]
-    activity += [type(one).__name__ for one in output.broadcasts if not isinstance(one, Heartbeat)]
-    activity += [type(one).__name__ for one in output.actions]
+    activity += [
+        type(message).__name__
+        for message in output.broadcasts
+        if not isinstance(message, Heartbeat)
+    ]
+    activity += [type(action).__name__ for action in output.actions]
     activity += [write.key for write in output.writes if not write.key.startswith("known/")]
     activity += [decision.event for decision in output.decisions]
     if activity:

@@ -131,7 +131,7 @@ class Quorums:
     def prepared_drop(self, peer: str, row: PreparedDrop) -> None:
         self._prepared[row.incarnation, row.epoch].add(peer)
         if (known := self._stored.get((peer, row.incarnation))) is not None:
-            members = tuple(one.peer for one in known.joined)
+            members = tuple(member.peer for member in known.joined)
             self._prepared_under[row.incarnation, row.epoch, members].add(peer)
 
     def record(self, peer: str, row: Record) -> None:
@@ -139,8 +139,8 @@ class Quorums:
         first = self._records.setdefault(row.incarnation, row)
         if row.stamp >= self._newest.get(row.incarnation, first).stamp:
             self._newest[row.incarnation] = row
-        for one in row.joined:
-            who = row.node_id(one)
+        for listed in row.joined:
+            who = row.node_id(listed)
             self._joined[who] = min(row.stamp.epoch, self._joined.get(who, row.stamp.epoch))
         if row.stamp.epoch:
             for member in row.joined:
@@ -195,9 +195,9 @@ class Quorums:
         given = self._promised[incarnation, epoch, me, record.generation.number]
         # A member that joins in this epoch had no vote when it was promised.
         voters = [
-            one.peer
-            for one in record.joined
-            if self._joined.get(record.node_id(one), epoch) != epoch
+            member.peer
+            for member in record.joined
+            if self._joined.get(record.node_id(member), epoch) != epoch
         ]
         if len(record.joined) > 1 and not _more_than_half(given, voters):
             raise Violation(
@@ -274,13 +274,16 @@ class Quorums:
         for peer in peers:
             # Of two machines with one peer id, the member is the one that the record names (P63).
             member = replica.record.member(peer)
-            sites = [one for one in machine.sites.values() if one.peer == peer]
+            sites = [candidate for candidate in machine.sites.values() if candidate.peer == peer]
             site = max(
-                sites, key=lambda one: member is not None and one.host.address == member.host
+                sites,
+                key=lambda candidate: member is not None and candidate.host.address == member.host,
             )
-            one = site.running(replica.internal)
+            process = site.running(replica.internal)
             behind = (
-                one is not None and one.group is not None and one.group.applied(one) < commit.index
+                process is not None
+                and process.group is not None
+                and process.group.applied(process) < commit.index
             )
             if peer not in voted or behind:
                 raise Violation(
@@ -291,7 +294,7 @@ class Quorums:
     def _not_syncing(self, _machine: Site, state: NodeState, answer: Any) -> None:
         """A syncing node promises nothing, and stores nothing that others count (P61)."""
         given = getattr(answer, "stance", "") == "denied" or any(
-            getattr(answer, one, False) for one in ("granted", "stored")
+            getattr(answer, field, False) for field in ("granted", "stored")
         )
         if state.syncing and given:
             raise Violation(

@@ -35,7 +35,7 @@ def check(world: World, quorums: Quorums) -> None:
         if not isinstance(history, History) or not history.forked:
             continue
         incarnation = history.forked
-        kept = {row for one in machines for row in one.disk.kept_aside.get(incarnation, ())}
+        kept = {row for other in machines for row in other.disk.kept_aside.get(incarnation, ())}
         for machine in machines:
             if (directory := machine.disk.directory(incarnation)) is not None:
                 if lost := {*history.acknowledged_values} - kept - {*directory.values}:

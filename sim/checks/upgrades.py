@@ -21,8 +21,8 @@ def durable(machine: Site, row: ClusterVersion) -> None:
     before = _stored(machine)
     if before is None or row.active <= before.active:
         return
-    stored = {name: _stored(one) for name, one in machine.sites.items()}
-    if any(one is not None and one.active >= row.active for one in stored.values()):
+    stored = {name: _stored(site) for name, site in machine.sites.items()}
+    if any(versions is not None and versions.active >= row.active for versions in stored.values()):
         return
     for name, theirs in stored.items():
         counted = f"known/{name}" in machine.disk.rows and not machine.sites[name].lost_data
@@ -34,11 +34,13 @@ def check(world: World) -> None:
     """When all faults are over, the running nodes of a cluster use one version, and an upgrade
     that was begun is finished, unless a known node does not speak the new version."""
     for cluster in world.clusters.values():
-        states = [one.node.engine.state for one in cluster if one.node and one.node.alive]
-        versions = {(one.versions.prepared, one.versions.active) for one in states}
-        able = {one.config.peer for one in states if one.versions.newest >= max(versions)[0]}
+        states = [
+            machine.node.engine.state for machine in cluster if machine.node and machine.node.alive
+        ]
+        versions = {(state.versions.prepared, state.versions.active) for state in states}
+        able = {state.config.peer for state in states if state.versions.newest >= max(versions)[0]}
         if len({active for _, active in versions}) > 1 or (
-            all(able.issuperset(one.known) for one in states)
+            all(able.issuperset(state.known) for state in states)
             and any(prepared != active for prepared, active in versions)
         ):
             raise Violation("P75", f"at the end, (prepared, active) are {sorted(versions)}")

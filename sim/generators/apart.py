@@ -56,12 +56,12 @@ def scenario(seed: int) -> Scenario:
             Traffic(
                 f"shop/d{number}",
                 FORMED + number * 5 * SECOND,
-                one,
+                node,
                 LASTS,
                 rng.choice((5, 8)) * SECOND,
                 writes=0.5,
             )
-            for number, one in enumerate((*others, *others))
+            for number, node in enumerate((*others, *others))
         ),
         faults=tuple(parted),
     )

@@ -86,9 +86,9 @@ def _step(rng: Random) -> Moment:
 
 def _cut(rng: Random, names: tuple[str, ...]) -> Fault:
     """Cut the link between two machines, while all others still reach both (P50)."""
-    one, other = rng.sample(names, 2)
+    first, other = rng.sample(names, 2)
     at, lasts = rng.choice((_step, _some_time))(rng), rng.choice((500, 4000, 12_000)) * MS
-    return Fault("partition", rng.choice(("both", "out")), at, one, lasts=lasts, source=other)
+    return Fault("partition", rng.choice(("both", "out")), at, first, lasts=lasts, source=other)
 
 
 def _change(rng: Random, names: tuple[str, ...], at: int) -> list[Fault]:

@@ -76,8 +76,8 @@ def _retirement(rng: Random, names: tuple[str, ...]) -> list[Fault]:
     at = _when(rng)
     dies = [Fault("crash", "machine", at, node=dead, back=None)] if rng.random() < 0.7 else []
     orders = [
-        Fault("retire", "node", at + rng.randrange(0, 15_000) * MS, node=one, source=dead)
-        for one in others
+        Fault("retire", "node", at + rng.randrange(0, 15_000) * MS, node=node, source=dead)
+        for node in others
     ]
     return dies + orders[: rng.choice((1, 1, 2))]
 

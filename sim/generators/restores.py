@@ -59,7 +59,7 @@ def scenario(seed: int) -> Scenario:
     clients.append(
         evolve(Traffic(DATABASE, 6 * SECOND, rng.choice(names), ENDS, every[1] * MS, 1, 0), **kind)
     )
-    forgets = any(one.verb in ("wipe", "rollback") for one in faults)
+    forgets = any(fault.verb in ("wipe", "rollback") for fault in faults)
     return Scenario(
         "restores are interrupted",
         seed=seed,
@@ -160,7 +160,8 @@ def _recovery(rng: Random, names: tuple[str, ...], replicas: int) -> list[Fault]
     faults = [Fault("crash", "machine", at, node, back=None) for node in dead]
     for attempt in (25, 40):
         faults += [
-            Fault("retire", "node", attempt * SECOND, rng.choice(left), source=one) for one in dead
+            Fault("retire", "node", attempt * SECOND, rng.choice(left), source=node)
+            for node in dead
         ]
         faults += [
             Fault("recover", "database", (attempt + 3) * SECOND, node, DATABASE)

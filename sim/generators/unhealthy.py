@@ -30,9 +30,11 @@ def scenario(seed: int) -> Scenario:
         health_interval=rng.choice((500, 1000, 3000)) * MILLISECOND,
         replace_after=rng.choice((0, 2, 5, 12)) * SECOND,
     )
-    faults = [one for _ in range(rng.choice((1, 2, 4))) for one in _episode(rng, machines.names)]
+    faults = [
+        fault for _ in range(rng.choice((1, 2, 4))) for fault in _episode(rng, machines.names)
+    ]
     kept = rng.choice((0.0, 0.3, 1.0))
-    faults += [one for one in base.faults if one.verb == "start" or rng.random() < kept]
+    faults += [fault for fault in base.faults if fault.verb == "start" or rng.random() < kept]
     return evolve(base, title=f"{base.title}; unhealthy", machines=machines, faults=tuple(faults))
 
 

@@ -24,7 +24,7 @@ def scenario(seed: int) -> Scenario:
         return at + rng.randrange(-1, 2) * rng.choice((2, 30, 1500)) * rng.randrange(MS)
 
     order = rng.sample(first, len(first))
-    faults = [Fault("install", "new", (6 + 2 * i) * SECOND, one) for i, one in enumerate(order)]
+    faults = [Fault("install", "new", (6 + 2 * i) * SECOND, name) for i, name in enumerate(order)]
     wiped = False
     for at in (20 * SECOND, 28 * SECOND):
         faults.append(Fault("finalize", "upgrade", at, rng.choice(first)))
@@ -43,7 +43,7 @@ def scenario(seed: int) -> Scenario:
             elif trouble == "join":
                 release = rng.choice(("old", "new", "later"))
                 faults.append(Fault("install", release, near(at), late, back=0))
-    faults += [Fault("install", "new", (36 + i) * SECOND, one) for i, one in enumerate(names)]
+    faults += [Fault("install", "new", (36 + i) * SECOND, name) for i, name in enumerate(names)]
     return Scenario(
         title=f"generated from seed {seed}: {len(first)} nodes are upgraded",
         seed=seed,

@@ -118,7 +118,7 @@ def run(given: argparse.Namespace, echo: Callable[[str], None]) -> int:
     found = needs.of(load)
     advice = list(needs.advice(load, found))
     if given.json:
-        cases = {name: asdict(one) for name, one in found.items()}
+        cases = {name: asdict(needs) for name, needs in found.items()}
         echo(json.dumps({"needs": cases, "advice": advice, "measured": MEASURED}, indent=2))
     else:
         echo("\n".join([*_table(load, found), "", *advice, "", textwrap.fill(MEASURED, 88)]))
@@ -135,27 +135,27 @@ def _table(load: Load, found: dict[str, Needs]) -> Iterator[str]:
         {
             "": name,
             "The busiest node": "",
-            "  memory": _bytes(one.memory_bytes),
-            "  cores": f"{one.cores:.2f} of {load.cores}",
-            "  disk": _bytes(one.disk_bytes),
-            "  awake replicas": f"{one.awake_replicas:,}",
-            "  all replicas": f"{one.replicas:,}",
+            "  memory": _bytes(needs.memory_bytes),
+            "  cores": f"{needs.cores:.2f} of {load.cores}",
+            "  disk": _bytes(needs.disk_bytes),
+            "  awake replicas": f"{needs.awake_replicas:,}",
+            "  all replicas": f"{needs.replicas:,}",
             "Clients": "",
-            "  wait for a wake, p50": _time(one.wake_p50_ms),
-            "  wait for a wake, p99": _time(one.wake_p99_ms),
-            "  wakes that were timed": f"{one.wakes:,}",
-            "  other queries, p50": _time(one.query_p50_ms),
-            "  other queries, p99": _time(one.query_p99_ms),
-            "  failed": f"{one.failed:,} of {one.queries:,}",
+            "  wait for a wake, p50": _time(needs.wake_p50_ms),
+            "  wait for a wake, p99": _time(needs.wake_p99_ms),
+            "  wakes that were timed": f"{needs.wakes:,}",
+            "  other queries, p50": _time(needs.query_p50_ms),
+            "  other queries, p99": _time(needs.query_p99_ms),
+            "  failed": f"{needs.failed:,} of {needs.queries:,}",
         }
-        for name, one in found.items()
+        for name, needs in found.items()
     ]
     for heading in columns[0]:
-        yield (f"{heading:26}" + "".join(f"{one[heading]:>20}" for one in columns)).rstrip()
+        yield (f"{heading:26}" + "".join(f"{column[heading]:>20}" for column in columns)).rstrip()
 
 
 def _bytes(count: int) -> str:
-    unit = next((one for one in ("GiB", "MiB") if count >= SIZE[one]), "KiB")
+    unit = next((unit for unit in ("GiB", "MiB") if count >= SIZE[unit]), "KiB")
     return f"{count / SIZE[unit]:,.{1 if unit == 'GiB' else 0}f} {unit}"
 
 

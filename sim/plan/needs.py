@@ -71,7 +71,7 @@ def of(load: Load) -> dict[str, Needs]:
         trial.lose_a_node()
         seen[DEAD] = trial.measure(60 * SECOND)
         trial.finish()
-    found = {name: _needs(load, one) for name, one in seen.items()}
+    found = {name: _needs(load, observed) for name, observed in seen.items()}
     if fits and load.nodes > load.replicas > 2:
         fewer = evolve(load, nodes=load.nodes - 1)
         found[REPLACED] = _needs(fewer, Trial(fewer).measure())
@@ -130,7 +130,7 @@ def advice(load: Load, found: dict[str, Needs]) -> Iterator[str]:
         yield "If a node dies, all databases stay available, but no other node can take its place."
     else:
         yield "If a node dies, all databases stay available, and the other nodes take its place."
-    awake = max(one.awake_replicas for one in found.values())
+    awake = max(needs.awake_replicas for needs in found.values())
     if awake > Config("").max_databases:
         yield f"Set database.max_databases to more than {awake}."
     if load.size >= MAX_SIZE:

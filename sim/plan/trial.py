@@ -96,9 +96,9 @@ class Trial:
             max_databases=load.databases,
             cores=load.cores,
         )
-        each = {name: settings(machines, name) for name in machines.names}
+        by_machine = {name: settings(machines, name) for name in machines.names}
         self._load = load
-        self._world = world = World(1, each, Checks(), keep_story=False)
+        self._world = world = World(1, by_machine, Checks(), keep_story=False)
         self._schedule = world.schedule
         self._rng = world.streams["workload"]
         self._running = list(world.machines.values())
@@ -124,7 +124,9 @@ class Trial:
         before = self._used()
         for _ in range(seconds):
             schedule.run(schedule.now + SECOND)
-            seen.processes = max(seen.processes, *(len(one.processes) for one in self._running))
+            seen.processes = max(
+                seen.processes, *(len(machine.processes) for machine in self._running)
+            )
         used = [now - then for now, then in zip(self._used(), before, strict=True)]
         seen.cores = max(used) / (seconds * SECOND)
         return seen
@@ -140,7 +142,7 @@ class Trial:
         self._schedule.run(self._schedule.now + timings.QUERY_TIMEOUT)
 
     def _used(self) -> list[float]:
-        return [one.host.cpu.used() for one in self._running if one.host.cpu]
+        return [machine.host.cpu.used() for machine in self._running if machine.host.cpu]
 
     def _plan_visit(self) -> None:
         if not self._over:
@@ -154,7 +156,7 @@ class Trial:
             return
         load, number = self._load, next(self._next)
         internal = DatabaseName.internal_of(preload.APP, f"d{number}")
-        awake = any(one.running(internal) for one in self._running)
+        awake = any(machine.running(internal) for machine in self._running)
         visit = number, self._send(number, writes=True, wakes=not awake)
         for after in range(load.visit, 0, -load.sleep_after // 2):
             self._schedule.after(after, self._use, number)

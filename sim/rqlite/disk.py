@@ -376,8 +376,8 @@ class Disk:
         """Copy everything that is synced."""
         return Backup(
             self.rows.copy(),
-            {name: one.copy() for name, one in self.directories.items()},
-            {name: one.copy() for name, one in self.histories.items()},
+            {name: directory.copy() for name, directory in self.directories.items()},
+            {name: history.copy() for name, history in self.histories.items()},
         )
 
     def restore(self, backup: Backup, whole: bool) -> None:
@@ -392,8 +392,10 @@ class Disk:
 
     def restore_directories(self, backup: Backup) -> None:
         """Put the replicas back as a snapshot of the file system does: with their old stamps."""
-        self.directories = {name: one.copy() for name, one in backup.directories.items()}
-        self.histories = {name: one.copy() for name, one in backup.histories.items()}
+        self.directories = {
+            name: directory.copy() for name, directory in backup.directories.items()
+        }
+        self.histories = {name: history.copy() for name, history in backup.histories.items()}
         self.rolled_back = True
         for directory in self.directories.values():
             directory.crash(self._rng)

@@ -124,9 +124,9 @@ class History:
         """The rows of an origin that was fetched, or with which a generation here begins."""
         if origin in self.origins:
             return self.origins[origin]
-        for one in self.chain.values():
-            if one.origin == origin and self.holds(one.start):
-                return self.rows(one.start)
+        for segment in self.chain.values():
+            if segment.origin == origin and self.holds(segment.start):
+                return self.rows(segment.start)
         return None
 
     def covers(self, other: History) -> bool:

@@ -60,17 +60,17 @@ class Groups:
     def ledger(self, incarnation: str, generation: int) -> Writes:
         return self.ledgers.setdefault((incarnation, generation), {})
 
-    def linked(self, one: Host, other: Host) -> bool:
+    def linked(self, own: Host, other: Host) -> bool:
         """Whether Raft's traffic passes. A real member behind a one-way firewall may still lead or
         follow for a while; here it cannot."""
-        return one is other or (self.connected(one, other) and not (one.firewall or other.firewall))
+        return own is other or (self.connected(own, other) and not (own.firewall or other.firewall))
 
-    def connected(self, one: Host, other: Host) -> bool:
+    def connected(self, own: Host, other: Host) -> bool:
         """Whether messages pass in both directions. A leader has no use for a follower that cannot
         answer."""
-        if not self.cut or one is other:
+        if not self.cut or own is other:
             return True
-        return (one.name, other.name) not in self.cut and (other.name, one.name) not in self.cut
+        return (own.name, other.name) not in self.cut and (other.name, own.name) not in self.cut
 
     def of(self, directory: Directory) -> Group | None:
         """The group to which the directory's Raft state belongs."""
@@ -139,24 +139,27 @@ class Group:
 
     # Who takes part.
 
-    def is_live(self, one: Member, other: Member) -> bool:
-        """Whether ``other`` takes part, as far as ``one`` can see: it runs, is not paused, and
+    def is_live(self, own: Member, other: Member) -> bool:
+        """Whether ``other`` takes part, as far as ``own`` can see: it runs, is not paused, and
         listens at the address of the configuration."""
         if not other.alive or other.paused or self._address(other) != other.address:
             return False
-        return one is other or self.groups.linked(one.host, other.host)
+        return own is other or self.groups.linked(own.host, other.host)
 
     def quorum(self, of: Member) -> list[Member]:
         """All members that ``of`` can reach, itself included, if they are a majority of the voters;
         else an empty list."""
         voters, cut, linked = self.voters, self.groups.cut, self.groups.linked
         reachable = [
-            one
-            for one in self.running.values()
-            if one.alive
-            and not one.paused
-            and voters.get(one.start.node_id) == one.address
-            and (not (cut or one.host.firewall or of.host.firewall) or linked(of.host, one.host))
+            member
+            for member in self.running.values()
+            if member.alive
+            and not member.paused
+            and voters.get(member.start.node_id) == member.address
+            and (
+                not (cut or member.host.firewall or of.host.firewall)
+                or linked(of.host, member.host)
+            )
         ]
         return reachable if 2 * len(reachable) > len(self.voters) else []
 
@@ -205,16 +208,16 @@ class Group:
             return False
         voters = {*self.voters, node_id} if joiner.start.votes else {*self.voters}
         reachable = {
-            one.start.node_id for one in self.running.values() if self.is_live(leader, one)
+            other.start.node_id for other in self.running.values() if self.is_live(leader, other)
         }
         if 2 * len(voters & {*reachable, node_id}) <= len(voters):
             return False
         if joiner.start.votes and node_id in self.copying:
             raise Violation("P51", f"{node_id} joins as a voter, but is a non-voter in its group")
         former = [
-            one
-            for one in self.voters
-            if one != node_id and one.rpartition(".")[0] == node_id.rpartition(".")[0]
+            voter
+            for voter in self.voters
+            if voter != node_id and voter.rpartition(".")[0] == node_id.rpartition(".")[0]
         ]
         if former:
             raise Violation("P51", f"{node_id} joins while {former[0]} is still a voter")
@@ -234,8 +237,8 @@ class Group:
     def remove(self, leader: Member, node_ids: tuple[str, ...]) -> bool:
         """The leader removes these voters from the configuration, one by one. Each removal needs a
         majority of the voters that are left."""
-        owners = {one.rpartition(".")[0] for one in node_ids}
-        for node_id in [one for one in self.copying if one.rpartition(".")[0] in owners]:
+        owners = {voter.rpartition(".")[0] for voter in node_ids}
+        for node_id in [voter for voter in self.copying if voter.rpartition(".")[0] in owners]:
             del self.copying[node_id]
         for node_id in node_ids:
             if (
@@ -247,9 +250,9 @@ class Group:
                 return False
             left = self.voters.keys() - {node_id}
             reachable = [
-                one
-                for one in self.running.values()
-                if one.start.node_id in left and self.is_live(leader, one)
+                member
+                for member in self.running.values()
+                if member.start.node_id in left and self.is_live(leader, member)
             ]
             if 2 * len(reachable) <= len(left):
                 return False
@@ -323,7 +326,9 @@ class Group:
             return
         if leader.stop_reason:  # it has got SIGTERM, and its node has said so
             return
-        followers = [one for one in self.quorum(leader) if one.known_leader == leader.start.node_id]
+        followers = [
+            other for other in self.quorum(leader) if other.known_leader == leader.start.node_id
+        ]
         if 2 * len(followers) > len(self.voters):
             what = f"{member.start.internal}, whose leader on {leader.host.name} has a majority"
             raise Violation("election", f"{member.host.name} starts an election for {what}")
@@ -334,19 +339,21 @@ class Group:
         if self.running.get(member.start.node_id) is not member or not member.candidate:
             return
         votes = self.voters.get(member.start.node_id) == member.address
-        reached = [one for one in self.running.values() if votes and self.is_live(member, one)]
+        reached = [
+            other for other in self.running.values() if votes and self.is_live(member, other)
+        ]
         electors = [
-            one
-            for one in reached
-            if one.start.node_id in self.voters and _log_length(one) <= _log_length(member)
+            other
+            for other in reached
+            if other.start.node_id in self.voters and _log_length(other) <= _log_length(member)
         ]
         if 2 * len(electors) > len(self.voters):
             self._elect(member, reached)
             return
         if self.leader in reached:
             self._lose_leader()
-        for one in reached:
-            one.log_leader("")
+        for follower in reached:
+            follower.log_leader("")
         self.disturbed()
 
     def _campaign(self, member: Member) -> None:
@@ -361,7 +368,7 @@ class Group:
         electors = self.quorum(member) if votes and self.is_live(member, member) else []
         if leader is not None and self.is_live(leader, leader):
             # Members that reach the leader do not vote.
-            electors = [one for one in electors if not self.is_live(one, leader)]
+            electors = [other for other in electors if not self.is_live(other, leader)]
         if 2 * len(electors) > len(self.voters):
             self._elect(max((member, *electors), key=_log_length), electors)
         else:
@@ -373,7 +380,7 @@ class Group:
         self.leader, leader.leader = leader, True
         self._elected_at = self._stable_since = leader.host.schedule.now
         self.index = max(self.index, leader.directory.index)
-        forgetful = any(one.directory.rolled_back for one in (leader, *electors))
+        forgetful = any(other.directory.rolled_back for other in (leader, *electors))
         if forgetful and len(leader.directory.values) < self._committed:
             tail = []
             self.past = leader.directory.past = self.past + 1
@@ -424,10 +431,10 @@ class Group:
             return  # committed with a later one
         done = self.tail.index(entry) + 1
         entries, self.tail[:done] = self.tail[:done], []
-        for index, one in enumerate(entries, self.index + 1):
-            leader.directory.commit(one, index)
+        for index, committed in enumerate(entries, self.index + 1):
+            leader.directory.commit(committed, index)
         self._advance(done)
-        others = [one for one in reachable if one is not leader]
+        others = [other for other in reachable if other is not leader]
         leader.host.rng.shuffle(others)
         for member in others[: len(self.voters) // 2]:
             self._catch_up(member)
@@ -496,7 +503,7 @@ def _rows(directory: Directory, entries: list[Entry]) -> tuple[Rows, ...]:
 def _overwrite(own: Directory, leader: Directory) -> None:
     """Cut a log back to where it agrees with that of a leader of another past."""
     pairs = enumerate(zip(own.values, leader.values, strict=False))
-    common = next((row for row, (one, other) in pairs if one != other), len(leader.values))
+    common = next((row for row, (value, other) in pairs if value != other), len(leader.values))
     if common < len(own.values):
         own.overwritten, own.values = True, own.values[:common]
         own.entries = own.entries[:common]

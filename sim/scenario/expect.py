@@ -149,8 +149,8 @@ class Expectations:
     def answered(self, expect: Expect) -> Finding:
         histories = self._histories(expect)
         answered, attempted = (
-            sum(one.answered for one in histories),
-            sum(one.attempted for one in histories),
+            sum(history.answered for history in histories),
+            sum(history.attempted for history in histories),
         )
         if expect.times == -1:
             return Finding(
@@ -162,9 +162,9 @@ class Expectations:
         return Finding(text, answered >= (expect.times or 0), f"{answered} of {attempted}")
 
     def stale(self, expect: Expect) -> Finding:
-        count = sum(one.stale for one in self._histories(expect))
+        count = sum(history.stale for history in self._histories(expect))
         if expect.within:
-            slowest = max((one.slowest_stale for one in self._histories(expect)), default=0)
+            slowest = max((history.slowest_stale for history in self._histories(expect)), default=0)
             text = (
                 f"at least {expect.times} queries{self._whose(expect)} were answered from "
                 f"sealed copies, each in {duration(expect.within)}"
@@ -183,7 +183,7 @@ class Expectations:
         return Finding(text, count >= (expect.times or 0), f"{count} were")
 
     def failed(self, expect: Expect) -> Finding:
-        failed = [one for history in self._histories(expect) for one in history.failed]
+        failed = [query for history in self._histories(expect) for query in history.failed]
         found = f"{len(failed)} were" + (
             f", the first: {failed[0][1].verdict} {failed[0][1].detail}" if failed else ""
         )
@@ -212,8 +212,8 @@ class Expectations:
     def max_wait(self, expect: Expect) -> Finding:
         histories = self._histories(expect)
         longest = max(
-            [one.slowest for one in histories]
-            + [ended - query.begun for one in histories for ended, query in one.failed],
+            [history.slowest for history in histories]
+            + [ended - query.begun for history in histories for ended, query in history.failed],
             default=0,
         )
         text = f"no client{self._whose(expect)} waited longer than {duration(expect.within)}"
@@ -222,9 +222,9 @@ class Expectations:
     def processes(self, expect: Expect) -> Finding:
         internal = internal_of(expect.database)
         count = sum(
-            internal in ("", one.start.internal)
+            internal in ("", process.start.internal)
             for machine in self._machines(expect)
-            for one in machine.processes.values()
+            for process in machine.processes.values()
         )
         at = f" at {duration(expect.at)}" if expect.at is not None else " at the end"
         held = count == expect.times
@@ -241,9 +241,20 @@ class Expectations:
 
     def files(self, expect: Expect) -> Finding:
         internal, machines = internal_of(expect.database), self._machines(expect)
-        engines = [one.node.engine for one in self.world.machines.values() if one.node is not None]
-        known = {one for engine in engines for one in engine.state.by_name.get(internal, ())}
-        count = sum(any(one.disk.has_files(each) for each in known) for one in machines)
+        engines = [
+            machine.node.engine
+            for machine in self.world.machines.values()
+            if machine.node is not None
+        ]
+        known = {
+            incarnation
+            for engine in engines
+            for incarnation in engine.state.by_name.get(internal, ())
+        }
+        count = sum(
+            any(machine.disk.has_files(incarnation) for incarnation in known)
+            for machine in machines
+        )
         at = f" at {duration(expect.at)}" if expect.at is not None else " at the end"
         text = f"{expect.times} disks have files{self._whose(expect)}{at}"
         return Finding(text, count == expect.times, "" if count == expect.times else f"{count} do")
@@ -252,8 +263,8 @@ class Expectations:
         internal = internal_of(expect.database)
         count = sum(
             n
-            for one in self._machines(expect)
-            for name, n in one.started.items()
+            for machine in self._machines(expect)
+            for name, n in machine.started.items()
             if internal in ("", name)
         )
         held = count == expect.times
@@ -282,13 +293,13 @@ class Expectations:
         at = f" at {duration(expect.at)}" if expect.at is not None else " at the end"
         machines = self._machines(expect)
         accepted = {
-            one.name: [worker.keys.get(digest, False) for worker in one.accepting]
-            for one in machines
+            machine.name: [worker.keys.get(digest, False) for worker in machine.accepting]
+            for machine in machines
         }
         other = [
             name
             for name, answers in accepted.items()
-            if not answers or any(one != wanted for one in answers)
+            if not answers or any(answer != wanted for answer in answers)
         ]
         text = f"every worker{self._whose(expect)} {expect.kind} the key {expect.text}{at}"
         return Finding(text, not other, f"not those of {', '.join(other)}" if other else "")

@@ -245,7 +245,9 @@ class Faults:
             self._after(fault.lasts, machine.resume_node)
             return
         if fault.target == "worker":
-            worker = next((one for one in machine.workers.values() if not one.paused), None)
+            worker = next(
+                (worker for worker in machine.workers.values() if not worker.paused), None
+            )
             self._note(machine, fault, event, "SIGSTOP" if worker else NO_TARGET)
             if worker is not None:
                 machine.hang_worker(worker)
@@ -400,8 +402,8 @@ class Faults:
         def change(direction: str) -> None:
             machine.host.firewall = cast("Any", direction)
             self._world.groups.disturbed()
-            for one in self._world.machines.values():
-                self._after(between(one.streams["health"], timings.RAFT_CHECK), one.check_raft)
+            for other in self._world.machines.values():
+                self._after(between(other.streams["health"], timings.RAFT_CHECK), other.check_raft)
 
         change(fault.target)
         self._until(machine, fault, lambda: change(""))

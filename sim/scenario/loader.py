@@ -395,16 +395,16 @@ def _scenario(root: yaml.Node) -> Scenario:
     if "nodes" in found:
         found["machines"] = found.pop("nodes")
     scenario = Scenario(**found)
-    for one in (*scenario.workload, *scenario.faults, *scenario.expect):
-        if one.node and one.node not in (
+    for item in (*scenario.workload, *scenario.faults, *scenario.expect):
+        if item.node and item.node not in (
             *scenario.machines.names,
-            *((ALL,) if isinstance(one, Fault) else ()),
+            *((ALL,) if isinstance(item, Fault) else ()),
         ):
             raise _Bad(
                 root,
-                f"no node is called {one.node!r}; there are {', '.join(scenario.machines.names)}",
+                f"no node is called {item.node!r}; there are {', '.join(scenario.machines.names)}",
             )
-    sources = tuple(one.source for one in scenario.faults if one.source)
+    sources = tuple(fault.source for fault in scenario.faults if fault.source)
     for name in (
         *scenario.machines.late,
         *filter(None, [scenario.machines.leader]),

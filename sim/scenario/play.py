@@ -124,11 +124,14 @@ TWIN: Final = "-twin"
 """Ends the name of a machine on which a second process runs under another machine's peer id."""
 
 
-def twin(one: Settings) -> Settings:
+def twin(current: Settings) -> Settings:
     """Another machine under the same identity, with an empty disk (P63)."""
-    host = f"{one.config.peer}{TWIN}"
+    host = f"{current.config.peer}{TWIN}"
     return evolve(
-        one, config=evolve(one.config, host=host, gateway=f"{host}:443"), founds=False, late=True
+        current,
+        config=evolve(current.config, host=host, gateway=f"{host}:443"),
+        founds=False,
+        late=True,
     )
 
 
@@ -378,9 +381,9 @@ def _check_liveness(world: World, checks: Checks, scenario: Scenario) -> None:
         for machine in cluster:
             checks.rest(machine, QUERY_TIMEOUT)
             running = [
-                one
-                for one in machine.processes.values()
-                if not data_loss.replicas(world, cluster, one.start.internal)
+                process
+                for process in machine.processes.values()
+                if not data_loss.replicas(world, cluster, process.start.internal)
             ]
             if timeout and running:
                 raise Violation(
@@ -404,7 +407,7 @@ def _await_uploads(world: World, machines: Machines) -> None:
     bound = 2 * UPLOAD_BACKOFF_MAX + 3 * machines.evict_after
     _run(world, world.schedule.now + bound, quiescence.uploaded)
     _run(world, world.schedule.now + SCAN_EVERY)
-    intact = not any(one.lost_data for one in world.machines.values())
+    intact = not any(machine.lost_data for machine in world.machines.values())
     if intact and not quiescence.uploaded(world):
         raise Violation("liveness", "the bucket responds, and uploads or evictions do not end")
     if lacks := histories.bucket_lacks(world):
@@ -477,14 +480,14 @@ def _check_voters(world: World, cluster: list[Machine], queried: set[str]) -> No
     Such a voter counts in every majority, and never votes."""
     for machine in quiescence.present(cluster):
         replica = machine.node.engine.state.replicas if machine.node is not None else {}
-        for one in replica.values():
-            directory = machine.disk.directory(one.incarnation)
+        for held in replica.values():
+            directory = machine.disk.directory(held.incarnation)
             group = None if directory is None else world.groups.of(directory)
-            if group is None or one.internal not in queried or one.record.phase != "hibernating":
+            if group is None or held.internal not in queried or held.record.phase != "hibernating":
                 continue
-            named = {one.record.node_id(member) for member in one.record.members}
+            named = {held.record.node_id(member) for member in held.record.members}
             if strays := group.voters.keys() - named:
-                what = f"{one.internal} has the voters {sorted(strays)}"
+                what = f"{held.internal} has the voters {sorted(strays)}"
                 raise Violation("P52", f"{what} beside {sorted(named)}")
 
 

@@ -43,7 +43,7 @@ def put(world: World, cluster: list[Machine], count: int) -> None:
 
 
 def _record(number: int, hosts: list[Machine]) -> Record:
-    members = tuple(Member(one.peer, one.name, one.host.port) for one in hosts)
+    members = tuple(Member(machine.peer, machine.name, machine.host.port) for machine in hosts)
     incarnation = incarnation_id(Dot(STORE, number + 1), "0" * 8)
     attempt = Attempt(1, hosts[0].peer)
     creation = Creation(incarnation, APP, f"d{number}", len(hosts), members, attempt)

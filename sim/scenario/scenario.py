@@ -287,7 +287,11 @@ class Scenario:
         """``lasts``, or just after the last event that the scenario names."""
         if self.lasts:
             return self.lasts
-        times = [max(one.at, one.until) for one in self.workload if isinstance(one.at, int)]
+        times = [
+            max(traffic.at, traffic.until)
+            for traffic in self.workload
+            if isinstance(traffic.at, int)
+        ]
         times += [
             fault.at + fault.lasts + (fault.back or 0)
             for fault in self.faults

@@ -21,13 +21,13 @@ class Workload:
         self.stopped = False
         self._traffic = traffic
         self._begun: set[Traffic] = set()
-        for one in traffic:
-            machine = world.machines[one.node or next(iter(world.machines))]
-            client = self._client(machine, one)
-            if isinstance(one.at, Moment):
-                self._await(machine, client, one, one.at)
+        for stream in traffic:
+            machine = world.machines[stream.node or next(iter(world.machines))]
+            client = self._client(machine, stream)
+            if isinstance(stream.at, Moment):
+                self._await(machine, client, stream, stream.at)
             else:
-                world.schedule.at(one.at, self._fire, client, one)
+                world.schedule.at(stream.at, self._fire, client, stream)
 
     def unfired(self) -> list[Traffic]:
         """The clients whose time or moment has not come."""

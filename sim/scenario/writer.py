@@ -77,8 +77,8 @@ def _flow(parts: dict[str, str]) -> str:
     return "{" + ", ".join(f"{key}: {value}" for key, value in parts.items()) + "}"
 
 
-def _traffic(one: Traffic) -> str:
-    parts = _changed(one)
+def _traffic(traffic: Traffic) -> str:
+    parts = _changed(traffic)
     return _flow(
         {
             key: _moment(value) if isinstance(value, Moment) else _scalar(key, value)
@@ -156,9 +156,9 @@ def dumps(scenario: Scenario) -> str:
             "nodes: " + _flow({key: _scalar(key, value) for key, value in changed.items()})
         )
     for key, items in (
-        ("workload", [_traffic(one) for one in scenario.workload]),
-        ("faults", [_fault(one) for one in scenario.faults]),
-        ("expect", [_expect(one) for one in scenario.expect]),
+        ("workload", [_traffic(traffic) for traffic in scenario.workload]),
+        ("faults", [_fault(fault) for fault in scenario.faults]),
+        ("expect", [_expect(expect) for expect in scenario.expect]),
     ):
         if items:
             lines += [f"{key}:", *(f"  - {item}" for item in items)]

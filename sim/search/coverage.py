@@ -25,7 +25,7 @@ def possible() -> frozenset[str]:
     """Every possible path, as far as the code shows it. A decision whose name is computed is known
     only once it was made."""
     return frozenset(
-        {transition(one) for chart in CHARTS for one in chart.transitions}
+        {transition(declared) for chart in CHARTS for declared in chart.transitions}
         | {f"input {kind.__name__}" for kind in Input.__args__}
         | {f"message {kind.__name__}" for kind in Message.__args__}
         | {fault(verb, target) for verb, targets in VERBS.items() for target in targets}

@@ -160,7 +160,7 @@ def _one_node_less(scenario: Scenario) -> Scenario | None:
     """The scenario without its last node, if nothing in it names that node."""
     machines = scenario.machines
     count = machines.count - 1
-    named = {one.node for one in (*scenario.faults, *scenario.workload, *scenario.expect)}
+    named = {item.node for item in (*scenario.faults, *scenario.workload, *scenario.expect)}
     named |= {name for fault in scenario.faults for name in (*fault.side, fault.source)} | {
         *machines.late,
         machines.leader,
@@ -181,11 +181,11 @@ def _plain(item: Fault | Traffic) -> list[Callable[[Any], Any]]:
         if getattr(item, field.name) != field.default
     ]
     if isinstance(item, Traffic) and item.every:
-        ways.insert(0, lambda one: evolve(one, every=0, until=0))
+        ways.insert(0, lambda original: evolve(original, every=0, until=0))
     return ways
 
 
 def _setting(name: str, value: object) -> Callable[[Any], Any]:
     if name in ("every", "until"):
-        return lambda one: evolve(one, every=0, until=0)  # they belong together
-    return lambda one: evolve(one, **{name: value})
+        return lambda original: evolve(original, every=0, until=0)  # they belong together
+    return lambda original: evolve(original, **{name: value})

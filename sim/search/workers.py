@@ -116,7 +116,7 @@ def run_all(
                     if waiting:
                         start()
                 yield verdict
-            for worker in [one for one in workers if not one.todo]:
+            for worker in [worker for worker in workers if not worker.todo]:
                 worker.pipe.close()
                 worker.process.join()
                 workers.remove(worker)

@@ -40,7 +40,7 @@ class Arrows:
 
     def _towards(self, sender: str, message: Message, receiver: str) -> list[Arrow]:
         equal = self._sent.get((sender, message), [])
-        return [one for one in equal if not one.to or receiver in one.to]
+        return [sent for sent in equal if not sent.to or receiver in sent.to]
 
     def shifts(self, nodes: list[str]) -> dict[str, int]:
         """The offset in µs to add to each node's times. Only messages sent and received exactly
@@ -64,10 +64,10 @@ class Arrows:
         """Note each arrival in its arrow. Yields those that have none, as :meth:`arrived` got
         them."""
         for (sender, message, receiver), times in self._arrived.items():
-            under_way = sorted(self._towards(sender, message, receiver), key=lambda one: one.at)
+            under_way = sorted(self._towards(sender, message, receiver), key=lambda sent: sent.at)
             ahead = shifts[receiver] - shifts[sender]
             for at in sorted(times):
-                if place := bisect_right(under_way, at + ahead, key=lambda one: one.at):
+                if place := bisect_right(under_way, at + ahead, key=lambda sent: sent.at):
                     under_way.pop(place - 1).arrived[receiver] = at
                 else:
                     yield at, sender, message, receiver

@@ -79,8 +79,14 @@ class Story:
             case _:
                 pass
         self._last[node] = at
-        for one in output.decisions:
-            parts = one.event, one.database, one.because, one.invariant, dict(one.fields)
+        for decision in output.decisions:
+            parts = (
+                decision.event,
+                decision.database,
+                decision.because,
+                decision.invariant,
+                dict(decision.fields),
+            )
             self.add(Row(at, node, "decision", *parts))
         for action in output.actions:
             if isinstance(action, Start):
@@ -91,7 +97,7 @@ class Story:
         for send in output.sends:
             self.spans.setdefault(send.to, [])
             receivers[send.message] += (send.to,)
-        for message, to in (*receivers.items(), *((one, ()) for one in output.broadcasts)):
+        for message, to in (*receivers.items(), *((message, ()) for message in output.broadcasts)):
             if not isinstance(message, Heartbeat):
                 arrow = Arrow(at, node, message, to)
                 self._entries.append(arrow)
@@ -137,11 +143,11 @@ class Story:
             self._message(at + shifts[receiver], sender, message, {receiver: "unknown"}, "arrives")
             for at, sender, message, receiver in self._arrows.match(shifts)
         ]
-        for one in self._entries:
-            if isinstance(one, Row):
-                rows.append(evolve(one, at=one.at + shifts[one.node]))
+        for entry in self._entries:
+            if isinstance(entry, Row):
+                rows.append(evolve(entry, at=entry.at + shifts[entry.node]))
             else:
-                rows += self._flight(one, shifts)
+                rows += self._flight(entry, shifts)
         for row in rows:
             row.database = self._names.get(row.database, row.database)
         return sorted(rows, key=lambda row: row.at)

@@ -221,7 +221,7 @@ class Hops:
             )
             return
         config = self._machine.settings.config
-        accepting = [one for one in member.accepting if config.fingerprint in one.trusted]
+        accepting = [worker for worker in member.accepting if config.fingerprint in worker.trusted]
         if not accepting:
             self._schedule.after(2 * at, self._worker.do, self._connect_failed, query, peers)
             return

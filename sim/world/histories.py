@@ -74,7 +74,7 @@ class Histories:
     def _flush(self, action: effects.Fetch) -> bool:
         """Members of an awake database archive what they have applied when it is requested."""
         machine, flushed = self._machine, False
-        for site in (machine, *(machine.sites[one] for one in action.sources)):
+        for site in (machine, *(machine.sites[source] for source in action.sources)):
             rqlited = site.running(action.internal)
             connected = machine.world.groups.connected(machine.host, site.host)
             if rqlited and rqlited.replayed and site.responds and connected and not site.disk.full:

@@ -252,5 +252,7 @@ class Machine(Site):
         if self.node is None or not self.node.alive or not self.node.booted:
             return "down"
         state = self.node.engine.state
-        living = [state.replicas.get(one) for one in state.by_name.get(internal, ())]
-        return next((one.state for one in living if one is not None), "absent")
+        living = [
+            state.replicas.get(incarnation) for incarnation in state.by_name.get(internal, ())
+        ]
+        return next((replica.state for replica in living if replica is not None), "absent")

@@ -93,18 +93,22 @@ class Network:
         """Send gossip to all others of the swarm."""
         ways = self._ways.get(sender.name)
         if ways is None:
-            others = [one for one in self._machines.values() if self._together(sender, one)]
-            ways = self._ways[sender.name] = tuple((sender.name, one.name) for one in others)
+            others = [
+                machine for machine in self._machines.values() if self._together(sender, machine)
+            ]
+            ways = self._ways[sender.name] = tuple(
+                (sender.name, machine.name) for machine in others
+            )
         if ways:
             data = wire.encode(message)
             for link in ways:
                 self._transmit(link, data, ordered=False)
 
     @staticmethod
-    def _together(one: Site | Endpoint, other: Endpoint) -> bool:
+    def _together(first: Site | Endpoint, other: Endpoint) -> bool:
         """Whether both have the same swarm key and different peer ids. A node ignores messages that
         carry its own signature (P63)."""
-        return one.settings.swarm == other.settings.swarm and one.peer != other.peer
+        return first.settings.swarm == other.settings.swarm and first.peer != other.peer
 
     def _transmit(self, link: Link, data: bytes, ordered: bool) -> None:
         if link in self._groups.cut:
@@ -142,16 +146,16 @@ class Network:
             if self._together(machine, other):
                 self._connect_soon(machine, other)
 
-    def _connect_soon(self, one: Endpoint, other: Endpoint) -> None:
-        self._schedule.after(between(self._rng, timings.CONNECT), self._connected, one, other)
+    def _connect_soon(self, first: Endpoint, other: Endpoint) -> None:
+        self._schedule.after(between(self._rng, timings.CONNECT), self._connected, first, other)
 
-    def _connected(self, one: Endpoint, other: Endpoint) -> None:
+    def _connected(self, first: Endpoint, other: Endpoint) -> None:
         cut = self._groups.cut
-        if (one.name, other.name) in cut or (other.name, one.name) in cut:
+        if (first.name, other.name) in cut or (other.name, first.name) in cut:
             return
-        nodes = (one.node, other.node)
+        nodes = (first.node, other.node)
         if all(node is not None and node.alive and node.booted for node in nodes):
-            for node, peer in zip(nodes, (other.peer, one.peer), strict=True):
+            for node, peer in zip(nodes, (other.peer, first.peer), strict=True):
                 assert node is not None
                 node.feed(PeerConnected, peer)
 
@@ -166,9 +170,9 @@ class Network:
         links = list(links)
         self._count(self._cuts, links, -1)
         machines = self._machines
-        for one, other in sorted({(min(link), max(link)) for link in links}):
-            if self._together(machines[one], machines[other]):
-                self._connect_soon(machines[one], machines[other])
+        for first, other in sorted({(min(link), max(link)) for link in links}):
+            if self._together(machines[first], machines[other]):
+                self._connect_soon(machines[first], machines[other])
 
     def hold(self, links: Iterable[Link]) -> None:
         """Delay the messages on these links until :meth:`release`. Holds nest."""
@@ -202,6 +206,6 @@ def links(side: tuple[str, ...], everybody: Iterable[str], direction: str) -> li
     """All links between ``side`` and the other machines: those ``out`` of it, ``in`` to it, or
     ``both``."""
     rest = [name for name in everybody if name not in side]
-    out = [(one, other) for one in side for other in rest]
-    back = [(other, one) for one in side for other in rest]
+    out = [(first, other) for first in side for other in rest]
+    back = [(other, first) for first in side for other in rest]
     return {"out": out, "in": back, "both": out + back}[direction]

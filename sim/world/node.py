@@ -123,7 +123,10 @@ class NodeProcess:
                 it for it in present if it.marker and (it.raft or it.incarnation not in members)
             ]
             if present or self.machine.lost_data:  # else there is nothing to find, or to miss
-                self.feed(inputs.DataFound, tuple((one.internal, one.incarnation) for one in found))
+                self.feed(
+                    inputs.DataFound,
+                    tuple((directory.internal, directory.incarnation) for directory in found),
+                )
             self._schedule.after(timings.HOUR, self._scan_data)
 
     def _pump(self) -> None:

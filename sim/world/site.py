@@ -219,7 +219,8 @@ class Site(ABC):
     def running(self, internal: str) -> Rqlited | None:
         """The rqlited of a database, whichever node process started it."""
         return next(
-            (one for one in self.processes.values() if one.start.internal == internal), None
+            (process for process in self.processes.values() if process.start.internal == internal),
+            None,
         )
 
     def database_of(self, what: Any) -> str:

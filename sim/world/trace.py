@@ -106,16 +106,16 @@ def first_divergence(left: Iterable[str], right: Iterable[str], context: int = 3
     """Show where two traces differ first: the last common lines, then the first different line of
     each. None when they are the same."""
     common: list[str] = []
-    for number, (one, other) in enumerate(zip_longest(left, right), 1):
-        if one != other:
+    for number, (own_line, other) in enumerate(zip_longest(left, right), 1):
+        if own_line != other:
             shown = [f"  {line}" for line in common[-context:]]
             ended = "(the trace ends here)"
-            first, second = (ended if line is None else line for line in (one, other))
+            first, second = (ended if line is None else line for line in (own_line, other))
             return "\n".join(
                 [f"the traces diverge at line {number}:", *shown, f"- {first}", f"+ {second}"]
             )
-        assert one is not None
-        common.append(one)
+        assert own_line is not None
+        common.append(own_line)
         if len(common) > context:
             del common[0]
     return None

@@ -39,7 +39,7 @@ def however_late(turn: Turn, sender: str, message: PrepareDrop) -> None:
 
 def ever_absent(turn: Turn, _asked: PromiseRound) -> set[str]:
     return turn.state.retired.union(
-        *(one.membership.absent for one in turn.state.replicas.values())
+        *(replica.membership.absent for replica in turn.state.replicas.values())
     )
 
 

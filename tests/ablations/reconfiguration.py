@@ -19,7 +19,7 @@ from tests.ablations.switches import TIMERS, always, never, nothing, replaced, w
 
 
 def oldest(responses: Collection[FenceResponse]) -> LogEnd | None:
-    return min((one.end for one in responses if one.end is not None), default=None)
+    return min((response.end for response in responses if response.end is not None), default=None)
 
 
 def any_member(_record: Record, peers: Collection[str], *_: object) -> bool:

@@ -335,7 +335,7 @@ def of_any_run(
 
 def later_phase(left: Record, right: Record) -> Record:
     joined = join(left, right)
-    return evolve(joined, phase=max(left, right, key=lambda one: one.version).phase)
+    return evolve(joined, phase=max(left, right, key=lambda record: record.version).phase)
 
 
 def one_underscore(name: ids.DatabaseName) -> str:

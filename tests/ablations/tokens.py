@@ -17,8 +17,8 @@ from tests.ablations.switches import always, handled_by, never, nothing, replace
 
 
 def read_only_own(turn: Turn, sender: Peer, message: TokenGenerationResponse) -> None:
-    one = turn.state.revocations.get(message.round)
-    ignored = one is not None and one.phase == "read" and sender != turn.me
+    revocation = turn.state.revocations.get(message.round)
+    ignored = revocation is not None and revocation.phase == "read" and sender != turn.me
     tokens.on_response(turn, sender, evolve(message, reserved=0) if ignored else message)
 
 

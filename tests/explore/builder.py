@@ -95,7 +95,7 @@ class Builder:
         table, passed = self.world.cache.messages, 0
         while True:
             outside = self.world.outsides[self.state.outside]
-            due = [one for one in outside.due if self.world.can(outside, one)]
+            due = [effect for effect in outside.due if self.world.can(outside, effect)]
             passed |= self.state.sent
             if self.state.sent:
                 number = (self.state.sent & -self.state.sent).bit_length() - 1

@@ -48,7 +48,7 @@ def chosen(names: Sequence[str], invariants: Sequence[str]) -> tuple[Story, ...]
             raise UnknownName(f"no story {name!r}: there are {', '.join(known)}")
     for invariant in invariants:
         if not ablations.of(invariant):
-            there = dict.fromkeys(one.invariant for one in ablations.ABLATIONS)
+            there = dict.fromkeys(ablation.invariant for ablation in ablations.ABLATIONS)
             raise UnknownName(
                 f"no guard of {invariant!r} can be switched off: there are those of "
                 f"{', '.join(there)}"
@@ -71,13 +71,13 @@ def explore(
         Whether an invariant was violated, and the lines of the report.
     """
     lines = [f"{story.name}: {story.title}"]
-    disabled = [one for invariant in invariants for one in ablations.of(invariant)]
+    disabled = [ablation for invariant in invariants for ablation in ablations.of(invariant)]
     lines += [f"  without {ablation}" for ablation in disabled]
     with ablations.without(*disabled):
-        for one in searches(story, depth, states, echo):
-            lines.append(f"  {_bounds(one.bounds)}: {_covered(one.found, depth)}")
-            if one.found.violation is not None:
-                lines += narration(one.world, one.start, one.found)
+        for searched in searches(story, depth, states, echo):
+            lines.append(f"  {_bounds(searched.bounds)}: {_covered(searched.found, depth)}")
+            if searched.found.violation is not None:
+                lines += narration(searched.world, searched.start, searched.found)
                 return True, lines
     return False, lines
 
@@ -103,16 +103,16 @@ def _bounds(bounds: Bounds) -> str:
         "direct": "direct writes",
     }
     parts = [
-        f"{getattr(bounds, one.name)} {words[one.name]}"
-        for one in fields(Bounds)
-        if one.name in words
+        f"{getattr(bounds, field.name)} {words[field.name]}"
+        for field in fields(Bounds)
+        if field.name in words
     ]
-    parts = [one for one in parts if not one.startswith("0 ")]
+    parts = [part for part in parts if not part.startswith("0 ")]
     if bounds.queries:
         parts.append("queries at " + ", ".join(f"p{node + 1}" for node in bounds.queries))
     if bounds.down:
         parts.append(", ".join(f"p{node + 1}" for node in bounds.down) + " down")
-    return "all orders and losses" + "".join(f", {one}" for one in parts)
+    return "all orders and losses" + "".join(f", {part}" for part in parts)
 
 
 def _covered(found: Found, depth: int) -> str:

@@ -57,8 +57,8 @@ def record_event(
                 raise Violation(
                     "P31", f"{me} commits the sleep of epoch {epoch} after a veto that it received"
                 )
-            for one, when, who in sorted(history.operations):
-                if (one, when) == (incarnation, epoch) and who != node:
+            for whose, when, who in sorted(history.operations):
+                if (whose, when) == (incarnation, epoch) and who != node:
                     raise Violation("P1", f"both {peers[who]} and {me} act under epoch {epoch}")
             history = history._replace(operations=history.operations | {(incarnation, epoch, node)})
         case "proposed":
@@ -88,7 +88,7 @@ def record_event(
                 )
         case "dropped":
             if (
-                any(one == incarnation for _, one in history.acknowledged)
+                any(whose == incarnation for _, whose in history.acknowledged)
                 and incarnation not in history.dropped | history.drop_requested
             ):
                 raise Violation(
@@ -124,7 +124,10 @@ def _published(history: History, me: str, event: Event, before: Group) -> None:
 
 def newest(history: History, incarnation: str) -> int:
     """The highest generation that any node has stored."""
-    return max((one.number for whose, one in history.successors if whose == incarnation), default=1)
+    return max(
+        (successor.number for whose, successor in history.successors if whose == incarnation),
+        default=1,
+    )
 
 
 def written(history: History, peer: str, group: Group) -> None:
@@ -142,10 +145,10 @@ def called_current(history: History, node: int, peers: tuple[str, ...], group: G
     """Check a sealed copy that this node has declared current (P35)."""
     # During a start the copy is the one that the start began with.
     has = group.applied[node] if group.rested[node] == AWAKE else group.rested[node]
-    for one, generation, log in history.wanted:
-        if one == node and group.generation < generation:
+    for reporter, generation, log in history.wanted:
+        if reporter == node and group.generation < generation:
             raise Violation("H5", f"{peers[node]} declares the copy of an ended generation current")
-        if one == node and group.generation == generation and has < log:
+        if reporter == node and group.generation == generation and has < log:
             raise Violation(
                 "P35",
                 f"{peers[node]} declares its copy current: it has {max(has, 0)} of {log} writes",

@@ -75,15 +75,15 @@ class NodeBefore(NamedTuple):
 
 def capture(state: NodeState) -> NodeBefore:
     replicas = {
-        one.incarnation: ReplicaBefore(
-            one.state,
-            one.vote,
-            one.epochs.promise.epoch,
-            one.closing,
-            one.sleep.round.epoch if one.sleep.round else 0,
-            bool(one.sleep.round and one.sleep.round.committed),
+        replica.incarnation: ReplicaBefore(
+            replica.state,
+            replica.vote,
+            replica.epochs.promise.epoch,
+            replica.closing,
+            replica.sleep.round.epoch if replica.sleep.round else 0,
+            bool(replica.sleep.round and replica.sleep.round.committed),
         )
-        for one in state.replicas.values()
+        for replica in state.replicas.values()
     }
     return NodeBefore(replicas, dict(state.records), _dropped(state))
 
@@ -117,9 +117,9 @@ def check_step(
         if old is not None and old.generation != record.generation:
             events.append(Event("published", incarnation, generation=record.generation))
         events += [
-            one._replace(generation=record.generation) for one in _written(old, record, state)
+            event._replace(generation=record.generation) for event in _written(old, record, state)
         ]
-    for response in [one.message for one in effects.sends if type(one.message) is FenceResponse]:
+    for response in [send.message for send in effects.sends if type(send.message) is FenceResponse]:
         generation = state.records[response.incarnation].generation
         events.append(Event("fenced", response.incarnation, generation=generation))
     for request in [
@@ -224,9 +224,9 @@ def _written(was: Record | None, record: Record, state: NodeState) -> list[Event
     events: list[Event] = [Event("wrote", incarnation, epoch)]
     stayed = was is not None and was.generation == record.generation
     left = [
-        one.peer
-        for one in (was.joined if was and stayed else ())
-        if record.member(one.peer) is None
+        member.peer
+        for member in (was.joined if was and stayed else ())
+        if record.member(member.peer) is None
     ]
     events += [Event("left", incarnation, epoch, name=peer) for peer in left]
     if record.phase == "active":

@@ -268,16 +268,16 @@ class _Plain:
             return tuple(value.rows())
         if isinstance(value, dict):
             return tuple(
-                sorted((key, self.of(one)) for key, one in cast("dict[Any, Any]", value).items())
+                sorted((key, self.of(item)) for key, item in cast("dict[Any, Any]", value).items())
             )
         if isinstance(value, set):
             return frozenset(cast("set[Any]", value))
         if isinstance(value, list):
-            return tuple(self.of(one) for one in cast("list[Any]", value))
+            return tuple(self.of(item) for item in cast("list[Any]", value))
         kind = cast("type[Any]", type(value))
         if attrs.has(kind) and kind.__hash__ is None:
             return tuple(
-                self._field(one.name, getattr(value, one.name)) for one in attrs.fields(kind)
+                self._field(field.name, getattr(value, field.name)) for field in attrs.fields(kind)
             )
         return value
 

@@ -187,7 +187,7 @@ def _changing(builder: Builder) -> Builder:
         for node in filter(partial(builder.world.up, builder.state), builder.nodes):
             builder.pass_due(node)
         begun = builder.settle(lambda _from, _to, message: not isinstance(message, Heartbeat))
-        if any(one.membership.change for one in builder.engine(0).state.replicas.values()):
+        if any(replica.membership.change for replica in builder.engine(0).state.replicas.values()):
             builder.late(begun)
             builder.drop(lambda _from, _to, message: isinstance(message, Heartbeat))
             return builder

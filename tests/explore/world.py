@@ -184,9 +184,9 @@ class World:
         if due.what != "ready":
             return True
         group = next(
-            one
-            for one in outside.groups
-            if one.incarnation == due.incarnation and one.runs[due.node]
+            other
+            for other in outside.groups
+            if other.incarnation == due.incarnation and other.runs[due.node]
         )
         return group.quorum and (due.joins or due.node in group.voters)
 
@@ -214,11 +214,13 @@ class World:
                 return self._crashed(state, used, node)
             case "query":
                 used = outside._replace(
-                    left=evolve(left, queries=tuple(one for one in left.queries if one != node))
+                    left=evolve(
+                        left, queries=tuple(other for other in left.queries if other != node)
+                    )
                 )
                 return self._queried(state, used, node)
             case "read":
-                reads = tuple(one for one in left.reads if one != node)
+                reads = tuple(other for other in left.reads if other != node)
                 return self._read(state, outside._replace(left=evolve(left, reads=reads)), node)
             case "direct":
                 groups = tuple(
@@ -319,7 +321,9 @@ class World:
                 return self._more(state, outside, node, step)
             case fx.Terminate(incarnation, run):
                 due = tuple(
-                    one for one in outside.due if (one.node, one.incarnation) != (node, incarnation)
+                    effect
+                    for effect in outside.due
+                    if (effect.node, effect.incarnation) != (node, incarnation)
                 )
                 return state, self._owe(
                     outside._replace(due=due), Due(node, "exit", incarnation, run)
@@ -371,7 +375,7 @@ class World:
 
     def _outcome(self, state: State, outside: Outside, due: Due, well: bool) -> State:
         node, incarnation, run = due.node, due.incarnation, due.run
-        outside = outside._replace(due=tuple(one for one in outside.due if one != due))
+        outside = outside._replace(due=tuple(effect for effect in outside.due if effect != due))
         group = self.group_at(outside, incarnation, node)
         given: ip.Input
         match due.what:
@@ -385,7 +389,7 @@ class World:
                 )
                 given = ip.ProcessReady(0, incarnation, run, *facts)
             case "bootstrap" if well:
-                ids = {self.peers.index(one.partition(".")[0]): one for one in due.voters}
+                ids = {self.peers.index(voter.partition(".")[0]): voter for voter in due.voters}
                 group = self.group(outside, incarnation, due.generation).bootstrap(node, ids)
                 given = ip.ProcessExited(0, incarnation, run, None, "bootstrapped")
             case "snapshot":
@@ -411,7 +415,7 @@ class World:
         """The node and its rqlited end at once. Messages that it had sent may still arrive."""
         was = self.cache.all[state.nodes[node]]
         groups = tuple(g.end(node, False) if g.runs[node] else g for g in outside.groups)
-        due = tuple(one for one in outside.due if one.node != node)
+        due = tuple(effect for effect in outside.due if effect.node != node)
         nodes = list(state.nodes)
         nodes[node] = self.cache.down(node, was.boots, was.rows)
         return State(
@@ -430,7 +434,7 @@ class World:
         outside = self.outsides[state.outside]
         nodes = list(state.nodes)
         nodes[node] = self.cache.down(node, self.cache.all[state.nodes[node]].boots, rows)
-        fenced = frozenset(one for one in outside.history.fenced if one[0] != node)
+        fenced = frozenset(entry for entry in outside.history.fenced if entry[0] != node)
         outside = outside._replace(history=outside.history._replace(fenced=fenced))
         return State(tuple(nodes), state.sent, self.number(outside))
 
@@ -475,7 +479,7 @@ class World:
                     node,
                     state.nodes[node],
                     ("used", incarnation),
-                    lambda now, one=incarnation: ip.Used(now, WORKER, one, 1, 0),
+                    lambda now, incarnation=incarnation: ip.Used(now, WORKER, incarnation, 1, 0),
                 )
                 state, outside = self._more(state, outside, node, step)
         return state, outside
@@ -483,20 +487,22 @@ class World:
     @staticmethod
     def _grouped(outside: Outside, group: Group) -> Outside:
         key = attrgetter("incarnation", "generation")
-        others = tuple(one for one in outside.groups if key(one) != key(group))
+        others = tuple(other for other in outside.groups if key(other) != key(group))
         return outside._replace(groups=tuple(sorted((*others, group), key=key)))
 
     def group(self, outside: Outside, incarnation: str, generation: int) -> Group:
-        for one in outside.groups:
-            if (one.incarnation, one.generation) == (incarnation, generation):
-                return one
+        for other in outside.groups:
+            if (other.incarnation, other.generation) == (incarnation, generation):
+                return other
         return Group.of(incarnation, len(self.peers), generation)
 
     def group_at(self, outside: Outside, incarnation: str, node: int) -> Group:
         """The newest group in which the node runs or has data."""
-        for one in reversed(outside.groups):
-            if one.incarnation == incarnation and (one.runs[node] or one.applied[node] != NOTHING):
-                return one
+        for group in reversed(outside.groups):
+            if group.incarnation == incarnation and (
+                group.runs[node] or group.applied[node] != NOTHING
+            ):
+                return group
         return self.group(outside, incarnation, 1)
 
     @staticmethod
