@@ -306,7 +306,9 @@ def _syncing(turn: Turn, down: list[Peer]) -> Iterator[Finding]:
         summary = f"Nothing is created or replaced while these nodes sync: {', '.join(others)}"
     else:
         return
-    empty = [peer for peer in others if not state.peers[peer].whole] + [turn.me] * (not state.whole)
+    empty = [peer for peer in others if not state.peers[peer].whole]
+    if not state.whole:
+        empty.append(turn.me)
     then = ""
     if len(state.known) == 1:
         then = "It has reached no other node: see discovery.bootstrap_peers."
@@ -451,7 +453,8 @@ def _lost_promises(turn: Turn) -> Iterator[Finding]:
         replica = state.replicas.get(incarnation)
         if replica is not None and not replica.needs_copy and not state.syncing:
             mute = tuple(peer for peer in observe.available(turn) if peer not in reported)
-            stuck += [replica.record] * quorum_lost(state, replica.record, mute)
+            if quorum_lost(state, replica.record, mute):
+                stuck.append(replica.record)
             fellows.update(peer for peer in mute if peer != turn.me and replica.record.counts(peer))
     if stuck:
         summary = f"{_have(len(stuck))} a majority of members that are retired or lost their stores"

@@ -437,7 +437,9 @@ class Faults:
         side = fault.side or (machine.name,)
         where = {"both": "to and from", "in": "to", "out": "from"}[fault.target]
         others = (fault.source,) if fault.source else self._world.machines
-        whose = f"{where} {', '.join(side)}" + f" (only with {fault.source})" * bool(fault.source)
+        whose = f"{where} {', '.join(side)}"
+        if fault.source:
+            whose += f" (only with {fault.source})"
         return links(side, others, fault.target), whose
 
     def partition(self, machine: Machine, fault: Fault) -> None:
