@@ -90,8 +90,8 @@ def quiet(world: World) -> bool:
     if any(machine.lost_data or machine.halted for machine in machines):
         return False
     for machine in machines:
-        replica = machine.node.engine.state.replicas if machine.node is not None else {}
-        found = [machine.disk.directory(incarnation) for incarnation in replica]
+        replicas = machine.node.engine.state.replicas if machine.node is not None else {}
+        found = [machine.disk.directory(incarnation) for incarnation in replicas]
         if any(
             directory is None or directory.marker is None or not directory.complete
             for directory in found
@@ -99,13 +99,13 @@ def quiet(world: World) -> bool:
             return False
         if not machine.disk.synced():  # its latest decisions have not been sent yet
             return False
-    replica = [replica for state in _states(list(machines)) for replica in state.replicas.values()]
+    replicas = [replica for state in _states(list(machines)) for replica in state.replicas.values()]
     left = any(
-        incarnation.closing
-        or incarnation.following
-        or incarnation.membership.lost
-        or incarnation.membership.joining
-        for incarnation in replica
+        replica.closing
+        or replica.following
+        or replica.membership.lost
+        or replica.membership.joining
+        for replica in replicas
     )
     return settled(world) and not left and not _moving(_states(list(machines)))
 

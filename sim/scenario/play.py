@@ -479,15 +479,19 @@ def _check_voters(world: World, cluster: list[Machine], queried: set[str]) -> No
     """A database that was awake after the faults has no voter that its record does not name (P52).
     Such a voter counts in every majority, and never votes."""
     for machine in quiescence.present(cluster):
-        replica = machine.node.engine.state.replicas if machine.node is not None else {}
-        for held in replica.values():
-            directory = machine.disk.directory(held.incarnation)
+        replicas = machine.node.engine.state.replicas if machine.node is not None else {}
+        for replica in replicas.values():
+            directory = machine.disk.directory(replica.incarnation)
             group = None if directory is None else world.groups.of(directory)
-            if group is None or held.internal not in queried or held.record.phase != "hibernating":
+            if (
+                group is None
+                or replica.internal not in queried
+                or replica.record.phase != "hibernating"
+            ):
                 continue
-            named = {held.record.node_id(member) for member in held.record.members}
+            named = {replica.record.node_id(member) for member in replica.record.members}
             if strays := group.voters.keys() - named:
-                what = f"{held.internal} has the voters {sorted(strays)}"
+                what = f"{replica.internal} has the voters {sorted(strays)}"
                 raise Violation("P52", f"{what} beside {sorted(named)}")
 
 
