@@ -21,8 +21,8 @@ from protocol.wire.records import Record
 from protocol.wire.versions import NEWEST
 
 PROMISES = ("promise/", "name/", "withdrawn/", "accepted/")
-"""Rows on which other nodes rely. A step that writes one raises the store's count of promises, by
-which peers notice a rollback (P62)."""
+"""The key prefixes of the rows on which other nodes rely. A step that writes such a row raises the
+store's count of promises, by which peers notice a rollback (P62)."""
 
 
 class Turn:
@@ -74,20 +74,22 @@ class Turn:
         )
 
     def _restrict(self, version: int) -> None:
-        """Send only what every node can read: no newer field, and no newer message (P75)."""
+        """Remove the fields and messages that are newer than ``version``, so that every node can
+        read what this step sends (P75)."""
         sends = [(send.to, codec.as_of(send.message, version)) for send in self.sends]
         self.sends = [Send(to, message) for to, message in sends if message is not None]
         broadcasts = [codec.as_of(message, version) for message in self.broadcasts]
         self.broadcasts = [message for message in broadcasts if message is not None]
 
-    # What is made durable.
+    # These methods collect the rows that the step makes durable.
 
     def write(self, key: str, row: Any) -> bytes:
         """Store a row under ``key``. Returns the stored bytes."""
         if key.startswith(PROMISES):
             self.promised = True
         if (version := self.state.versions.written) < NEWEST:
-            # Otherwise the previous release could not read this store after a rollback (P75).
+            # A newer row would keep the previous release from reading this store after the upgrade
+            # is rolled back (P75).
             assert codec.as_of(row, version) == row, f"{key} is newer than version {version}"
         data = codec.encode(row)
         self.writes.append(Write(key, data))
@@ -102,12 +104,12 @@ class Turn:
         self.writes.append(Write(key, None))
 
     def see(self, dot: Dot) -> None:
-        """Add a dot to the causal context, durably. Its row is written once, at the end of the
-        step: while a node joins, that row has thousands of gaps."""
+        """Add a dot to the causal context, durably. The context's row is written only once, at the
+        end of the step, because that row has thousands of gaps while a node joins."""
         if self.state.context.add(dot) and dot.store not in self.seen:
             self.seen += (dot.store,)
 
-    # Actions, messages and decisions.
+    # These methods collect the step's actions, messages and decisions.
 
     def act(self, action: Action) -> None:
         self.actions.append(action)
@@ -125,7 +127,7 @@ class Turn:
             self.sends.append(Send(to, message))
 
     def broadcast(self, message: Message) -> None:
-        """Send to every node, this one included."""
+        """Send a message to every node, including this one."""
         self.inbox.append(message)
         if len(self.state.known) > 1:
             self.broadcasts.append(message)
@@ -143,15 +145,15 @@ class Turn:
         /,
         **fields: str | int | float,
     ) -> None:
-        """Log a decision with its reason. The replica keeps it too, for operators who inspect
-        it."""
+        """Log a decision with its reason. The replica also keeps the decision, so that operators
+        can inspect it later."""
         name = replica.internal if replica is not None else str(fields.pop("database", ""))
         decision = Decision(event, name, because, invariant, tuple(fields.items()))
         self.decisions.append(decision)
         if replica is not None:
             replica.decisions.append(Decided(self.now, decision))
 
-    # State machines.
+    # These methods drive the state machines.
 
     def fire(self, chart: Chart, state: str, event: str, subject: object = None) -> str | None:
         """Send an event to a chart. Returns the new state, or None if no transition was taken."""
@@ -162,12 +164,13 @@ class Turn:
         return transition.target
 
     def advance(self, chart: Chart, state: str, event: str) -> str:
-        """The same for a chart without guards, where an unexpected event is a bug."""
+        """Send an event to a chart without guards, and return the new state. In such a chart, an
+        unexpected event is a bug."""
         target = self.fire(chart, state, event)
         assert target is not None, f"{chart.declaration.__name__}: no {event!r} in {state!r}"
         return target
 
-    # Timers.
+    # These methods set and cancel timers.
 
     def after(self, kind: str, key: str, delay: int) -> None:
         self.state.timers.set(kind, key, self.now + delay)

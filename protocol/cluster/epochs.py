@@ -22,24 +22,26 @@ from protocol.wire.messages import PromiseRequest, PromiseResponse, Purpose
 from protocol.wire.records import Record, enough
 
 REPAIR: Final = ("rebuild", "replace")
-"""Purposes of the Raft leader's node. If another member requested the same epoch, this node takes
-the next one at once while the other waits, so that they do not collide again."""
+"""The purposes for which the Raft leader's node requests an epoch. If another member has requested
+the same epoch, the leader's node takes the next one at once while the other member waits, so that
+they do not collide again."""
 
 
 def live(turn: Turn, peers: Iterable[Peer]) -> tuple[Peer, ...]:
-    """The live ones among ``peers``, sorted. This node is always live."""
+    """Return the live nodes among ``peers``, sorted. This node is always live."""
     return tuple(sorted([peer for peer in peers if liveness.is_live(turn, peer)]))
 
 
 def candidates(turn: Turn, peers: Iterable[Peer]) -> tuple[Peer, ...]:
-    """Who may coordinate, in order (P2): the eligible peers, or else all live ones."""
+    """Return the nodes that may coordinate, in order (P2). They are the eligible peers or, if there
+    are none, all live peers."""
     known = live(turn, peers)
     return tuple(peer for peer in known if liveness.eligible(turn, peer)) or known
 
 
 def present(replica: Replica) -> tuple[Peer, ...]:
-    """The joined members that have not reported a missing replica. If the others were waited for,
-    nobody would coordinate."""
+    """Return the joined members that have not reported a missing replica. A member without a
+    replica does not coordinate, so if it were waited for, nobody would."""
     return tuple(
         member.peer
         for member in replica.record.joined
@@ -48,8 +50,8 @@ def present(replica: Replica) -> tuple[Peer, ...]:
 
 
 def coordinator(turn: Turn, replica: Replica) -> Peer:
-    """The first candidate among the members, or this node if none is live. The search stops at the
-    first, because every sample of an idle database calls this."""
+    """Return the first candidate among the members, or this node if none is live. The search stops
+    at the first candidate, because every sample of an idle database calls this function."""
     known = live(turn, present(replica))
     return next(
         (peer for peer in known if liveness.eligible(turn, peer)), next(iter(known), turn.me)
@@ -57,15 +59,15 @@ def coordinator(turn: Turn, replica: Replica) -> Peer:
 
 
 def rank(turn: Turn, replica: Replica) -> int:
-    """How many candidates try before this node. Each candidate waits for those before it."""
+    """Return how many candidates try before this node. Each candidate waits for those before it."""
     ranked = candidates(turn, present(replica))
     return ranked.index(turn.me) if turn.me in ranked else len(ranked)
 
 
 def timeout(replica: Replica, usual: int = limits.PROMISE_WINDOW) -> int:
-    """How long to wait for the members (µs). It doubles each time that live members respond too
-    late. Otherwise, on a slow network, every response would be for an abandoned epoch, and the
-    retries would slow it further."""
+    """Return how long to wait for the members (µs). The time doubles whenever live members respond
+    too late. Otherwise, on a slow network, every response would be for an abandoned epoch, and the
+    retries would slow the network further."""
     return usual << min(replica.epochs.late_answers, limits.PROMISE_DOUBLES)
 
 
@@ -94,8 +96,8 @@ def request_epoch(
 
 
 def on_promise_request(turn: Turn, sender: Peer, message: PromiseRequest) -> None:
-    """Only members may hold epochs (P8). A syncing node promises nothing (P61), nor does one
-    without a replica (P54)."""
+    """Promise the requested epoch if possible, and respond. Only members may hold epochs (P8). A
+    syncing node promises nothing (P61), nor does a node without a replica (P54)."""
     replica = turn.state.replicas.get(message.incarnation)
     if turn.state.syncing:
         return
@@ -114,15 +116,17 @@ def on_promise_request(turn: Turn, sender: Peer, message: PromiseRequest) -> Non
 
 
 def _admits(replica: Replica, request: PromiseRequest) -> bool:
-    """A promise counts for one generation. The successor of a fenced one may be serving already,
-    perhaps on other members. So it is not dropped, and its members do not change (P66)."""
+    """Return whether the request fits this member's generation, since a promise counts for one
+    generation only. The successor of a fenced generation may be serving already, perhaps on other
+    members. So a fenced generation is not dropped, and its members do not change (P66)."""
     if request.stamp.generation > replica.record.generation.number:
         return False
     return request.purpose == "reconfigure" or not (replica.ended and replica.record.fenced)
 
 
 def abstain(turn: Turn, sender: Peer, message: PromiseRequest) -> None:
-    """This node has lost its store, so the others go on without it (P54)."""
+    """Respond that this node abstains because it has lost its store, so that the other members go
+    on without it (P54)."""
     own = replica_status.known(turn, message.incarnation)
     if own is None:
         replica_status.send(turn, sender, message.incarnation)
@@ -138,7 +142,8 @@ def on_promise_response(
     won: dict[Purpose, Callable[[Turn, Replica, PromiseRound], None]],
     lost: dict[Purpose, Callable[[Turn, Replica], None]],
 ) -> None:
-    """Count a response. With a majority, run the epoch's purpose, unless it was lost since (P5)."""
+    """Count a response. Once a majority has promised the epoch, run the operation for which it was
+    requested, unless the epoch has been lost meanwhile (P5)."""
     replica = turn.state.replicas.get(message.incarnation)
     if replica is None or not replica.record.counts(sender):
         return
@@ -176,9 +181,9 @@ def on_promise_response(
 
 
 def _lost(turn: Turn, replica: Replica, ballot: PromiseRound) -> bool:
-    """Whether no further response can win this epoch. If one node is dead and the other two request
-    the same epoch, they reject each other. Waiting for the third would time out both,
-    repeatedly."""
+    """Return whether no further response can win this epoch. If one node is dead and the other two
+    request the same epoch, they reject each other. If they waited for the third node, both would
+    time out again and again."""
     members = {member.peer for member in replica.record.joined}
     missing = members - ballot.statuses.keys()
     few = len(ballot.rejected) > len(members) - replica.record.quorum
@@ -186,20 +191,21 @@ def _lost(turn: Turn, replica: Replica, ballot: PromiseRound) -> bool:
 
 
 def _others_serve(replica: Replica, ballot: PromiseRound) -> bool:
-    """Whether the other members can make the change that the epoch is for. Most purposes need only
-    promises. A reconfiguration also needs a Raft quorum without the member in question (P51), and
-    without one that leaves."""
+    """Return whether the other members can make the change for which the epoch was requested. Most
+    purposes need only promises. A change of Raft's configuration also needs a Raft quorum without
+    the member that is being repaired (P51), and without a member that leaves."""
     if ballot.purpose not in REPAIR or len(replica.record.joined) == 1:
         return True
-    # The member in question is not ready: it has no process, or no data.
+    # The member that is being repaired is not ready, because it has no process or no data.
     ready = {peer for peer in ballot.granted if ballot.statuses[peer].ready}
-    if ballot.left is not None:  # one whose voter has left runs on until a list omits it
+    # A member whose voter has left keeps running until a list of members omits it.
+    if ballot.left is not None:
         ready.difference_update(voteless(replica))
     return enough(ready, ballot.left or replica.record)
 
 
 def voteless(replica: Replica) -> list[Peer]:
-    """The joined members that are not voters in the Raft configuration."""
+    """Return the joined members that are not voters in the Raft configuration."""
     voters, record = replica.process.voters, replica.record
     return [member.peer for member in record.joined if record.node_id(member) not in voters]
 

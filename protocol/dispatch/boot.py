@@ -59,8 +59,8 @@ from protocol.wire.versions import ClusterVersion
 
 
 def on_boot(turn: Turn, boot: Boot) -> None:
-    """Raises CodecError if a row cannot be read: the node does not guess what such a store
-    means."""
+    """Load the stored rows, and resume the replicas. Raises CodecError if a row cannot be read,
+    because the node does not guess what such a store means."""
     state = turn.state
     assert not state.store, "a process boots once"
     state.entropy = boot.entropy
@@ -99,7 +99,8 @@ def on_boot(turn: Turn, boot: Boot) -> None:
 
 
 def _load_identity(turn: Turn, found: list[Identity], founds: bool) -> None:
-    """Load or mint the store's identity. Another peer's row means a copied directory."""
+    """Load the store's identity, or create a new one. If the stored row names another peer, the
+    data directory was copied from that peer."""
     state = turn.state
     if found and found[0].peer == turn.me:
         own = found[0]
@@ -130,7 +131,8 @@ def _resume(turn: Turn, records: list[Record], loaded: dict[type, list[Any]]) ->
         member = record.member(turn.me)
         promise = promises.get(record.incarnation)
         if member is None or promise is None:
-            continue  # a member without a promise lost its store, and has nothing to resume (P54)
+            # A member without a promise has lost its store, and has nothing to resume (P54).
+            continue
         counts[record.phase] += 1
         directories.pop(record.incarnation, None)
         key = record.incarnation
@@ -165,7 +167,8 @@ def _resume(turn: Turn, records: list[Record], loaded: dict[type, list[Any]]) ->
         stale.keep_tail(turn, replica)
         _resume_one(turn, replica)
         origin.link(turn, replica)
-        dropping.note_promise(turn, replica)  # what an epoch was promised for is not stored
+        # The store does not say what an epoch was promised for, so it may have been a drop.
+        dropping.note_promise(turn, replica)
     for incarnation, stored in directories.items():
         counts["dropped"] += 1
         turn.act(RemoveReplica(stored.internal, incarnation))

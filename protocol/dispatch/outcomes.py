@@ -32,7 +32,8 @@ def _current(
     outcome: ProcessReady | ProcessExited | Probed | Snapshotted | ContentsRead | VotersRemoved,
 ) -> Replica | None:
     replica = turn.state.replicas.get(outcome.incarnation)
-    if replica is None or replica.process.state in ("none", "requesting"):  # that run has exited
+    # The replica has no process, so the run that the outcome names has exited.
+    if replica is None or replica.process.state in ("none", "requesting"):
         return None
     return replica if replica.process.run == outcome.run else None
 
@@ -70,7 +71,8 @@ def on_probed(turn: Turn, probed: Probed) -> None:
     ):
         return
     purpose = replica.process.probe[1]
-    replica.process.probe = (0, purpose)  # a repeated response must not vote twice
+    # Clear the token, so that a repeated response cannot make this member vote twice.
+    replica.process.probe = (0, purpose)
     elected = probed.ok and probed.leader and not replica.process.leader
     applied_before = replica.process.applied
     if probed.ok:
@@ -93,7 +95,8 @@ def on_probed(turn: Turn, probed: Probed) -> None:
             join.on_sample(turn, replica, probed, applied_before)
         case "rebuild" | "replace":
             change.on_probe(turn, replica, probed)
-            if replica.serving and not replica.closing:  # it has replaced an idle probe
+            # This probe may have replaced an idle probe, so it also counts as an idle sample.
+            if replica.serving and not replica.closing:
                 voting.on_idle_sample(turn, replica, probed)
         case "serve":
             if not probed.ok:
@@ -126,7 +129,8 @@ def on_removed(turn: Turn, removed: VotersRemoved) -> None:
 
 
 def on_exited(turn: Turn, exited: ProcessExited) -> None:
-    """An rqlited has exited, on request or not. What follows depends on the replica's state."""
+    """Handle the exit of an rqlited, whether it was requested or not. What follows depends on the
+    replica's state."""
     replica = _current(turn, exited)
     if replica is None:
         return
@@ -136,7 +140,8 @@ def on_exited(turn: Turn, exited: ProcessExited) -> None:
         bootstrap.on_written(turn, replica)
     elif exited.cause == "origin_missing":
         bootstrap.on_origin_missing(turn, replica)
-    sealed.revoke(turn, replica)  # it may have taken part in a write, even if it was never ready
+    # The process may have taken part in a write, even if it was never ready.
+    sealed.revoke(turn, replica)
     process.fire(turn, replica, "exited")
     replica.process.voters, replica.process.leader = (), False
     join.on_exit(turn, replica, exited, starting=starting)
@@ -167,7 +172,8 @@ def on_exited(turn: Turn, exited: ProcessExited) -> None:
 
 
 def _crashed(turn: Turn, replica: Replica, exited: ProcessExited, lived: int) -> None:
-    """Restart at once. If it keeps dying soon after its start, back off as after a failed start."""
+    """Restart a crashed rqlited at once. If it keeps dying soon after its start, back off as after
+    a failed start."""
     turn.decide("rqlited died", replica, f"{exited.cause}: {exited.detail}")
     replica.process.failures = replica.process.failures + 1 if lived < limits.YOUNG else 1
     fire(turn, replica, "exited")

@@ -63,9 +63,11 @@ def on_record(turn: Turn, sender: Peer, message: RecordUpdate) -> None:
         bootstrap.follow(turn, replica)
         requests.reroute_waiters(turn, replica)
         if message.record.version < record.version:
-            replica_status.send(turn, sender, record.incarnation)  # the sender is behind (P4)
+            # The sender's record is older than this node's, so send it the newer one (P4).
+            replica_status.send(turn, sender, record.incarnation)
         dropping.follow(turn, replica)
-        fence.follow(turn, replica)  # if that has aborted a drop
+        # Follow the fence again, in case the previous call has aborted a drop.
+        fence.follow(turn, replica)
         _follow(turn, replica, before or record)
         join.follow(turn, replica)
         schedule.update_state(turn, replica)
@@ -95,7 +97,8 @@ def _follow(turn: Turn, replica: Replica, before: Record) -> None:
         if replica.sleep.resting and record.version.epoch > replica.stopping:
             hibernation.end_rest(turn, replica)
     elif record.phase == "hibernating" and replica.starting:
-        # The sleep that this wake ends is no news. It may not end without this member.
+        # A record of the very sleep that this wake is ending is no news, and the wake may be unable
+        # to finish without this member.
         needed = before.version == record.version and join.may_start(turn, replica)
         useless = (replica.needs_copy and not needed) or replica.membership.lost == "unhealthy"
         behind = useless or Subject(turn, replica).nothing_newer_promised
@@ -116,8 +119,9 @@ def _follow(turn: Turn, replica: Replica, before: Record) -> None:
 
 
 def on_store_members(turn: Turn, sender: Peer, message: StoreMembers) -> None:
-    """Store a new list of members durably, then respond. Reject it if a newer epoch is promised, or
-    this one to another node. The promise itself does not change (P6)."""
+    """Store a new list of members durably, and then respond. The list is rejected if this member
+    has promised a newer epoch, or has promised the list's epoch to another node. The promise itself
+    does not change (P6)."""
     incarnation, epoch = message.record.incarnation, message.record.version.epoch
     replica = turn.state.replicas.get(incarnation)
     if replica is None or turn.state.syncing:
@@ -135,7 +139,8 @@ def on_store_members(turn: Turn, sender: Peer, message: StoreMembers) -> None:
 
 
 def on_status_request(turn: Turn, sender: Peer, message: ReplicaStatusRequest) -> None:
-    """Only a member with a replica sends this, so it is no longer absent."""
+    """Respond with this member's status. Only a member with a replica sends such a request, so the
+    sender no longer counts as absent."""
     replica = turn.state.replicas.get(message.incarnation)
     if replica is not None:
         observe.note_present(replica, sender)
@@ -143,19 +148,22 @@ def on_status_request(turn: Turn, sender: Peer, message: ReplicaStatusRequest) -
 
 
 def on_status(turn: Turn, sender: Peer, message: ReplicaStatus) -> None:
-    """Learn another member's record and status. If one sleeps and the other runs, the one that is
-    behind follows. Never respond with a status: two members would exchange them for ever."""
+    """Learn another member's record and status. If one of the two members sleeps and the other
+    runs, the member that is behind follows. This handler never responds with a status, because two
+    members would then exchange statuses for ever."""
     if message.record is not None:
         turn.learn(message.record)
     replica = turn.state.replicas.get(message.incarnation)
     if replica is None or sender == turn.me or replica.record.member(sender) is None:
         return
     if message.record is not None and message.record.generation != replica.record.generation:
-        return  # it describes a replica of another Raft group
+        # The status describes a replica of another Raft group.
+        return
     epochs.note_reported(replica, message.promised)
     if message.state == replica_status.ABSENT:
         voting.on_absent(turn, replica, sender)
-        wake.call_sleeper(turn, replica, sender, message.slept)  # it may still have a vote
+        # A member without a replica may still have a vote in Raft.
+        wake.call_sleeper(turn, replica, sender, message.slept)
         return
     observe.note_present(replica, sender)
     change.on_joined(turn, replica, sender, message.promised)
@@ -179,11 +187,13 @@ def on_status(turn: Turn, sender: Peer, message: ReplicaStatus) -> None:
 
 
 def leave(turn: Turn, replica: Replica) -> list[int]:
-    """The record has replaced this member. It lost its Raft vote before that, so its data is not
-    needed (P53). Returns the requests that waited for it."""
+    """Discard this replica, because the record has replaced this member. The member lost its Raft
+    vote before that, so its data is not needed (P53). Returns the requests that waited for the
+    replica."""
     waiters, replica.waiters = replica.waiters, []
     if replica.discard:
-        return waiters  # its process is ending already
+        # The replica's process is ending already.
+        return waiters
     because = f"since epoch {replica.record.stamp.epoch}, others are its members"
     turn.decide("replaced here", replica, because, "P53")
     endings.end_all(turn, replica)

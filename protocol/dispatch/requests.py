@@ -70,7 +70,7 @@ def on_request(turn: Turn, query: DatabaseRequest) -> None:
 
 
 def resume(turn: Turn, internal: str) -> None:
-    """The name exists now: retry the requests that wait for its creation."""
+    """Retry the requests that waited for the creation of this name, which exists now."""
     pending = requester.end_wait(turn, internal)
     if pending is not None:
         _retry(turn, pending.app, pending.name, pending.waiters)
@@ -86,7 +86,8 @@ def on_record(turn: Turn, record: Record) -> None:
 
 
 def on_dropped(turn: Turn, record: Record, waiters: list[int]) -> None:
-    """Clients that waited for this incarnation want the name, so retry their requests (R1)."""
+    """Retry the requests that waited for a dropped incarnation. Their clients want the name, and
+    not that particular incarnation (R1)."""
     retry(turn, record, waiters + routing.end_wait(turn, record.incarnation))
 
 
@@ -103,7 +104,7 @@ def _retry(turn: Turn, app: str, name: str, waiters: list[int]) -> None:
 
 def on_slot_poll(turn: Turn, _key: str) -> None:
     """Retry the first queued request that can proceed, and reject those that are overdue. The next
-    one follows in the same step, once this one's messages have taken its slot."""
+    request is retried in the same step, once the messages of the first have taken its slot."""
     full: dict[str, bool] = {}
     for request, wait in room.queue(turn.state):
         if not _blocked(turn, wait, full):
@@ -118,9 +119,10 @@ def on_slot_poll(turn: Turn, _key: str) -> None:
 
 
 def _blocked(turn: Turn, wait: RoomWait, full: dict[str, bool]) -> bool:
-    """Whether a queued request still needs a slot, and would get none. Another client may have
-    woken or created its database. If the CPU is the limit, it is not held back: admission control
-    rejects it. ``full`` caches the answer for each application."""
+    """Return whether a queued request still needs a slot, and would get none. It may need none any
+    more, because another client has woken or created its database. If the CPU is the limit, the
+    request is not held back, since admission control rejects it. ``full`` caches the result for
+    each application."""
     state, internal = turn.state, DatabaseName.internal_of(wait.app, wait.name)
     if state.living(internal):
         record = directory.chosen(state, internal)
@@ -142,15 +144,16 @@ def _blocked(turn: Turn, wait: RoomWait, full: dict[str, bool]) -> bool:
     elif turn.now < wait.not_before:
         return True
     if wait.app not in full:
-        queued = sum(other.waits for other in state.pending.values())  # these have no slot yet
+        # Creations that are still waiting have no slot yet, so they are counted as claims.
+        queued = sum(other.waits for other in state.pending.values())
         error = admission.start_error(turn, wait.app, claimed=queued)
         full[wait.app] = error is not None and error[0] == "max-databases"
     return full[wait.app]
 
 
 def _lost(replica: Replica) -> bool:
-    """Whether clients must be routed to other members: this one has lost its data (P54), or was
-    replaced and is about to delete it (P53)."""
+    """Return whether clients must be routed to other members, because this member has lost its data
+    (P54), or was replaced and is about to delete it (P53)."""
     return replica.discard or (replica.membership.lost != "" and len(replica.record.members) > 1)
 
 
@@ -163,8 +166,9 @@ def reroute_waiters(turn: Turn, replica: Replica) -> None:
 
 
 def bypass(turn: Turn, replica: Replica) -> None:
-    """Another member serves, while this one's start is slow, or it cannot reach the leader. Route
-    its clients there for as long as the polls for a quorum confirm that."""
+    """Route this member's clients to another member that serves, if the local start is slow or
+    cannot reach the leader. That continues for as long as the polls for a quorum confirm that the
+    other member serves."""
     slow = replica.starting and turn.now >= replica.process.woken_at + limits.QUORUM_POLL
     if slow and routing.serves(turn, replica.record):
         replica.gate.bypassed_until = turn.now + 2 * limits.QUORUM_POLL
@@ -204,7 +208,8 @@ def on_used(turn: Turn, report: Used) -> None:
 
 
 def on_gate_ack(turn: Turn, ack: GateAck) -> None:
-    """Only an acknowledgement of the current generation counts (P30)."""
+    """Record a worker's acknowledgement of the gate. Only an acknowledgement of the gate's current
+    generation counts (P30)."""
     replica = turn.state.replicas.get(ack.incarnation)
     if (
         replica is None

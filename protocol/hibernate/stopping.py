@@ -32,8 +32,9 @@ from protocol.wire.records import Seal, enough
 
 
 def commit(turn: Turn, replica: Replica, index: int, conflict: bool = False) -> None:
-    """Notify all members that they stop. ``index``: the Raft index of the seal; -1: unsealed.
-    ``conflict``: the replicas differ, and no majority agrees."""
+    """Notify all members that they must stop. ``index`` is the Raft index of the seal, or -1 if the
+    sleep is not sealed. ``conflict`` says that the replicas differ, and that no majority of them
+    agrees."""
     assert replica.sleep.round is not None
     replica.sleep.round.committed = True
     replica.sleep.round.index = index
@@ -46,7 +47,8 @@ def commit(turn: Turn, replica: Replica, index: int, conflict: bool = False) -> 
 
 
 def _note_comparison(turn: Turn, replica: Replica, message: SleepCommit) -> None:
-    """A difference is forgotten only when the replicas are found equal."""
+    """Remember the result of comparing the replicas. An earlier difference is forgotten only when
+    the replicas are found equal."""
     if message.index >= 0:
         replica.sleep.replayed, replica.sleep.conflict = False, ""
         observe.note_equal(replica)
@@ -60,7 +62,8 @@ def _note_comparison(turn: Turn, replica: Replica, message: SleepCommit) -> None
 
 
 def on_commit(turn: Turn, sender: Peer, message: SleepCommit) -> None:
-    """Stop only if this very process voted for the epoch, and has promised no higher one (P32)."""
+    """Stop rqlited, but only if this very process voted for the epoch and the member has promised
+    no higher epoch since (P32)."""
     replica = turn.state.replicas.get(message.incarnation)
     if replica is None or replica.membership.lost:
         replica_status.send(turn, sender, message.incarnation)
@@ -84,14 +87,14 @@ def on_commit(turn: Turn, sender: Peer, message: SleepCommit) -> None:
 
 
 def _serve_on(turn: Turn, replica: Replica, epoch: int) -> None:
-    """A client arrived between this member's vote and the commit. The others are stopping, and the
-    client needs them for a quorum, so wake them."""
+    """Wake the other members if a client arrived between this member's vote and the commit. They
+    are stopping, and the client needs them for a quorum."""
     if replica.serving and replica.process.state == "ready":
         wake.call(turn, replica, epoch)
 
 
 def _stops_window(turn: Turn, replica: Replica) -> int:
-    """How long a member may take from the commit to its exit, in µs."""
+    """Return how long a member may take from the commit to the exit of its rqlited, in µs."""
     snapshot = limits.SNAPSHOT_WINDOW + replica.process.size // limits.SLOWEST_COPY
     return snapshot + turn.state.config.stop_timeout + limits.STOP_MARGIN
 
@@ -134,11 +137,13 @@ def on_sleep_report(turn: Turn, sender: Peer, message: SleepReport) -> None:
         return
     replica.sleep.round.reports[sender] = message
     if replica.sleep.round.reports.keys() >= replica.sleep.round.votes.keys():
-        _conclude(turn, replica)  # a member that did not vote has nothing to stop, or is down
+        # The members that did not vote are not waited for: they have nothing to stop, or are down.
+        _conclude(turn, replica)
 
 
 def on_stops_deadline(turn: Turn, replica: Replica) -> None:
-    """If fewer than a majority have stopped, those that did start again (P33)."""
+    """Conclude the sleep if a majority has reported its stop. Otherwise the members that have
+    stopped start again (P33)."""
     assert replica.sleep.round is not None
     if enough(replica.sleep.round.reports, replica.record):
         _conclude(turn, replica)
@@ -149,9 +154,10 @@ def on_stops_deadline(turn: Turn, replica: Replica) -> None:
 
 
 def on_doubt(turn: Turn, replica: Replica) -> None:
-    """This member has stopped on a commit, but no record confirms the sleep: the coordinator died
-    or gave up. Request the others' status, and follow one that knows more. If none does, start,
-    because waking is always safe (P33)."""
+    """Handle a sleep that no record confirms, although this member has stopped on its commit. The
+    coordinator must have died or given up. The member requests the status of the others, and
+    follows any of them that knows more. If none does, the member starts, because waking is always
+    safe (P33)."""
     if not unrecorded(replica):
         return
     alone = len(replica.record.joined) == 1
@@ -178,8 +184,8 @@ def on_synced(turn: Turn) -> None:
 
 
 def record_rest(turn: Turn, replica: Replica, ballot: PromiseRound) -> None:
-    """After a restart, a majority has promised an epoch. If none of them runs the database, record
-    that it hibernates. The replicas were not compared, so there is no seal."""
+    """Record that the database hibernates, if none of the members that have promised this epoch
+    runs it. This happens after a restart. The replicas were not compared, so there is no seal."""
     runs = any(ballot.statuses[peer].state in replica_status.RUNNING for peer in ballot.granted)
     record = promises.next_record(turn, replica, ballot.epoch, "hibernating")
     if runs or record is None or not unrecorded(replica):
@@ -190,12 +196,13 @@ def record_rest(turn: Turn, replica: Replica, ballot: PromiseRound) -> None:
 
 
 def share_doubt(replica: Replica) -> None:
-    """Another member knows no record of this sleep either."""
+    """Note that another member knows no record of this sleep either."""
     replica.sleep.doubt = "shared" if replica.sleep.doubt else ""
 
 
 def unrecorded(replica: Replica) -> bool:
-    """This member stopped on a commit, but no record says that the database sleeps since then."""
+    """Return whether this member stopped on a commit, although no record says that the database has
+    slept since then."""
     asleep = replica.state == "hibernating" and replica.stopping != 0
     return asleep and not (
         replica.record.phase == "hibernating" and replica.record.version.epoch >= replica.stopping

@@ -35,15 +35,16 @@ from protocol.wire.messages import (
 from protocol.wire.records import enough
 
 OVERTAKEN: Final = "a newer epoch was promised while the gate was closing"
-"""Why a member gives up a sleep for which its vote would be void (P32)."""
+"""The reason that a member gives for abandoning a sleep in which its vote would be void (P32)."""
 COPYING: Final = "its copy is being made"
-"""Why a member that has just joined refuses a sleep."""
+"""The reason that a member gives for rejecting a sleep while it is still receiving its copy."""
 
 # --- idleness -------------------------------------------------------------------------------------
 
 
 def on_idle_timer(turn: Turn, replica: Replica) -> None:
-    """The gates do not see requests that go to rqlited directly, so read its counters."""
+    """Read rqlited's request counters, because the gates do not see requests that clients send to
+    rqlited directly."""
     process.probe(turn, replica, "idle")
 
 
@@ -74,7 +75,8 @@ def on_idle_sample(turn: Turn, replica: Replica, sample: Probed) -> None:
     if replica.state in ("active", "replacing"):
         gates.schedule_idle_check(turn, replica)
     elif replica.state == "idle":
-        # With a timeout of 0 (never), it is idle only because an operator wants a sleep (R4).
+        # A timeout of 0 means that the database never hibernates by itself. Such a database is idle
+        # only because an operator has requested a sleep (R4).
         timeout = replica.sleeps_after(turn.state.config)
         turn.after("idle", replica.incarnation, gates.idle_interval(timeout) or limits.PROBE_RETRY)
         if replica.sleep.round is None:
@@ -82,14 +84,17 @@ def on_idle_sample(turn: Turn, replica: Replica, sample: Probed) -> None:
 
 
 def _become_idle(turn: Turn, replica: Replica) -> bool:
-    """A repair that may be impossible must not keep an unused database awake for ever."""
+    """Try to make the replica idle, and return whether it became so. A pending repair is postponed
+    first, because a repair that may be impossible must not keep an unused database awake for
+    ever."""
     if fire(turn, replica, "postpone"):
         turn.decide("replacing postponed", replica, "no client uses the database")
     return fire(turn, replica, "quiet")
 
 
 def _long_unused(turn: Turn, replica: Replica) -> bool:
-    """Whether it was unused for long enough. With a timeout of 0, only on request (R4)."""
+    """Return whether the database has been unused for long enough to hibernate. With a timeout of
+    0, that is the case only if a sleep was requested (R4)."""
     requested = turn.now < replica.sleep.requested_until
     timeout = replica.sleeps_after(turn.state.config)
     if not requested and observe.copy_due(turn, replica):
@@ -106,7 +111,7 @@ def _send_idle(turn: Turn, replica: Replica, idle: bool) -> None:
 
 
 def used(turn: Turn, replica: Replica, because: str) -> None:
-    """The database is in use. If a sleep is being prepared, this member vetoes it."""
+    """Note that the database is in use. If a sleep is being prepared, this member vetoes it."""
     replica.sleep.last_used = turn.now
     if replica.following:
         stay(turn, replica, because)
@@ -124,8 +129,9 @@ def on_query(turn: Turn, replica: Replica) -> None:
 
 
 def on_idle_update(turn: Turn, sender: Peer, message: IdleUpdate) -> None:
-    """As the coordinator, request an epoch once all live members are idle. One that sends no update
-    may have lost its data, so request its status, once for each local idle sample."""
+    """As the coordinator, request an epoch once all live members are idle. A member that sends no
+    update may have lost its data, so the coordinator requests that member's status, once for each
+    of its own idle samples."""
     replica = turn.state.replicas.get(message.incarnation)
     if replica is None or replica.record.member(sender) is None or replica.membership.lost:
         replica_status.send(turn, sender, message.incarnation)
@@ -143,8 +149,8 @@ def on_idle_update(turn: Turn, sender: Peer, message: IdleUpdate) -> None:
 
 
 def on_absent(turn: Turn, replica: Replica, peer: Peer) -> None:
-    """``peer`` has no data. Continue without it: it may have been the coordinator, or the last
-    member that this one was waiting for."""
+    """Continue without ``peer``, which has reported that it has no data. That peer may have been
+    the coordinator, or the last member for which this node was waiting."""
     if peer not in replica.membership.absent:
         observe.note_absent(turn, replica, peer)
         turn.decide(
@@ -184,7 +190,8 @@ def on_proposal(turn: Turn, sender: Peer, message: SleepProposal) -> None:
         _refuse(turn, replica, sender, message.epoch, COPYING)
         return
     if replica is None or replica.membership.lost:
-        # Without data it has no clients and will not start. This is no veto and no vote (P54).
+        # A member without data has no clients and will not start. Its response therefore counts
+        # neither as a veto nor as a vote (P54).
         if message.incarnation in turn.state.records and not turn.state.syncing:
             turn.send(sender, SleepVote(message.incarnation, message.epoch, False, absent=True))
         return
@@ -202,8 +209,9 @@ def on_proposal(turn: Turn, sender: Peer, message: SleepProposal) -> None:
             wake.follow(turn, replica, f"{sender} runs it in epoch {message.epoch}")
         return
     if replica.following:
-        # The sleep that it follows is over. If it voted instead, and this round failed, it would
-        # serve on under a record that says "hibernating", and nobody would correct that (P33).
+        # The sleep that this member was following is over. If the member voted instead, and this
+        # round failed, it would go on serving under a record that says "hibernating", and nobody
+        # would correct that record (P33).
         promises.fence(turn, replica, message.epoch)
         stay(turn, replica, f"{sender} runs it in epoch {message.epoch}")
         _refuse(turn, replica, sender, message.epoch, OVERTAKEN)
@@ -255,7 +263,8 @@ def on_vote_sample(turn: Turn, replica: Replica, sample: Probed) -> None:
 
 def veto(turn: Turn, replica: Replica, because: str) -> None:
     """Reopen the gate and fence the epoch, so that a late commit cannot stop this member (P3, P32).
-    A veto is no use of the database, so the next try does not wait a whole timeout."""
+    A veto does not count as a use of the database, so the next attempt does not wait for a whole
+    timeout."""
     epoch, holder = replica.closing, replica.epochs.promise.holder
     hibernation.reset(turn, replica)
     promises.fence(turn, replica, epoch)
@@ -266,7 +275,8 @@ def veto(turn: Turn, replica: Replica, because: str) -> None:
 
 
 def _reopen(turn: Turn, replica: Replica, because: str) -> None:
-    """Veto although no client has come. The database is idle again only after the next check."""
+    """Veto the sleep although no client has arrived. The database becomes idle again only after the
+    next idle check."""
     veto(turn, replica, because)
     fire(turn, replica, "used")
 
@@ -301,7 +311,7 @@ def on_vote(turn: Turn, sender: Peer, message: SleepVote) -> None:
 def _consider_commit(turn: Turn, replica: Replica) -> None:
     """Request the seal once a majority has voted, including the Raft leader's node and every live
     member that has data (P31). A strong read proves that the leader still leads. If all members
-    have voted, its index becomes the seal's (P34)."""
+    have voted, the index of that read becomes the index of the seal (P34)."""
     sleep = replica.sleep.round
     assert sleep is not None
     live = set(epochs.live(turn, replica.record.peers))
@@ -313,10 +323,13 @@ def _consider_commit(turn: Turn, replica: Replica) -> None:
 
 
 def on_votes_deadline(turn: Turn, replica: Replica) -> None:
-    """Votes are missing (P31). If those members are down by now, the other votes suffice."""
+    """Handle a round whose votes have not all arrived in time (P31). If the members that have not
+    voted are down by now, the other votes suffice."""
     assert replica.sleep.round is not None
     if replica.sleep.round.index >= 0:
-        commit(turn, replica, -1)  # all have voted, but not all have applied what the leader has
+        # All members have voted, but not all have applied what the leader has, so the sleep is
+        # committed without a seal.
+        commit(turn, replica, -1)
         return
     if not replica.sleep.round.sealing:
         _consider_commit(turn, replica)
@@ -347,7 +360,7 @@ def on_abort(turn: Turn, sender: Peer, message: SleepAbort) -> None:
             replay_log(turn, replica, message.reason, outvoted=outvoted)
             return
         if message.odd:
-            # Stay awake: the replica that differs may have to be rebuilt.
+            # Keep the database awake, because the replica that differs may have to be rebuilt.
             replica.sleep.last_used = turn.now
         _reopen(turn, replica, message.reason)
     elif replica is None or message.epoch < replica.epochs.promise.epoch:
@@ -357,8 +370,8 @@ def on_abort(turn: Turn, sender: Peer, message: SleepAbort) -> None:
 
 
 def _overtaken(replica: Replica, epoch: int) -> bool:
-    """Whether the gate is still closed for this epoch, although a newer one is promised. Waiting
-    for the deadline would hold up the next sleep."""
+    """Return whether the gate is still closed for this epoch, although a newer epoch is promised.
+    Waiting for the gate's deadline would then hold up the next sleep."""
     return 0 < replica.closing == epoch < replica.epochs.promise.epoch
 
 
@@ -366,12 +379,13 @@ def _overtaken(replica: Replica, epoch: int) -> bool:
 
 
 def follow(turn: Turn, replica: Replica) -> None:
-    """The record says that the others hibernate. Drain the gate, so that no query is cut off (P30),
-    then stop (P33). If the process is already stopping, its exit decides what follows."""
+    """Follow the other members, which hibernate according to the record. This member drains its
+    gate, so that no query is cut off (P30), and then stops (P33). If its process is already
+    stopping, the exit of that process decides what follows."""
     if replica.process.state != "ready":
         return
     if replica.following != replica.record.version.epoch:
-        # If this member was about to vote on another proposal, that one is over.
+        # If this member was about to vote on another proposal, that proposal is over.
         hibernation.begin(turn, replica, "follow", replica.record.version.epoch)
         turn.cancel("idle", replica.incarnation)
         turn.after("drain", replica.incarnation, limits.DRAIN_WINDOW)
@@ -408,8 +422,8 @@ def stay(turn: Turn, replica: Replica, because: str) -> None:
 
 
 def commit(turn: Turn, replica: Replica, index: int, *, conflict: bool = False) -> None:
-    """Commit, unless this node has promised a newer epoch. Its own vote would then be void, and
-    nobody could record the sleep (P5, P32)."""
+    """Commit the sleep, unless this node has promised a newer epoch. The node's own vote would then
+    be void, and nobody could record the sleep (P5, P32)."""
     assert replica.sleep.round is not None
     if holds(replica, replica.sleep.round.epoch, turn.me):
         stopping.commit(turn, replica, index, conflict)

@@ -23,8 +23,8 @@ from protocol.wire.records import enough
 
 
 def request(turn: Turn, replica: Replica) -> None:
-    """Send a wake intent for a local client, unless this node has no room. The others would then
-    have woken for nobody."""
+    """Send a wake intent for a local client, unless this node has no room for the database. In that
+    case the other members would wake although the client could not be served here."""
     if not _refused(
         turn, replica, admission.request_error(turn, replica.record.creation.app, replica.waiters)
     ):
@@ -32,8 +32,8 @@ def request(turn: Turn, replica: Replica) -> None:
 
 
 def _refused(turn: Turn, replica: Replica, error: tuple[Shortage, str] | None) -> bool:
-    """Whether ``error`` keeps this node from starting the database now. If so, its clients wait for
-    a slot, or are rejected."""
+    """Return whether ``error`` keeps this node from starting the database now. If it does, the
+    database's clients either wait for a slot or are rejected."""
     if error is None or replica.process.state != "none":
         return False
     turn.decide("wake refused", replica, error[1])
@@ -61,8 +61,9 @@ def on_intent(turn: Turn, sender: Peer, message: WakeIntent) -> None:
         )
         replica_status.send(turn, sender, message.incarnation)
         return
-    # A member has checked for room before it sent this. If each of the others decided again, they
-    # would start different databases, and few of these would get a quorum.
+    # If the sender is a member, it has checked for room before it sent the intent. If each of the
+    # other members decided again, they would start different databases, and few of those would get
+    # a quorum.
     if replica.sleep.wake_pending or (
         replica.record.member(sender) is None
         and _refused(
@@ -82,34 +83,39 @@ def on_intent(turn: Turn, sender: Peer, message: WakeIntent) -> None:
 
 
 def follow(turn: Turn, replica: Replica, because: str) -> None:
-    """This member's sleep is over, or was never recorded: start as if an intent had come (P33)."""
+    """Start this member as if a wake intent had arrived, because its sleep is over or was never
+    recorded (P33)."""
     if not replica.sleep.wake_pending:
         turn.decide("started after the others", replica, because, "P33")
         _end_sleep(turn, replica)
 
 
 def _end_sleep(turn: Turn, replica: Replica) -> None:
-    sealed.recover(turn, replica)  # while its promise still shows that nothing has run since
-    # Before its node restarted, it may have stopped for a sleep that the record does not name.
+    # Recover the seal first, while the promise still shows that nothing has run since the sleep.
+    sealed.recover(turn, replica)
+    # Before this node restarted, the member may have stopped for a sleep that the record does not
+    # name.
     before = replica.epochs.promise.epoch if replica.sleep.resting else 0
     promises.fence(turn, replica, max(replica.sleep_epoch, before) + 1)
-    # Its epoch is fenced, so a report of it can no longer be recorded.
+    # The sleep's epoch is now fenced, so this node can no longer record that sleep.
     hibernation.end_round(turn, replica)
     if not fire(turn, replica, "wake"):
-        replica.sleep.wake_pending = True  # after SIGTERM: the start follows the observed exit
+        # SIGTERM has been sent already, so the start has to wait until the exit is observed.
+        replica.sleep.wake_pending = True
         process.kill_soon(turn, replica)
 
 
 def insist(turn: Turn, replica: Replica) -> None:
-    """This member runs, and has promised an epoch above the recorded sleep, so it does not follow.
-    Wake the others, and have the record corrected (P33)."""
+    """Wake the other members, and have the record corrected (P33). This member is running and has
+    promised an epoch above that of the recorded sleep, so it does not follow them."""
     call(turn, replica, replica.record.version.epoch)
     if replica.serving:
         _activate_soon(turn, replica)
 
 
 def call(turn: Turn, replica: Replica, epoch: int) -> None:
-    """Send the others a wake intent: this member serves on, and they may stop in that epoch."""
+    """Send the other members a wake intent, because they may stop in ``epoch`` while this member
+    goes on serving."""
     turn.decide("wake intent sent", replica, f"they have slept since epoch {epoch}", "P33")
     for peer in replica.record.peers:
         if peer != turn.me:
@@ -125,9 +131,10 @@ def call_sleeper(turn: Turn, replica: Replica, peer: Peer, slept: int) -> None:
 
 
 def _futile(turn: Turn, replica: Replica, slept: int) -> bool:
-    """Whether a start has already failed for lack of a quorum, too few members are live for one,
-    and no client waits. Two members that give up in turn would wake each other for ever.
-    So would a member on an unhealthy node, which leaves its clients to the others (P78)."""
+    """Return whether it is futile to wake another member. That is so if a start has already failed
+    for lack of a quorum, too few members are live to form one, and no client waits. Without this
+    check, two members that give up in turn would wake each other for ever. So would a member on an
+    unhealthy node, which leaves its clients to the others (P78)."""
     if replica.membership.lost == "unhealthy":
         return True
     recorded = replica.record.phase == "hibernating" and replica.record.version.epoch == slept
@@ -135,15 +142,17 @@ def _futile(turn: Turn, replica: Replica, slept: int) -> bool:
 
 
 def _too_few(turn: Turn, replica: Replica) -> bool:
-    """Members are woken as soon as enough are back. A start that waits for them keeps its slot, and
-    holds up the repair of its database, for up to hours."""
+    """Return whether too few members are healthy to form a quorum. Members are woken as soon as
+    enough of them are back. A start that waited for them instead would keep its slot, and hold up
+    the repair of its database, for up to hours."""
     return not enough(health.healthy(turn, replica.record.peers), replica.record)
 
 
 def on_quorum_poll(turn: Turn, replica: Replica) -> None:
-    """No strong read passes yet, and the others may be hibernating: request their status (P33)."""
+    """Request the status of the other members. No strong read has passed yet, which may be because
+    they are still hibernating (P33)."""
     turn.after("quorum", replica.incarnation, limits.QUORUM_POLL)
-    # A member without data wakes nobody, and a queued one has not started yet.
+    # A member without data wakes nobody, and a member whose start is queued is not running yet.
     runs = replica.process.state in ("starting", "ready") and replica.process.queued is None
     if runs and not replica.needs_copy:
         for peer in replica.record.peers:
@@ -152,8 +161,10 @@ def on_quorum_poll(turn: Turn, replica: Replica) -> None:
 
 
 def on_ready(turn: Turn, replica: Replica) -> None:
-    """A strong read has passed: serve. The record follows under the next promised epoch (P41)."""
-    began = replica.process.woken_at or turn.now  # after a lost store it has seen no wake
+    """Begin to serve, because a strong read has passed. The record is updated afterwards, under the
+    next promised epoch (P41)."""
+    # A member that has lost its store has seen no wake, and so has no time for it.
+    began = replica.process.woken_at or turn.now
     took = (turn.now - began) // limits.MILLISECOND
     if not fire(turn, replica, "served"):
         return
@@ -172,7 +183,8 @@ def on_ready(turn: Turn, replica: Replica) -> None:
 
 
 def _activate_soon(turn: Turn, replica: Replica) -> None:
-    """The first member in rank records the wake at once, each other one only as a fallback (P2)."""
+    """Arrange for the wake to be recorded. The first member in rank does that at once, and each
+    other member only if those before it have failed (P2)."""
     rank = epochs.rank(turn, replica)
     turn.after("activate", replica.incarnation, rank * limits.RANK_DELAY)
     if rank == 0:
@@ -180,8 +192,9 @@ def _activate_soon(turn: Turn, replica: Replica) -> None:
 
 
 def on_activate(turn: Turn, replica: Replica) -> None:
-    """Request an epoch in which to record ``active`` (P41). Retries are staggered by rank: two
-    members that request at once each promise to themselves, and would collide for ever (P2)."""
+    """Request an epoch in which to record ``active`` (P41). Retries are staggered by rank, because
+    two members that request an epoch at the same time each promise it to themselves, and would
+    collide for ever (P2)."""
     if replica.record.phase == "active":
         return
     turn.after("activate", replica.incarnation, _activate_delay(turn, replica))

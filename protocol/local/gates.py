@@ -36,7 +36,8 @@ def close(turn: Turn, replica: Replica) -> None:
 
 
 def _set(turn: Turn, replica: Replica, opened: bool) -> None:
-    """Each change begins a new generation, so that earlier acknowledgements no longer count."""
+    """Open or close the gate. Each change begins a new generation, so that earlier acknowledgements
+    no longer count."""
     replica.gate.generation += 1
     replica.gate.open = opened
     replica.gate.acks.clear()
@@ -44,7 +45,7 @@ def _set(turn: Turn, replica: Replica, opened: bool) -> None:
 
 
 def forget(turn: Turn, replica: Replica) -> None:
-    """The database is asleep or dropped, so no worker needs to know it."""
+    """Notify the workers that they can forget the database, because it is asleep or dropped."""
     replica.gate.open = False
     replica.gate.acks.clear()
     replica.gate.in_flight.clear()
@@ -52,26 +53,29 @@ def forget(turn: Turn, replica: Replica) -> None:
 
 
 def idle_interval(timeout: int) -> int:
-    """The time between idle checks (µs), for a hibernation timeout. 0 if that is 0 (never)."""
+    """Return the time between idle checks (µs) for a hibernation timeout. It is 0 if the timeout is
+    0, which means that the database never hibernates."""
     return max(1, timeout // 4) if timeout else 0
 
 
 def schedule_idle_check(turn: Turn, replica: Replica) -> None:
-    """Read rqlite's counters four times per hibernation timeout, and once at its end. They also
-    show queries that bypass the gates."""
+    """Schedule the next reading of rqlited's counters. They are read four times per hibernation
+    timeout, and once at its end. The counters also show queries that bypass the gates."""
     timeout = replica.sleeps_after(turn.state.config)
     if turn.now < replica.sleep.requested_until:
         turn.after("idle", replica.incarnation, limits.PROBE_RETRY)
     elif timeout:
         due, soon = replica.sleep.last_used + timeout, turn.now + idle_interval(timeout)
-        # If it is overdue, the chart has blocked the sleep. An immediate check would loop.
+        # If the check is overdue, the chart has blocked the sleep. Checking again at once would
+        # then loop.
         turn.state.timers.set(
             "idle", replica.incarnation, min(due, soon) if due > turn.now else soon
         )
 
 
 def drained(turn: Turn, replica: Replica) -> bool:
-    """Whether the gate is closed, and every worker has acknowledged that with nothing in flight."""
+    """Return whether the gate is closed, and every worker has acknowledged that with no query in
+    flight."""
     return not replica.gate.open and all(
         replica.gate.acks.get(worker, 1) == 0 for worker in turn.state.workers
     )
@@ -89,7 +93,8 @@ def on_worker_joined(turn: Turn, worker: int) -> None:
 
 
 def on_worker_left(turn: Turn, worker: int) -> None:
-    """Its queries are over: a worker that has left cannot answer anybody."""
+    """Forget a worker that has left. Its queries are over, because it can no longer answer any
+    client."""
     turn.state.workers.discard(worker)
     for replica in turn.state.replicas.values():
         replica.gate.acks.pop(worker, None)
@@ -102,5 +107,5 @@ def on_exit(replica: Replica) -> None:
 
 
 def distrust_files(replica: Replica) -> None:
-    """Its files may have changed since they were sealed."""
+    """Note that the replica's files may have changed since they were sealed."""
     replica.gate.readers.pristine = None

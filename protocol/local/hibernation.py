@@ -15,22 +15,23 @@ def fire(turn: Turn, replica: Replica, event: str) -> None:
 
 
 def begin(turn: Turn, replica: Replica, event: str, epoch: int) -> None:
-    """Take part in the sleep of this epoch, in place of any earlier one."""
+    """Let this member take part in the sleep of ``epoch``, in place of any earlier sleep."""
     reset(turn, replica)
     fire(turn, replica, event)
     replica.sleep.epoch = epoch
 
 
 def reset(turn: Turn, replica: Replica) -> None:
-    """Take part in no sleep."""
+    """Withdraw this member from the sleep in which it takes part, if there is one."""
     if replica.sleep.stage != "awake":
         fire(turn, replica, "reset")
         turn.cancel("drain", replica.incarnation)
 
 
 def end_round(turn: Turn, replica: Replica) -> None:
-    """End the sleep that this node coordinates. A deadline that outlived it would end the next one,
-    and earlier reports of idleness must not count for that one either."""
+    """End the sleep that this node coordinates. Its deadlines are cancelled, because they would
+    otherwise end the next sleep. Earlier reports of idleness must not count for the next sleep
+    either."""
     replica.sleep.round = None
     replica.sleep.idle.clear()
     turn.cancel("votes", replica.incarnation)
@@ -38,15 +39,17 @@ def end_round(turn: Turn, replica: Replica) -> None:
 
 
 def end_rest(turn: Turn, replica: Replica) -> None:
-    """It starts, or a newer record confirms that it hibernates."""
+    """Stop waiting for news of the sleep, because the replica starts or a newer record confirms
+    that it hibernates."""
     reset(turn, replica)
     replica.sleep.resting = False
     turn.cancel("doubt", replica.incarnation)
 
 
 def on_serving(turn: Turn, replica: Replica) -> None:
-    """A start that no client has requested does not count as a use. Otherwise a new member would
-    keep an unused database awake."""
+    """Set the time of the last use when the replica begins to serve. A start that no client has
+    requested does not count as a use, because a new member would otherwise keep an unused database
+    awake."""
     requested = replica.process.requested or replica.waiters
     unused = 0 if requested else replica.sleeps_after(turn.state.config)
     replica.sleep.last_used = max(replica.sleep.last_used, turn.now - unused)
@@ -54,7 +57,8 @@ def on_serving(turn: Turn, replica: Replica) -> None:
 
 
 def on_stopping(replica: Replica) -> None:
-    """If it is woken at once, it needs a slot like any other database."""
+    """Forget the previous stop, and any request to hibernate. If the database is woken again at
+    once, it needs a slot like any other database."""
     replica.sleep.snapshot_index, replica.sleep.doubt, replica.sleep.requested_until = -1, "", 0
 
 
@@ -71,13 +75,15 @@ def forget_divergence(replica: Replica) -> None:
 
 
 def forget_generation(replica: Replica) -> None:
-    """The replicas of a new generation are built from one origin, so they are equal."""
+    """Forget all differences between the replicas. Those of a new generation are built from one
+    origin, so they are equal."""
     forget_divergence(replica)
     replica.sleep.conflict = ""
 
 
 def request(turn: Turn, replica: Replica, idle_after: int | None = None) -> None:
-    """An eviction or an operator wants it to hibernate, once unused for ``idle_after`` µs."""
+    """Note that an eviction or an operator wants the database to hibernate, once it has been unused
+    for ``idle_after`` µs."""
     replica.sleep.requested_until = turn.now + limits.WISH
     if idle_after is not None:
         replica.sleep.idle_after = idle_after

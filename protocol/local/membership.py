@@ -14,12 +14,14 @@ def fire(turn: Turn, replica: Replica, event: str) -> None:
 def begin_requests(turn: Turn, replica: Replica) -> None:
     """Let this member send its first join request at once (:mod:`protocol.membership.join`)."""
     replica.membership.requests = 0
-    replica.membership.copy_size = 0  # the database may have shrunk since the last order
+    # The database may have shrunk since the last join order.
+    replica.membership.copy_size = 0
     turn.after("rebuild", replica.incarnation, 0)
 
 
 def end(turn: Turn, replica: Replica) -> None:
-    """End this node's change, if it has one. The next is planned from what is there then."""
+    """End this node's change of members, if it has one. The next change is planned from whatever
+    the state is then."""
     if replica.membership.change is not None:
         fire(turn, replica, "end")
         replica.membership.change = None

@@ -17,14 +17,16 @@ NOBODY = ""
 
 
 def _raise(turn: Turn, replica: Replica, epoch: int, holder: Peer) -> None:
-    if replica.vote:  # a vote holds only while its epoch is the highest promise (P32)
+    # A vote holds only while its epoch is the highest promise (P32).
+    if replica.vote:
         hibernation.fire(turn, replica, "void")
     replica.epochs.promise = EpochPromise(replica.incarnation, epoch, holder)
     turn.write(f"promise/{replica.incarnation}", replica.epochs.promise)
 
 
 def promise(turn: Turn, replica: Replica, epoch: int, to: Peer) -> bool:
-    """Promise ``epoch`` to ``to``, unless it or a higher one is taken. Idempotent (P1)."""
+    """Promise ``epoch`` to ``to``, unless this or a higher epoch is taken (P1). Returns whether
+    ``to`` holds the promise, so a repeated request gets the same result."""
     if epoch == replica.epochs.promise.epoch:
         return replica.epochs.promise.holder == to
     if epoch < replica.epochs.promise.epoch:
@@ -42,8 +44,9 @@ def fence(turn: Turn, replica: Replica, epoch: int) -> None:
 
 
 def next_version(turn: Turn, replica: Replica, epoch: int) -> Version | None:
-    """The version under which this node may write the record in ``epoch``. None if the epoch is
-    lost: it is fenced, a higher one is promised here, or the record was written in one (P5)."""
+    """Return the version under which this node may write the record in ``epoch``, or None if the
+    epoch is lost. An epoch is lost if it is fenced, if this member has promised a higher one, or if
+    the record was written in a higher one (P5)."""
     if replica.epochs.promise != EpochPromise(replica.incarnation, epoch, turn.me):
         return None
     current = replica.record.version
@@ -55,13 +58,14 @@ def next_version(turn: Turn, replica: Replica, epoch: int) -> Version | None:
 def next_record(
     turn: Turn, replica: Replica, epoch: int, phase: Phase, seal: Seal | None = None
 ) -> Record | None:
-    """The record in another phase, written in ``epoch``; None when the epoch is lost (P5)."""
+    """Return the record in another phase, written in ``epoch``, or None if that epoch is lost
+    (P5)."""
     version = next_version(turn, replica, epoch)
     return None if version is None else replica.record.at(version, phase, seal)
 
 
 def holds(replica: Replica, epoch: int, holder: str) -> bool:
-    """Whether this member's highest promise is ``epoch``, given to ``holder``."""
+    """Return whether this member's highest promise is ``epoch``, and was given to ``holder``."""
     return replica.epochs.promise == EpochPromise(replica.incarnation, epoch, holder)
 
 

@@ -32,7 +32,7 @@ class Group:
     me: Peer
     live: Collection[Peer]
     dead: tuple[Peer, ...] = ()
-    """Their machines are dead or unhealthy, or they have had no vote for too long."""
+    """The members whose machines are dead or unhealthy, or that have had no vote for too long."""
     decommissioning: Collection[Peer] = ()
     voters: tuple[str, ...] = ()
     """The node ids in Raft's configuration."""
@@ -41,16 +41,17 @@ class Group:
     dataless: Collection[Peer] = ()
     """Members whose replica is lost or incomplete."""
     candidates: Members = ()
-    """Those that are still expected to send a join request."""
+    """The candidates that are still expected to send a join request."""
     request: Member | None = None
     """The replica whose join request is being handled, with its new address."""
     offers: Members | None = None
-    """The nodes that have room, the best first. None: no offers were requested yet."""
+    """The nodes that have room, the best first. It is None if no offers have been requested yet."""
     ranks: Mapping[Peer, tuple[int, ...]] = Factory(dict[Peer, tuple[int, ...]])
-    """Of members that are otherwise equal, the one with the highest leaves first."""
+    """The placement rank of each member. Among members that are otherwise equal, the one with the
+    highest rank leaves first."""
     may_recruit: bool = True
     may_step_down: bool = True
-    """False during the backoff after an attempt that has failed."""
+    """Each of these two flags is false during the backoff after a failed attempt of its kind."""
 
 
 def plan(group: Group, epoch: int = 0) -> Step | None:
@@ -88,15 +89,17 @@ def settled(group: Group) -> bool:
 
 
 def staying(group: Group, without: Collection[Peer]) -> int:
-    """How many members stay for good. A decommissioned one stays until another can join."""
+    """Return how many members stay for good. A decommissioned member counts as staying until
+    another node can join."""
     kept = [member.peer for member in group.record.joined if member.peer not in without]
     leaving = sum(peer in group.decommissioning for peer in kept)
     return len(kept) - (leaving if leaving and _can_grow(group) else 0)
 
 
 def _can_grow(group: Group) -> bool:
-    """The new member has no data yet, so the others must be a majority of the larger group without
-    it. Beside an only member it has no vote until then."""
+    """Return whether another member can join. The new member has no data yet, so the others must be
+    a majority of the larger group without it. If there is only one member, the new one gets no vote
+    until it has the data."""
     joined = group.record.joined
     return (
         len(joined) == 1
@@ -105,14 +108,15 @@ def _can_grow(group: Group) -> bool:
 
 
 def stray_voters(record: Record, voters: tuple[str, ...]) -> tuple[str, ...]:
-    """The voters that the record does not list, such as a replica that has joined too late."""
+    """Return the voters that the record does not list, such as a replica that has joined too
+    late."""
     listed = {record.node_id(member) for member in record.members}
     return tuple(voter for voter in voters if voter not in listed)
 
 
 def _remove(group: Group) -> Step | None:
-    """A dead member leaves first, then a decommissioned one, then the worst placed, then the last
-    of the list."""
+    """Return the step that removes a surplus member, if there is one. A dead member leaves first,
+    then a decommissioned member, then the worst placed, and then the last in the list."""
     record = group.record
     if len(record.joined) <= record.wanted:
         return None
@@ -126,7 +130,8 @@ def _remove(group: Group) -> Step | None:
     )
     members = [member for member in record.members if member != leaver]
     if (slot := record.members.index(leaver)) < len(members):
-        members.insert(slot, members.pop())  # so all others keep their slots
+        # Move the last member into the free slot, so that all others keep their slots.
+        members.insert(slot, members.pop())
     after = record.of(tuple(members))
     if not enough(group.live, after) or _copying(group, after):
         return None
@@ -138,22 +143,24 @@ def _remove(group: Group) -> Step | None:
 
 
 def _copying(group: Group, after: Record) -> bool:
-    """Whether a member that stays lacks its vote or its data. The one that leaves does not count:
-    an earlier attempt may have removed its vote already."""
+    """Return whether a member that stays lacks its vote or its data. The member that leaves does
+    not count, because an earlier attempt may have removed its vote already."""
     stay = {member.peer for member in after.joined}.difference(group.dead)
     return not stay.isdisjoint([*group.voteless, *group.dataless])
 
 
 def _admit(group: Group, request: Member, epoch: int) -> Step | None:
-    """The replica gets a new node id, unless its snapshot transfer has started: it may have
-    voted under that id. A candidate may have a new address, since it never was a voter."""
+    """Return the step that admits a replica which has requested to join. The replica gets a new
+    node id, unless its snapshot transfer has started, since it may then have voted under its
+    current id. A candidate may have a new address, because it never was a voter."""
     record, own = group.record, group.record.member(request.peer)
     if own is None:
         return None
     begun = request.join == own.join != 0 and (request == own or not own.raft)
     joiner = request if begun else evolve(request, join=epoch)
     after = quorum_of = record.of(_with_joiner(group, joiner))
-    if len(after.joined) <= max(2, len(record.joined)):  # the group does not grow
+    # The group does not grow, so the quorum is counted without the joining member.
+    if len(after.joined) <= max(2, len(record.joined)):
         quorum_of = record.of(tuple(member for member in after.members if member != joiner))
     if not own.raft and _too_early(group, quorum_of):
         return None
@@ -162,7 +169,8 @@ def _admit(group: Group, request: Member, epoch: int) -> Step | None:
     if not begun and _copies_first(record):
         return Step("admit", record.members, (record.node_id(own),), quorum_of, joiner)
     if len(after.joined) != 2 and not enough({*group.live} - {own.peer}, after):
-        return None  # no majority could store this list
+        # No majority could store this list of members.
+        return None
     left = [member for member in record.members if member not in after.members]
     voters = {
         *(record.node_id(member) for member in left),
@@ -173,21 +181,23 @@ def _admit(group: Group, request: Member, epoch: int) -> Step | None:
 
 
 def _too_early(group: Group, quorum_of: Record) -> bool:
-    """Replicas join one at a time, so a candidate's failing attempts could keep out for ever the
-    member whose vote they need."""
+    """Return whether a candidate has to wait for a member that lacks its vote. Replicas join one at
+    a time, so a candidate's failing attempts could otherwise keep out for ever the member whose
+    vote those attempts need."""
     voting = [member.peer for member in group.record.joined if member.peer not in group.voteless]
     return bool(group.voteless) and not enough(voting, quorum_of)
 
 
 def _copies_first(record: Record) -> bool:
-    """A second member gets its vote only when its copy is complete. With a vote, nothing could be
-    written without it, and if it failed, never again."""
+    """Return whether the joining member gets its vote only when its copy is complete. That applies
+    to a second member: once it has a vote, nothing can be written without it, so if its copy then
+    failed, the database could never be written again."""
     return len(record.joined) == 1
 
 
 def _with_joiner(group: Group, joiner: Member) -> Members:
-    """The list once ``joiner`` has joined. A candidate takes a dead member's slot before a free
-    one: otherwise the quorum would grow while no more members are live."""
+    """Return the list of members once ``joiner`` has joined. A candidate takes a dead member's slot
+    before a free slot, because the quorum would otherwise grow while no more members are live."""
     record = group.record
     member = record.counts(joiner.peer)
     others = tuple(listed for listed in record.members if listed.peer != joiner.peer)
@@ -197,6 +207,7 @@ def _with_joiner(group: Group, joiner: Member) -> Members:
     if not member and staying(group, ()) >= record.wanted:
         return others
     members = [joiner if listed.peer == joiner.peer else listed for listed in record.members]
-    if dead and len(record.joined) > record.wanted:  # it died while this one joined beside it
+    # A member has died while the new one was joining beside it, so the dead member leaves the list.
+    if dead and len(record.joined) > record.wanted:
         return tuple(listed for listed in members if listed.peer != dead)
     return tuple(members)

@@ -49,7 +49,8 @@ from protocol.wire.messages import (
 from protocol.wire.records import Generation, Origin, Position, Record, Version, enough
 
 FINISH: Final = Goal()
-"""The same members continue at the end."""
+"""The goal of merely finishing a reconfiguration: the same members continue from the end of the
+log."""
 
 Response = PrefetchResponse | FenceResponse | AcceptResponse
 
@@ -103,7 +104,7 @@ def _may_coordinate(turn: Turn, replica: Replica) -> bool:
 
 
 def begin_recovery(turn: Turn, record: Record, goal: Goal, requester: Peer, until: int) -> None:
-    """The members that are left stay, and live nodes fill the other places."""
+    """Begin a recovery. The members that are left stay, and live nodes fill the other places."""
     state, members = turn.state, [*survivors(turn, record)]
     free = {
         peer
@@ -118,12 +119,13 @@ def begin_recovery(turn: Turn, record: Record, goal: Goal, requester: Peer, unti
 
 
 def survivors(turn: Turn, record: Record) -> tuple[Peer, ...]:
-    """The joined members that are not retired, sorted."""
+    """Return the joined members that are not retired, sorted."""
     return tuple(sorted({listed.peer for listed in record.joined} - turn.state.retired))
 
 
 def on_fenced_timeout(turn: Turn, incarnation: str) -> None:
-    """No coordinator has been heard of: finish the reconfiguration."""
+    """Finish the reconfiguration from this node, because this fenced member has received nothing
+    from a coordinator for too long."""
     replica = turn.state.replicas.get(incarnation)
     if replica is None or not replica.record.fenced or not replica.ended:
         return
@@ -156,7 +158,8 @@ def _fire(turn: Turn, work: ReconfigurationRound, event: str) -> None:
 
 
 def _new_stage(turn: Turn, work: ReconfigurationRound) -> None:
-    """Each stage has a token of its own, so that no late response counts for it."""
+    """Begin a stage of the round. Each stage has a token of its own, so that a late response to an
+    earlier stage does not count for it."""
     turn.state.proofs += 1
     work.token = f"{turn.state.process}.{turn.state.proofs}"
     work.requests, work.responses = {}, {}
@@ -185,7 +188,8 @@ def on_record(turn: Turn, record: Record) -> None:
 
 
 def _fail(turn: Turn, work: ReconfigurationRound, because: str, problem: Problem | None) -> None:
-    """``problem``: the requester gets this error. Otherwise it tries again until its deadline."""
+    """End the round as failed. If ``problem`` is given, the requester gets that error. Otherwise
+    the requester tries again until its deadline."""
     record = work.record
     end(turn, record.incarnation)
     turn.decide("reconfiguration failed", None, because, "H4", database=record.creation.internal)
@@ -198,7 +202,8 @@ def _fail(turn: Turn, work: ReconfigurationRound, because: str, problem: Problem
 
 
 def _abandoned(turn: Turn, work: ReconfigurationRound) -> bool:
-    """Whether the operator may have got a timeout. A restore must not surprise them later."""
+    """Return whether the operator may already have got a timeout. A restore must not surprise them
+    by taking effect later."""
     return work.requester != "" and turn.now > work.until
 
 
@@ -219,8 +224,9 @@ def on_response(turn: Turn, sender: Peer, message: Response) -> None:
 def _on_late_fence(
     turn: Turn, work: ReconfigurationRound, sender: Peer, message: FenceResponse
 ) -> None:
-    """A busy rqlited may stop only when it is killed, after the successor was chosen. Once
-    all have stopped, no lease has to expire."""
+    """Count a member that is fenced late. A busy rqlited may stop only when it is killed, which can
+    be after the successor was chosen. Once all members have stopped, the coordinator need not wait
+    for a leader's lease to expire."""
     if work.stage == "accepting" and not message.rejected:
         del work.unfenced[sender]
         if not work.unfenced:
@@ -283,8 +289,9 @@ def _prefetch(turn: Turn, work: ReconfigurationRound) -> None:
 
 
 def _prefetched(turn: Turn, record: Record, goal: Goal) -> Generation | None:
-    """What can be fetched before the fence, while clients are still served. For other members that
-    is the last position known here. Old ones fetch it too, which shows that they can accept."""
+    """Return the generation whose origin can be fetched before the fence, while clients are still
+    served. If only the members change, that origin is the last position that this node knows. The
+    old members fetch it too, which shows that they can accept the successor."""
     generation, replica = record.generation, turn.state.replicas.get(record.incarnation)
     if goal.recovers or successor.stays_in_bucket(record, goal):
         return None
@@ -304,7 +311,8 @@ def _sources(work: ReconfigurationRound, first: tuple[Peer, ...] = ()) -> tuple[
 
 
 def _after_prefetch(turn: Turn, work: ReconfigurationRound, complete: bool) -> None:
-    """Fence only if the reconfiguration can be expected to finish: a fence is never taken back."""
+    """Go on to the fence only if the reconfiguration can be expected to finish, because a fence is
+    never taken back."""
     goal = work.goal
     got = {
         peer: response
@@ -322,7 +330,9 @@ def _after_prefetch(turn: Turn, work: ReconfigurationRound, complete: bool) -> N
     elif goal.recovers:
         _force(turn, work, witnesses, complete)
     elif not work.interrupts and any(response.awake for response in got.values()):
-        if complete:  # a member that has moved is the last to respond: it has writes to fetch
+        # Wait for all responses before giving up. A member that has moved is the last to respond,
+        # because it has writes to fetch.
+        if complete:
             _fail(turn, work, "it is awake", None)
     elif _can_finish(turn, work, witnesses, not any(response.awake for response in got.values())):
         _fire(turn, work, "propose")
@@ -351,15 +361,17 @@ def _can_finish(turn: Turn, work: ReconfigurationRound, witnesses: set[Peer], as
 
 
 def _required(turn: Turn, record: Record, members: tuple[Peer, ...]) -> tuple[Peer, ...]:
-    """Which of the next ``members`` must have their copy before the fence: the new ones, and the
-    live ones. A live member that leaves deletes its replica, so then it is all of them."""
+    """Return those of the next ``members`` that must have their copy before the fence: the new
+    members, and the live ones. If a live member leaves, it deletes its replica, so all of the next
+    members are then required."""
     if epochs.live(turn, {listed.peer for listed in record.joined}.difference(members)):
         return members
     return (*epochs.live(turn, members), *(peer for peer in members if not record.counts(peer)))
 
 
 def _force(turn: Turn, work: ReconfigurationRound, witnesses: set[Peer], complete: bool) -> None:
-    """A member that has not responded may have the newest writes, or be part of a majority."""
+    """Fence for a recovery, but only once every surviving member has responded. A member that has
+    not responded may have the newest writes, or be part of a majority."""
     if enough(witnesses, work.record):
         detail = f"it needs no recovery: {', '.join(sorted(witnesses))} have its data"
         _fail(turn, work, detail, "bad-request")
@@ -399,13 +411,15 @@ def _fence(turn: Turn, work: ReconfigurationRound) -> None:
     request = FenceRequest(record, work.token, work.epoch, links)
     for listed in record.joined:
         _request(turn, work, listed.peer, request)
-    if not work.requests:  # a recovery from the bucket alone
+    # No member is left to fence, so this is a recovery from the bucket alone.
+    if not work.requests:
         _choose(turn, work, True)
 
 
 def _retry(turn: Turn, work: ReconfigurationRound) -> None:
-    """A wake may have fenced the epoch, or a member knows newer members. If another coordinator is
-    the cause, the two must not outbid each other for ever."""
+    """Request another epoch after a rejection. A wake may have fenced the epoch, or a member may
+    know a newer list of members. The retries are limited because the cause may be another
+    coordinator, and the two must not outbid each other for ever."""
     work.retries += 1
     if work.goal.recovers or work.retries > limits.RECONFIGURE_RETRIES:
         _fail(turn, work, "a member has promised a later epoch, or knows other members", None)
@@ -418,7 +432,8 @@ def _retry(turn: Turn, work: ReconfigurationRound) -> None:
 
 
 def _choose(turn: Turn, work: ReconfigurationRound, waited: bool) -> None:
-    """``waited``: the other members had their time. If all respond, no lease has to expire."""
+    """Choose the successor, if enough members are fenced. ``waited`` says that the other members
+    have had their time to respond. If all of them respond, no lease has to expire."""
     record, goal, state = work.record, work.goal, turn.state
     got = {
         peer: response
@@ -443,7 +458,9 @@ def _choose(turn: Turn, work: ReconfigurationRound, waited: bool) -> None:
     version = Version(record.generation.number + 1, epoch, 0, state.store)
     if goal.recovers:
         chosen = successor.recover(record, goal, work.offers, counted.values(), version)
-        if record.incarnation in state.replicas:  # or its record would look like a rollback (P62)
+        # Raise the promise too, or else the new record would look like evidence of a rollback
+        # (P62).
+        if record.incarnation in state.replicas:
             promises.fence(turn, state.replicas[record.incarnation], epoch)
     else:
         goal = FINISH if _abandoned(turn, work) else goal
@@ -465,13 +482,13 @@ def _choose(turn: Turn, work: ReconfigurationRound, waited: bool) -> None:
 
 
 def _lease_ends(turn: Turn) -> int:
-    """A leader that is not fenced may answer reads until then."""
+    """Return the time until which a leader that is not fenced may still answer reads."""
     return turn.now + dropping.lease_wait(turn)
 
 
 def _chosen(work: ReconfigurationRound, got: dict[Peer, AcceptResponse]) -> bool:
     return work.goal.recovers or enough(
-        [p for p, response in got.items() if response.accepted], work.record
+        [peer for peer, response in got.items() if response.accepted], work.record
     )
 
 

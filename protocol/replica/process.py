@@ -33,11 +33,12 @@ TIMERS = (
     *("reprobe", "resolve", "origin", "activate", "rebuild", "change", "start"),
     *("current", "behind", "prepared"),
 )
-"""All deadlines that a database can have on this node."""
+"""The kinds of all deadlines that a database can have on this node."""
 
 
 def fire(turn: Turn, replica: Replica, event: str) -> None:
-    """Send an event to :mod:`protocol.charts.process`, and end what belonged to the old state."""
+    """Send an event to :mod:`protocol.charts.process`, and cancel whatever belonged to the state
+    that the process has left."""
     state, incarnation = turn.state, replica.incarnation
     before = replica.process.state
     replica.process.state = turn.advance(PROCESS, before, event)
@@ -70,7 +71,7 @@ def reset_backoff(replica: Replica) -> None:
 
 
 def note_request(replica: Replica) -> None:
-    """A client waits for the next start, which therefore has priority and no backoff."""
+    """Note that a client waits for the next start, which therefore has priority and no backoff."""
     replica.process.failures, replica.process.requested = 0, True
 
 
@@ -87,7 +88,7 @@ def note_progress(turn: Turn, replica: Replica) -> None:
 
 
 def spawn(turn: Turn, replica: Replica) -> None:
-    """The queued start is admitted."""
+    """Spawn rqlited for the queued start, which has just been admitted."""
     assert replica.process.queued is not None
     turn.act(replica.process.queued)
     replica.process.spawned_at = turn.now
@@ -99,29 +100,34 @@ def spawn(turn: Turn, replica: Replica) -> None:
 
 
 def _own(turn: Turn, replica: Replica) -> Member:
-    """This node's entry in the record. It has replicas only where it is a member."""
+    """Return this node's entry in the record. A node has replicas only of databases of which it is
+    a member."""
     member = replica.record.member(turn.me)
     assert member is not None
     return member
 
 
 def others(turn: Turn, replica: Replica) -> tuple[str, ...]:
-    """The Raft addresses of the other members."""
+    """Return the Raft addresses of the other members."""
     return tuple(member.address for member in replica.record.joined if member.peer != turn.me)
 
 
 def begin(turn: Turn, replica: Replica) -> None:
-    """Start the replica. One without a directory bootstraps first (P12). One without usable data
-    requests a copy, and starts when the leader has admitted it (P54)."""
-    turn.cancel("backoff", replica.incarnation)  # this start replaces the one that it was for
+    """Start the replica. A replica without a directory bootstraps first (P12). A replica without
+    usable data requests a copy, and starts when the leader has admitted it (P54)."""
+    # This start replaces the one for which the backoff timer was set.
+    turn.cancel("backoff", replica.incarnation)
     sealed.suspend(turn, replica)
     if bootstrap.pending(replica):
-        if turn.state.syncing:  # its permission may be that of a store that was put back (P62)
+        # Wait for the sync, because the permission to bootstrap may come from a store that was
+        # restored from a backup (P62).
+        if turn.state.syncing:
             retry_later(turn, replica)
         else:
             launch(turn, replica, "bootstrap")
     elif replica.needs_copy:
-        _next_run(turn, replica)  # the number tells its requests from those of earlier starts
+        # The new run number distinguishes these join requests from those of earlier starts.
+        _next_run(turn, replica)
         fire(turn, replica, "request")
         membership.begin_requests(turn, replica)
     else:
@@ -129,8 +135,8 @@ def begin(turn: Turn, replica: Replica) -> None:
 
 
 def restart(turn: Turn, replica: Replica) -> None:
-    """Start on the existing data (R43). While its copy is new, its group may not know it yet, so it
-    also asks the others to admit it."""
+    """Start rqlited on the existing data (R43). While a member's copy is new, the Raft group may
+    not know that member yet, so it also requests that the others admit it."""
     launch(turn, replica, "restart", others(turn, replica) if replica.membership.joining else ())
 
 
@@ -140,8 +146,8 @@ def _next_run(turn: Turn, replica: Replica) -> None:
 
 
 def fence_and_begin(turn: Turn, replica: Replica) -> None:
-    """Fence an epoch, then start (P3, P41). A wake fences the one after its sleep, once; any other
-    start fences the next one."""
+    """Fence an epoch, and then start the replica (P3, P41). A wake fences the epoch after that of
+    its sleep, and does so only once. Any other start fences the epoch after the current promise."""
     asleep = replica.stopping or replica.record.phase == "hibernating"
     promises.fence(
         turn, replica, (replica.sleep_epoch if asleep else replica.epochs.promise.epoch) + 1
@@ -177,7 +183,9 @@ def launch(turn: Turn, replica: Replica, mode: Mode, join: tuple[str, ...] = ())
     )
     replica.process.election = Election(bool(join) or incomplete) if votes else None
     if mode == "bootstrap" and record.generation.origin == EMPTY:
-        turn.act(start)  # it takes milliseconds, and a client should not queue twice
+        # An empty bootstrap skips the queue, because it takes only milliseconds, and a client
+        # should not have to queue twice.
+        turn.act(start)
         return
     replica.process.queued = start
     turn.state.queued_starts.add(replica.incarnation)
@@ -192,16 +200,18 @@ def launch(turn: Turn, replica: Replica, mode: Mode, join: tuple[str, ...] = ())
 
 
 def _at_recorded_address(turn: Turn, own: Member) -> bool:
-    """A candidate has no address in the record yet. It names one when it joins."""
+    """Return whether this node is at the Raft address that the record names. A candidate has no
+    address in the record yet, and names one when it joins."""
     return not own.raft or (own.host, own.raft) == (turn.state.config.host, turn.state.config.raft)
 
 
 WEAK: Final = ("idle", "vote", "reach", "rebuild", "replace")
-"""Purposes for which counters and indexes are enough."""
+"""The purposes of a probe for which rqlited's counters and indexes are enough."""
 
 
 def probe(turn: Turn, replica: Replica, purpose: ProbeFor) -> None:
-    """Probe rqlited. Whatever must be current takes a strong read; counters and indexes do not."""
+    """Probe rqlited. A purpose that needs current information takes a strong read, while counters
+    and indexes are read without one."""
     turn.state.probes += 1
     replica.process.probe = (turn.state.probes, purpose)
     reads = "status" if purpose in ("seal", "reach") else "all"
@@ -229,7 +239,8 @@ def stop(turn: Turn, replica: Replica) -> None:
 
 
 def end_join_requests(turn: Turn, replica: Replica) -> None:
-    """A member that has started alone sends join requests only during that start."""
+    """Stop sending join requests. A member that has started alone sends them only during that
+    start."""
     if replica.membership.joining:
         turn.cancel("rebuild", replica.incarnation)
 
@@ -238,14 +249,15 @@ def start_over(turn: Turn, replica: Replica) -> None:
     """End the process, or the start that still waits, so that another start follows."""
     waited = replica.process.queued is not None
     stop(turn, replica)
-    if waited:  # no exit will come
+    # A start that was still queued has no process, so no exit will come to trigger the next start.
+    if waited:
         retry_later(turn, replica)
 
 
 def kill_soon(turn: Turn, replica: Replica) -> None:
     """Shorten the stop timeout, because a client waits for the exit. A clean stop takes
-    milliseconds, but rqlited may hang on a member whose machine is down. Killing it loses nothing:
-    all that it has acknowledged is on disk."""
+    milliseconds, but rqlited may hang on a member whose machine is down. Killing rqlited loses
+    nothing, since every write that it has acknowledged is on disk."""
     if replica.process.state == "stopping":
         turn.act(Terminate(replica.incarnation, replica.process.run, limits.HURRY))
 

@@ -25,12 +25,14 @@ TIMER_STATES: Final[dict[str, tuple[str, ...]]] = {
     "reach": ("idle",),
     "behind": ("hibernating",),
 }
-"""Leaving these states cancels these timers."""
+"""For each kind of timer, the lifecycle states in which it runs. Leaving those states cancels the
+timer."""
 
 
 @define
 class Subject:
-    """One replica in one step. ``epoch`` is that of the event, if it has one."""
+    """The object on which the lifecycle's guards and actions run: one replica in one step.
+    ``epoch`` is the epoch of the event, if it has one."""
 
     turn: Turn
     replica: Replica
@@ -55,7 +57,7 @@ class Subject:
 
     @property
     def nothing_newer_promised(self) -> bool:
-        """It has promised no epoch above the record's, so it follows the record (P33)."""
+        """This member has promised no epoch above the record's, so it follows the record (P33)."""
         return self.replica.epochs.promise.epoch <= self.replica.record.version.epoch
 
     @property
@@ -65,7 +67,8 @@ class Subject:
 
     @property
     def generation_runs(self) -> bool:
-        """Its generation is not fenced, and nothing of an earlier one runs (H5)."""
+        """The replica's generation is not fenced, and no process of an earlier generation runs
+        (H5)."""
         return not self.replica.ended
 
     @property
@@ -101,8 +104,9 @@ class Subject:
         reject_waiters(self.turn, self.replica)
 
     def snapshot_and_stop(self) -> None:
-        """A snapshot makes the replica's contents final. So one that was not compared with the
-        others takes none: its log may have to repair it after the next wake (P38)."""
+        """Stop rqlited, after a snapshot if that is safe. A snapshot makes the replica's contents
+        final. So a replica that was not compared with the others takes none, because its log may
+        have to repair it after the next wake (P38)."""
         hibernation.on_stopping(self.replica)
         self.turn.cancel("drain", self.replica.incarnation)
         self.turn.cancel("idle", self.replica.incarnation)
@@ -113,7 +117,8 @@ class Subject:
             process.stop(self.turn, self.replica)
 
     def restart(self) -> None:
-        if self.replica.state in SERVING:  # it has crashed, so it obeys no commit
+        # The process has crashed, so its vote is void and the member obeys no commit.
+        if self.replica.state in SERVING:
             hibernation.reset(self.turn, self.replica)
         if self.replica.process.failures > 1:
             process.retry_later(self.turn, self.replica)
@@ -122,8 +127,9 @@ class Subject:
         self.set_deadlines()
 
     def resume(self) -> None:
-        """Serve again after one more strong read. After a sleep that read is delayed: other members
-        may be exiting, and would still answer it, but not the write after it."""
+        """Serve again after one more strong read. After a sleep that read is delayed, because other
+        members may be exiting. They would still answer the read, but not the write that follows
+        it."""
         self.set_deadlines()
         if self.replica.process.state == "snapshotting":
             process.fire(self.turn, self.replica, "resume")

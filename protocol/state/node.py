@@ -50,10 +50,10 @@ class Pending:
     name: str
     attempt: Attempt
     begun: int = -1
-    """When this node requested the creation. -1: it is queued."""
+    """When this node requested the creation, or -1 while the creation is queued."""
     waiters: list[int] = Factory(list[int])
     queued_at: int = 0
-    """0: the node is still syncing."""
+    """When the creation was queued. It is 0 while the node is still syncing."""
 
     @property
     def waits(self) -> bool:
@@ -62,7 +62,8 @@ class Pending:
 
 @define
 class Seeking:
-    """A remote database for which local clients wait: it sleeps, or no member is live. Volatile."""
+    """A remote database for which local clients wait, because it sleeps or none of its members is
+    live. This state is volatile."""
 
     deadline: int
     epoch: int = 0
@@ -72,14 +73,14 @@ class Seeking:
 
 @define
 class RoomWait:
-    """A request that found no slot of ``max_databases``. Volatile."""
+    """A request that found no free slot of ``max_databases``. This state is volatile."""
 
     app: str
     name: str
     deadline: int
     detail: str = ""
     queued: bool = True
-    """False while it is tried again."""
+    """Whether the request is in the queue. It is not while it is being retried."""
     not_before: int = 0
 
 
@@ -93,9 +94,9 @@ class Inquiry:
     internal: str
     deadline: int
     describes: bool = False
-    """The client only wants the database described, not opened."""
+    """Whether the client only wants the database to be described, and not opened."""
     answers: dict[str, bool] = Factory(dict[str, bool])
-    """The nodes that do not know it either, and whether each is sure."""
+    """The nodes that do not know the name either, and whether each of them is sure."""
 
 
 RevocationPhase = Literal["read", "reserve", "publish"]
@@ -109,18 +110,19 @@ class Revocation:
     app: str
     incarnation: str
     deadline: int
-    """That of the current phase."""
+    """The deadline of the current phase."""
     phase: RevocationPhase = "read"
     generation: int = 0
-    """The new token generation: above every reserved one that was read."""
+    """The new token generation, which is above every reserved generation that was read."""
     confirmed: set[Peer] = Factory(set[Peer])
     """The nodes that have completed the current phase."""
 
 
 @define
 class Exchange:
-    """Anti-entropy with one peer, until everything that it listed is compared. A large exchange has
-    several rounds. All fields but ``cursor`` and ``advanced`` describe the current one."""
+    """Anti-entropy with one peer, which lasts until everything that the peer has listed is
+    compared. A large exchange has several rounds. All fields except ``cursor`` and ``advanced``
+    describe the current round."""
 
     number: int
     begun: int
@@ -130,19 +132,21 @@ class Exchange:
     """The numbers of the batches whose responses are outstanding."""
     sent: int = 0
     whole: bool = False
-    """The peer says that its store is whole."""
+    """Whether the peer says that its store is whole."""
     cursor: SyncCursor = SYNC_START
-    """Everything before it is merged, from a whole store."""
+    """Everything before this cursor has been merged from a whole store."""
     rest: SyncCursor | None = None
     advanced: int = 0
-    """When it last moved on to a further round. 0: it has not, or it is queued."""
+    """When the exchange last moved on to a further round. It is 0 if that has not happened, or if
+    the exchange is queued."""
     queued: bool = False
-    """Its next round waits for another exchange to end."""
+    """Whether the next round waits for another exchange to end."""
 
 
 @frozen
 class Refused:
-    """What a node has announced whose release does not fit the cluster, and when (P75)."""
+    """The versions announced by a node whose release does not fit the cluster, and when it
+    announced them (P75)."""
 
     versions: Versions
     at: int
@@ -157,30 +161,31 @@ class PeerView:
     gateway: str = ""
     fingerprint: bytes = b""
     syncing: bool = False
-    """It does not promise anything yet (P61)."""
+    """Whether the node is syncing, and so does not promise anything yet (P61)."""
     known: frozenset[Peer] = frozenset()
     process: str = ""
-    """The process that sent it (P63)."""
+    """The process that sent the heartbeat (P63)."""
     twin: str = ""
-    """The process that this one named as another under the same peer id (P63)."""
+    """The process that the sender named as another one under the same peer id (P63)."""
     former: str = ""
     """The previous process under this peer id (P63)."""
     whole: bool = True
-    """Its store has all that the cluster knew: it is not new, and was not lost (P61)."""
+    """Whether the node's store has all that the cluster knew, which means that it is not new and
+    was not lost (P61)."""
     decommissioning: bool = False
     zone: str = ""
     stored: int = 0
-    """Bytes of all its replicas."""
+    """The bytes of all the node's replicas."""
     full: bool = False
-    """It is at ``max_databases``."""
+    """Whether the node has reached ``max_databases``."""
     versions: Versions = UNKNOWN
     host: str = ""
     raft: int = 0
-    """Its Raft address."""
+    """``host`` and ``raft`` are the node's Raft address."""
     blocked: frozenset[Peer] = frozenset()
-    """The nodes to whose Raft port it cannot connect."""
+    """The nodes to whose Raft port the sender cannot connect."""
     spare: int = 1
-    """Bytes for further replicas."""
+    """The bytes that the node has free for further replicas."""
 
 
 @define
@@ -189,7 +194,7 @@ class Unhealthy:
 
     since: int
     condition: Condition | None = None
-    """None during the probation, which ends at ``until``."""
+    """What makes the node unhealthy. It is None during the probation, which ends at ``until``."""
     until: int = 0
     changed_at: int = 0
     """When the present condition began."""
@@ -215,17 +220,18 @@ class NodeState:
     promised: int = 0
     trail: tuple[ProcessMark, ...] = ()
     whole: bool = False
-    """The store holds all that this peer ever promised. Every field of
+    """Whether the store holds all that this peer ever promised. Every field of
     :class:`protocol.wire.rows.Identity` is durable."""
     entropy: bytes = b""
     process: str = ""
-    """Each process draws a new one (P63)."""
+    """The id of this process. Each process draws a new one (P63)."""
     twin: str = ""
     """Another process that peers have reported under this node's peer id, or empty (P63)."""
     workers: set[int] = Factory(set[int])
     records: dict[str, Record] = Factory(dict[str, Record])
     by_name: dict[str, list[str]] = Factory(dict[str, list[str]])
-    """Internal name → living incarnations. There is more than one only after a split (P15)."""
+    """The living incarnations of each internal name. A name has more than one only after a split
+    (P15)."""
     context: Context = Factory(Context)
     names: dict[str, NamePromise] = Factory(dict[str, NamePromise])
     replicas: dict[str, Replica] = Factory(dict[str, Replica])
@@ -233,17 +239,18 @@ class NodeState:
     seeking: dict[str, Seeking] = Factory(dict[str, Seeking])
     """By incarnation: the databases of other nodes for which clients of this node wait."""
     room_waits: dict[int, RoomWait] = Factory(dict[int, RoomWait])
-    """By request, until it is answered."""
+    """The requests that have found no slot, by request, until each is answered."""
     dropping: dict[str, Dropping] = Factory(dict[str, Dropping])
-    """By incarnation."""
+    """The drops that operators have ordered at this node, by incarnation."""
     restoring: dict[str, Restoring] = Factory(dict[str, Restoring])
-    """By ``incarnation/key``."""
+    """The restores that operators have ordered at this node, by ``incarnation/key``."""
     reconfigurations: dict[str, ReconfigurationRound] = Factory(dict[str, ReconfigurationRound])
-    """Those that this node coordinates, by incarnation. For a recovery it needs no replica."""
+    """The reconfigurations that this node coordinates, by incarnation. The coordinator of a
+    recovery needs no replica."""
     tasks: dict[int, Task] = Factory(dict[int, Task])
-    """By the ``request`` of their effects."""
+    """The tasks that are under way, by the ``request`` of their effects."""
     orphans: dict[str, OrphanedData] = Factory(dict[str, OrphanedData])
-    """By incarnation."""
+    """The data on this node's disk that belongs to no replica, by incarnation."""
     forwarded: set[int] = Factory(set[int])
     """Open requests from other nodes' gateways. They are never forwarded again."""
     lookups: set[int] = Factory(set[int])
@@ -251,42 +258,46 @@ class NodeState:
     inquiries: dict[str, Inquiry] = Factory(dict[str, Inquiry])
     creations: dict[str, CreationRound] = Factory(dict[str, CreationRound])
     leases: dict[str, Lease] = Factory(dict[str, Lease])
-    """By the internal name."""
+    """The slots that are reserved for this node's offers, by internal name."""
     fetching: dict[str, tuple[int, Peer]] = Factory(dict[str, tuple[int, Peer]])
-    """The incarnation of a creation → the request that fetches its origin, and its coordinator."""
+    """For the incarnation of each creation, the request that fetches its origin, and its
+    coordinator."""
     timers: Timers = Factory(Timers)
     known: tuple[Peer, ...] = ()
-    """The nodes over which a creation's majority is counted, sorted. Durable, or from
+    """The nodes over which a creation's majority is counted, sorted. They are durable, or come from
     ``config``."""
     nodes: dict[Peer, Known] = Factory(dict[Peer, Known])
     """The rows of the other known nodes: those that sent a heartbeat, or were named in one."""
     retired: set[Peer] = Factory(set[Peer])
-    """Durable (P64)."""
+    """The nodes that were removed from the cluster for good. The set is durable (P64)."""
     decommissioning: bool = False
-    """Durable (R68)."""
+    """Whether this node is being decommissioned. The flag is durable (R68)."""
     stopping: bool = False
-    """This process is about to end (R68)."""
+    """Whether this process is about to end (R68)."""
     forgotten: dict[str, dict[Peer, int]] = Factory(dict[str, dict[Peer, int]])
-    """Incarnations whose promises were lost when the store was rolled back → the promises that the
-    other members have reported (P62). The keys are durable."""
+    """For each incarnation whose promises were lost when the store was rolled back, the promises
+    that the other members have reported (P62). The keys are durable."""
     peers: dict[Peer, PeerView] = Factory(dict[Peer, PeerView])
     away: dict[Peer, int] = Factory(dict[Peer, int])
-    """Nodes in a planned stop → when they expect to be back (R68)."""
+    """For each node in a planned stop, when it expects to be back (R68)."""
     down_since: dict[Peer, int] = Factory(dict[Peer, int])
-    """Known nodes that are down → when this node noticed it."""
+    """For each known node that is down, when this node noticed that."""
     repairs: dict[str, ReconfigurationRound] = Factory(dict[str, ReconfigurationRound])
     """The reconfigurations that this node has begun to change members (P69), by incarnation."""
     repair_queue: list[str] = Factory(list[str])
-    """The hibernating databases that follow them. The last is the next."""
+    """The hibernating databases that wait for such a repair. The last in the list is repaired
+    next."""
     rebalancing: Backoff = Factory(Backoff)
-    """It may begin at ``until``, if the nodes are still the same."""
+    """Rebalancing may begin at ``until``, if the nodes are still the same then."""
     unreplicated: dict[str, Backoff] = Factory(dict[str, Backoff])
-    """Sleeping databases of which this node is a member without data → when it next says so."""
+    """For each sleeping database of which this node is a member without data, when the node next
+    reports that."""
     uploads: dict[str, UploadRound] = Factory(dict[str, UploadRound])
     receipts: dict[str, UploadReceipt] = Factory(dict[str, UploadReceipt])
-    """Both by incarnation. The receipts are durable."""
+    """The uploads and their receipts are both kept by incarnation. The receipts are durable."""
     evict_at: dict[str, int] = Factory(dict[str, int])
-    """Incarnation → when it has been unused for ``evict_after``. The earliest comes first."""
+    """For each incarnation, when it will have been unused for ``evict_after``. The earliest comes
+    first."""
     evicting: set[str] = Factory(set[str])
     """The incarnations whose eviction this node has begun (H7)."""
     vanished: set[str] = Factory(set[str])
@@ -300,9 +311,9 @@ class NodeState:
     blocked: set[Peer] = Factory(set[Peer])
     """The nodes to whose Raft port this one cannot connect."""
     offered: dict[str, OfferedSpace] = Factory(dict[str, OfferedSpace])
-    """By incarnation."""
+    """The disk space that this node has offered for replicas, by incarnation."""
     disk_short: bool = False
-    """The disk is below its reserve (P37)."""
+    """Whether the disk is below its reserve (P37)."""
     disk_spare: int = limits.BOUNDLESS
     disk_stored: int = 0
     versions: Versions = UNKNOWN
@@ -310,21 +321,24 @@ class NodeState:
     ``versions.written >= n``."""
     refused: dict[Peer, Refused] = Factory(dict[Peer, Refused])
     rejected_peers: set[Peer] = Factory(set[Peer])
-    """Nodes of other clusters, or above the limit. Each is logged once."""
+    """The nodes that were rejected because they belong to another cluster, or exceed the limit.
+    Each is logged once."""
     syncing: bool = False
     sync_reason: str = ""
     """Why this node is still syncing, as last logged."""
     synced: set[Peer] = Factory(set[Peer])
     """Nodes whose directories this process has merged (P61)."""
     unjoined: dict[Peer, str] = Factory(dict[Peer, str])
-    """Nodes that responded that they have not joined → their store, if it is their first (P61)."""
+    """For each node that responded that it has not joined, its store, if that is the node's first
+    store (P61)."""
     exchanges: dict[Peer, Exchange] = Factory(dict[Peer, Exchange])
     sync_rounds: int = 0
     dots: dict[Dot, list[str]] = Factory(dict[Dot, list[str]])
-    """Dot → living incarnations. There is more than one only if a store was cloned (P14)."""
+    """The living incarnations of each dot. A dot has more than one only if a store was cloned
+    (P14)."""
     hashes: dict[str, int] = Factory(dict[str, int])
     in_leaf: dict[int, set[str]] = Factory(dict[int, set[str]])
-    """Leaf → the incarnations in it."""
+    """The incarnations in each leaf of the digest tree."""
     leaves: dict[int, int] = Factory(dict[int, int])
     """The leaves of the digest tree that are not empty."""
     keys: dict[str, ApiKey] = Factory(dict[str, ApiKey])
@@ -332,15 +346,16 @@ class NodeState:
     quotas: dict[str, AppLimit] = Factory(dict[str, AppLimit])
     """The limits of applications, by ``app/kind``. Durable (R69)."""
     revocations: dict[str, Revocation] = Factory(dict[str, Revocation])
-    """By their ``round``."""
+    """The revocations that this node coordinates, by their ``round``."""
     described: set[str] = Factory(set[str])
     """The living incarnations whose token generation a gateway worker may have cached (P24)."""
     history_grace: dict[str, int] = Factory(dict[str, int])
-    """Application → until when its new size limit does not apply to its histories."""
+    """For each application, until when its new size limit does not apply to its histories."""
     key_leaves: dict[int, int] = Factory(dict[int, int])
     """The leaves of the digest tree of the API keys."""
     root: bytes = b""
-    """The digest of all leaves. Empty: a leaf has changed since, and it must be computed again."""
+    """The digest of all leaves. It is empty if a leaf has changed since, and must then be computed
+    again."""
     runs: int = 0
     probes: int = 0
     proofs: int = 0
@@ -349,9 +364,9 @@ class NodeState:
     late_at: int = 0
     """When this node was last late with its own work, or 0."""
     lag: int = 0
-    """How late it has been recently, on average."""
+    """How late this node has recently been with its own work, on average."""
     overloaded: bool = False
-    """That average has been very high, and not yet low again."""
+    """Whether ``lag`` has been very high, and has not yet become low again."""
     starting: set[str] = Factory(set[str])
     """The replicas whose start holds an admission slot."""
     awake: set[str] = field(init=False, eq=False, repr=False, factory=set[str])
@@ -369,8 +384,9 @@ class NodeState:
     )
     """The replicas by their members, so that a search for missing members need not walk all."""
     troubled: set[str] = field(init=False, eq=False, repr=False, factory=set[str])
-    """With ``awake``, it covers every ``Replica.troubled``. Code that makes a hibernating replica
-    troubled adds it here. Its next transition removes it if it is healthy."""
+    """Together with ``awake``, this set covers every replica that is ``Replica.troubled``. Code
+    that makes a hibernating replica troubled adds it here. The replica's next transition removes it
+    if it is healthy."""
     catalog: Catalog = field(init=False, eq=False, repr=False, factory=Catalog)
 
     def __attrs_post_init__(self) -> None:
@@ -424,7 +440,8 @@ class NodeState:
             del self.alike[replica.record.membership]
 
     def reindex(self, replica: Replica) -> None:
-        """Update the indexes after a change to this replica, so that nothing has to walk all."""
+        """Update the indexes after a change to this replica, so that no step has to walk all
+        replicas."""
         incarnation = replica.incarnation
         (self.awake.add if replica.awake else self.awake.discard)(incarnation)
         (self.incomplete.add if replica.membership.lost else self.incomplete.discard)(incarnation)
@@ -434,8 +451,9 @@ class NodeState:
         return [self.records[incarnation] for incarnation in self.by_name.get(internal, ())]
 
     def spare(self, without: str = "") -> int:
-        """Bytes for further replicas: what is free after the reserve, the headroom, the offers and
-        the copies in progress. What was promised to the incarnation ``without`` is free."""
+        """Return the bytes for further replicas: what is free after the reserve, the headroom, the
+        offers and the copies in progress. Space that was promised to the incarnation ``without``
+        counts as free."""
         promised = {key: offer.size for key, offer in self.offered.items()}
         for key in self.incomplete:
             if self.replicas[key].membership.joining:
@@ -445,7 +463,7 @@ class NodeState:
         return max(0, self.disk_spare - headroom - sum(promised.values()))
 
     def load(self) -> int:
-        """What counts against ``max_databases``: replicas that run or are about to, and open
-        offers. Sleeping ones cost only disk. Every heartbeat needs this, so it must be
-        cheap."""
+        """Return the number that counts against ``max_databases``: the replicas that run or are
+        about to, and the open offers. Sleeping replicas cost only disk. Every heartbeat needs this
+        number, so it must be cheap to compute."""
         return len(self.awake) + len(self.leases)

@@ -30,63 +30,70 @@ ProbeFor = Literal["idle", "vote", "seal", "reach", "serve", "rebuild", "replace
 
 @define
 class EpochState:
-    """Written in :mod:`protocol.cluster`."""
+    """A member's promise, and the epoch that it is requesting. :mod:`protocol.cluster` and
+    :mod:`protocol.local.promises` write this part."""
 
     promise: EpochPromise
-    """Durable."""
+    """The highest epoch that this member has promised, and to whom. It is durable."""
     round: rounds.PromiseRound | None = None
     reported: int = 0
-    """The highest promise that members have reported. A coordinator requests the next (P2)."""
+    """The highest promise that members have reported. A coordinator requests the epoch after it
+    (P2)."""
     late_answers: int = 0
-    """For how many epochs in a row live members have not responded in time."""
+    """The number of epochs in a row for which live members have not responded in time."""
 
 
 @define
 class ProcessState:
-    """Its rqlited. Written in :mod:`protocol.replica`."""
+    """The replica's rqlited process. :mod:`protocol.replica` writes this part."""
 
     state: str = "none"
     """A state of :mod:`protocol.charts.process`."""
     http: int = 0
-    """The loopback port at which it serves HTTP, once it is ready."""
+    """The loopback port at which rqlited serves HTTP, once it is ready."""
     run: int = 0
-    """Identifies the process. Outcomes of an earlier run are ignored."""
+    """The number that identifies this run of rqlited. Outcomes of an earlier run are ignored."""
     probe: tuple[int, ProbeFor] = (0, "idle")
     """The token and the purpose of the last probe."""
     queued: Start | None = None
     """A start that waits for readers of the sealed copy (P34), or for admission."""
     requested: bool = False
-    """A client has requested the start, so it has priority."""
+    """Whether a client has requested the start, which then has priority."""
     runs_as: int = 0
     runs_in: int = 0
-    """The join stamp under which it was started, and the generation."""
+    """``runs_as`` is the join stamp under which the process was started, and ``runs_in`` the
+    generation."""
     from_seal: bool = False
-    """This run has started from the sealed copy, so no other has changed the files since."""
+    """Whether this run has started from the sealed copy, so that no other run has changed the files
+    since the seal."""
     spawned_at: int = 0
     restore_time: int = 0
-    """When its rqlited was spawned, and how long the last measured one took from then until it had
-    restored its snapshot."""
+    """``spawned_at`` is when rqlited was spawned. ``restore_time`` is how long the last measured
+    run took from its spawn until it had restored its snapshot."""
     progressed_at: int = 0
-    """When its rqlited was spawned, or a member last reported progress."""
+    """When rqlited was spawned, or when a member last reported progress."""
     woken_at: int = 0
     """When the last start began."""
     ready_at: int = 0
     voters: tuple[str, ...] = ()
     leader: bool = False
     size: int = 0
-    """As of the last probe: Raft's node ids, whether it leads, and the bytes of file and WAL."""
+    """The last probe reported these three fields: the node ids of Raft's voters, whether this
+    member leads, and the bytes of the database file and its WAL."""
     unstarted: Unstarted | None = None
-    """Its permission to bootstrap (P12). Durable."""
+    """The member's permission to bootstrap its Raft group (P12). It is durable."""
     fetch: int = 0
-    """Identifies the last request to fetch the origin."""
+    """The number that identifies the last request to fetch the origin."""
     created_at: int = 0
-    """When its creation reached this node, until it first serves. Otherwise 0."""
+    """When the database's creation reached this node. It is 0 once the replica has served."""
     applied: int = 0
-    """The index that it had applied then."""
+    """The index that rqlited had applied at the last probe."""
     election: rounds.Election | None = None
-    """None without a process, or without a vote."""
+    """What this member knows of Raft's elections. It is None if the member has no process, or no
+    vote."""
     failures: int = 0
-    """Failed starts and short runs since the last good one. The backoff grows with them."""
+    """The number of failed starts and short runs since the last good run. The backoff grows with
+    it."""
     overdue: int = 0
     """How many deadlines this start has passed."""
     hung: int = 0
@@ -95,26 +102,27 @@ class ProcessState:
 
 @define
 class Readers:
-    """The readers of one database. Volatile: a new process takes the epoch and the index from
-    the record at the first read, and does not know how old the copy is."""
+    """The readers of one database's sealed copy. This state is volatile: after a restart, the node
+    takes the epoch and the index from the record at the first read, and does not know how old the
+    copy is."""
 
     epoch: int = 0
     """The epoch of the sleep whose clean stop left the copy, or 0."""
     index: int = -1
     """The applied index of the copy."""
     current_at: int = 0
-    """The copy certainly contains everything that was acknowledged until then (µs, the node's own
-    clock). 0: unknown."""
+    """The copy certainly contains everything that was acknowledged until this time (µs, on the
+    node's own clock). It is 0 if no such time is known."""
     pristine: Seal | None = None
-    """No rqlited has run here since the clean stop that this names, except one that is starting
-    now. It outlasts the closing for that start."""
+    """The seal of the last clean stop, if no rqlited has run here since, other than one that is
+    starting now. Closing the copy for that start does not clear this field."""
     generation: int = 1
     closing: bool = False
     workers: set[int] = Factory(set[int])
-    """Workers that have permission, and so may have a reader or start one."""
+    """The workers that have permission to read, and so may have a reader or start one."""
 
     def keep(self, epoch: int, index: int, current_at: int) -> None:
-        """A clean stop has left this copy."""
+        """Note that a clean stop has left a copy with this epoch and index."""
         self.epoch, self.index, self.current_at = epoch, index, current_at
         self.pristine = Seal(epoch, index)
 
@@ -135,150 +143,168 @@ class Readers:
         return tuple(sorted(self.workers))
 
     def acknowledge(self, worker: int, generation: int, in_flight: int) -> None:
-        """A worker has closed the copy, as ``generation`` ordered, and has ``in_flight`` readers
-        left in it."""
+        """Note that a worker has closed the copy, as ``generation`` ordered, and that ``in_flight``
+        of its readers are still running."""
         if self.closing and generation == self.generation and not in_flight:
             self.workers.discard(worker)
 
 
 @define
 class GateState:
-    """What the gateway workers may do. Written in :mod:`protocol.serve`."""
+    """What the gateway workers may do with the database. :mod:`protocol.local.gates` and
+    :mod:`protocol.serve` write this part."""
 
     open: bool = False
     generation: int = 0
     acks: dict[int, int] = Factory(dict[int, int])
-    """Worker → its queries in flight when it acknowledged this generation (P30)."""
+    """For each worker, the number of its queries in flight when it acknowledged this generation
+    (P30)."""
     in_flight: dict[int, int] = Factory(dict[int, int])
     readers: Readers = Factory(Readers)
     current: rounds.CurrentRound | None = None
     bypassed_until: int = 0
-    """Until then clients do not wait for this member's start, since another member serves."""
+    """Until this time, clients do not wait for this member's start, since another member serves
+    them."""
 
 
 @define
 class SleepState:
-    """Written in :mod:`protocol.hibernate`."""
+    """A member's progress towards hibernation. :mod:`protocol.hibernate` and
+    :mod:`protocol.local.hibernation` write this part."""
 
     stage: str = "awake"
     """A state of :mod:`protocol.charts.hibernation`."""
     epoch: int = 0
     """The epoch of the sleep that ``stage`` is about."""
     index: int = -1
-    """The index at which it was to read its contents (P34), or -1. Each transition resets it, so
-    that a late reading never counts for the next vote."""
+    """The index at which this member was asked to read its contents (P34), or -1. Each transition
+    resets the field, so that a late reading never counts for the next vote."""
     last_used: int = 0
     used_since_sample: bool = False
     counter: int = 0
     """rqlited's count of requests, which shows queries that bypass the gate."""
     requested_until: int = 0
     idle_after: int = 0
-    """Until that time, this short idle time applies: for an eviction, or an operator's command."""
+    """Until ``requested_until``, the short idle time ``idle_after`` applies, because an eviction or
+    an operator has requested a sleep."""
     voted_at: int = 0
     thorough: bool = False
-    """The last comparison read rows instead of bytes."""
+    """Whether the last comparison read rows instead of bytes."""
     compared: bool = False
-    """Its contents equal the others', so the sleep can be sealed."""
+    """Whether this replica's contents equal those of the others, so that the sleep can be
+    sealed."""
     snapshot_index: int = -1
     """The applied index at the snapshot before the stop, or -1 if there was none (P34)."""
     slept_at: int = 0
-    """When it last stopped for a sleep. 0: before this process of the node began."""
+    """When rqlited last stopped for a sleep. It is 0 if that was before the node's current process
+    began."""
     wake_pending: bool = False
-    """A wake came after SIGTERM. It starts again when the exit is observed (P32, P41)."""
+    """Whether a wake came after SIGTERM. If so, rqlited starts again when its exit is observed
+    (P32, P41)."""
     replayed: bool = False
-    """It has replayed its log because it differed, and has not been found equal since (P38)."""
+    """Whether this replica has replayed its log because it differed from the others, and has not
+    been found equal since (P38)."""
     diverged: bool = False
-    """It still differs after that, so its data is set aside when the process exits (P38)."""
+    """Whether this replica still differs after the replay. If so, its data is set aside when the
+    process exits (P38)."""
     conflict: Literal["", "suspected", "found"] = ""
-    """The last comparison was inconclusive, or found no majority of equal replicas (P38)."""
+    """``suspected`` means that the last comparison was inconclusive, and ``found`` that it found no
+    majority of equal replicas (P38)."""
     resting: bool = False
-    """It was awake when the node stopped. It starts only for a client or another member."""
+    """Whether the replica was awake when the node stopped. It then starts only for a client or for
+    another member."""
     doubt: Literal["", "queried", "shared"] = ""
-    """No record confirms its sleep: it has queried the others; they have none either (P33)."""
+    """This field is set while no record confirms the member's sleep (P33). ``queried`` means that
+    it has queried the other members, and ``shared`` that they have no such record either."""
     round: rounds.SleepRound | None = None
     idle: set[Peer] = Factory(set[Peer])
-    """As the coordinator: the members that have reported that they are idle."""
+    """The members that have reported to this node, as their coordinator, that they are idle."""
 
 
 @define
 class MembershipState:
-    """Written in :mod:`protocol.membership`."""
+    """A member's part in changes of the members. :mod:`protocol.membership`,
+    :mod:`protocol.planner` and :mod:`protocol.local.membership` write most of this part."""
 
-    # As a member that needs a copy of the data.
+    # These fields are used by a member that needs a copy of the data.
     lost: Lost = ""
-    """Why it cannot serve. ``missing``: no data, or an incomplete copy. ``damaged``: rqlited
-    crashes on it (P54). ``foreign``: from another major version. ``stale``: its log may
-    have been rolled back, or hold a second past (P71). ``unhealthy``: its data is intact, but its
-    node cannot run it (P78)."""
+    """Why this member cannot serve. ``missing``: it has no data, or an incomplete copy.
+    ``damaged``: rqlited crashes on the data (P54). ``foreign``: the data is from another major
+    version. ``stale``: the log may have been rolled back, or hold a second past (P71).
+    ``unhealthy``: the data is intact, but the node cannot run it (P78)."""
     joining: int = 0
-    """The join stamp of an incomplete copy, or 0. Durable."""
+    """The join stamp of an incomplete copy, or 0. It is durable."""
     copied: bool = False
-    """The copy is complete, and waits for its vote."""
+    """Whether the copy is complete, so that the member only waits for its vote."""
     awaited: int = -1
     """The index that the copy must reach: what the leader had applied at the join (P54)."""
     requests: int = 0
-    """Join requests sent so far. The backoff grows with them."""
+    """The number of join requests sent so far. The backoff grows with it."""
     copies_set_aside: int = 0
     set_aside_at: int = 0
-    """How many diverged copies it has discarded in a row, and when the last one."""
+    """``copies_set_aside`` is how many diverged copies this member has discarded in a row, and
+    ``set_aside_at`` is when it discarded the last one."""
     copy_size: int = 0
-    """Bytes of disk that a new copy needs, by the last probe or join order."""
+    """The bytes of disk that a new copy needs, according to the last probe or join order."""
     rolled_back: RolledBack | None = None
-    """Durable (P71)."""
+    """What this member remembers of a rollback of its replica (P71). It is durable."""
 
-    # As the Raft leader, or as the coordinator of a hibernating database.
+    # These fields are used by the Raft leader's node, or by the coordinator of a hibernating
+    # database.
     stage: str = "stable"
     """A state of :mod:`protocol.charts.membership`."""
     change: rounds.Change | None = None
-    """None exactly while that is ``stable``."""
+    """The change that this node is running. It is None exactly while ``stage`` is ``stable``."""
     absent: set[Peer] = Factory(set[Peer])
     """Members that have reported that they have no usable data."""
     requested_at: dict[Peer, int] = Factory(dict[Peer, int])
-    """Candidate → when it last sent a join request, or when it was noticed."""
+    """For each candidate, when it last sent a join request, or else when it was noticed."""
     progressed_at: int = 0
     """When a member last reported that its start or its copy advances, or 0."""
     partial_since: int = 0
     """Since when a member has had no vote in Raft, or 0."""
     offers: rounds.Backoff = Factory(rounds.Backoff)
-    """No node had room for another replica."""
+    """The backoff after a search in which no node had room for another replica."""
     returned: tuple[Peer, ...] = ()
-    """The members that were back without a vote at that time."""
+    """The members that had returned without a vote at the time of that search."""
     repair: rounds.Backoff = Factory(rounds.Backoff)
-    """Its repair during a sleep has failed."""
+    """The backoff after a failed repair of the hibernating database."""
     refused: set[Peer] = Factory(set[Peer])
     """The nodes that could not take a copy, since the last backoff."""
     lead: rounds.Backoff = Factory(rounds.Backoff)
-    """This node has stepped down (R68)."""
+    """The backoff after this node has stepped down as the leader (R68)."""
 
 
 @define
 class DropState:
-    """Written in :mod:`protocol.drop`."""
+    """A member's part in a drop. :mod:`protocol.drop` writes this part."""
 
     epoch: int = 0
-    """The epoch in which it has prepared a drop, or 0. Durable once rqlited has exited."""
+    """The epoch in which this member has prepared a drop, or 0. It is durable once rqlited has
+    exited."""
     round: rounds.DropRound | None = None
     timeouts: int = 0
     """How often the outcome of that drop was overdue."""
     unresolved: int = 0
-    """The last epoch that it may have promised to another member for a drop."""
+    """The last epoch that this member may have promised to another member for a drop."""
 
 
 @define
 class FenceState:
-    """Written in :mod:`protocol.reconfigure`."""
+    """A member's part in the end of a generation. :mod:`protocol.reconfigure` writes this part."""
 
     accepted: Accepted | None = None
-    """Durable."""
+    """The successor generation that this member has accepted. It is durable."""
     superseded: bool = False
-    """The record has a new generation, and the process of the old one may still run."""
+    """Whether the record has a new generation, while the process of the old one may still run."""
     holds: bool = False
-    """It has fetched the origin of that generation."""
+    """Whether this member has fetched the origin of the new generation."""
     unreadable: bool = False
-    """Its log could not be read for the last fence."""
+    """Whether this member's log could not be read for the last fence."""
     waits_since: int = 0
     failure: str = ""
-    """Since when it is fenced, and why its last attempt to finish has failed."""
+    """``waits_since`` is when this member was fenced, and ``failure`` is why its last attempt to
+    finish the reconfiguration has failed."""
 
 
 @frozen
@@ -294,7 +320,7 @@ class Replica:
     """One database of which this node is a member."""
 
     record: Record
-    """Durable."""
+    """The newest record of the database that this node knows. It is durable."""
     state: str
     """A state of :mod:`protocol.charts.lifecycle`."""
     epochs: EpochState
@@ -305,10 +331,11 @@ class Replica:
     drop: DropState = Factory(DropState)
     fence: FenceState = Factory(FenceState)
     waiters: list[int] = Factory(list[int])
-    """Requests that wait until it serves."""
+    """The requests that wait until the replica serves."""
     problem: Problem = "instance-failed"
     error: str = ""
-    """Its last failure, for these requests and for the status."""
+    """``problem`` and ``error`` describe the replica's last failure, for the waiting requests and
+    for the status."""
     decisions: deque[Decided] = Factory(lambda: deque(maxlen=limits.DECISIONS_KEPT))
 
     @property
@@ -329,7 +356,7 @@ class Replica:
 
     @property
     def awake(self) -> bool:
-        """It has a process, or is about to have one."""
+        """Whether the replica has a process, or is about to have one."""
         return self.process.state != "none" or self.state not in (
             "hibernating",
             "quarantined",
@@ -339,25 +366,27 @@ class Replica:
 
     @property
     def steady(self) -> bool:
-        """It serves, and no sleep is being prepared."""
+        """Whether the replica serves, and no sleep is being prepared."""
         busy = self.closing or self.following or self.sleep.round is not None
         return self.serving and self.process.state == "ready" and not busy
 
     @property
     def leads(self) -> bool:
-        """Its rqlited leads, by its last log line. ``process.leader`` may be many seconds older."""
+        """Whether the local rqlited leads, according to its last log line. ``process.leader`` may
+        be many seconds older."""
         election = self.process.election
         return self.process.state == "ready" and election is not None and election.leads
 
     @property
     def ended(self) -> bool:
-        """The generation that it belongs to must not run any more (H5). A quarantine stops it
-        anyway, and must not keep it from being dropped."""
+        """Whether the replica's generation must not run any more (H5). This is false in a
+        quarantine, which stops the replica anyway and must not keep the database from being
+        dropped."""
         return (self.record.fenced or self.fence.superseded) and self.record.phase != "quarantined"
 
     @property
     def discard(self) -> bool:
-        """Its data is given up as soon as its process has exited."""
+        """Whether the replica's data is given up as soon as its process has exited."""
         return self.state == "dropped"
 
     @property
@@ -377,7 +406,7 @@ class Replica:
 
     @property
     def stopping(self) -> int:
-        """The epoch of the sleep for which it stops or has stopped, or 0."""
+        """The epoch of the sleep for which this member is stopping or has stopped, or 0."""
         return self.sleep.epoch if self.sleep.stage == "stopping" else 0
 
     @property
@@ -387,15 +416,17 @@ class Replica:
 
     @property
     def drop_stored(self) -> bool:
-        """Only after the exit: if the node died before, its rqlited would go on serving."""
+        """Whether the prepared drop is durable. It is stored only after rqlited has exited, because
+        if the node died before that, its rqlited would go on serving."""
         return self.drop.epoch > 0 and self.process.state == "none"
 
     @property
     def needs_copy(self) -> bool:
-        """It has no usable data, and others may have. It starts only when the leader admits it
-        (P54). If there is only one other member, that one cannot lead once this one has a vote,
-        so this one continues the copy that it has begun. A candidate beside two members has no
-        vote, and cannot start without them."""
+        """Whether this member has no usable data, while others may have. Such a member starts only
+        when the leader admits it (P54). There is one exception: if the database has only one other
+        member, that member cannot lead alone once this one has a vote, so this one continues the
+        copy that it has begun. A candidate beside two members has no vote, and cannot start without
+        them."""
         stamps, joining = [member.join for member in self.record.joined], self.membership.joining
         begun = joining != 0 and joining in stamps and not self.membership.copied
         alone = len(self.record.members) == 1 or (begun and len(stamps) == 2)
@@ -403,16 +434,18 @@ class Replica:
 
     @property
     def requests_copy(self) -> bool:
-        """It sends join requests."""
+        """Whether this member is sending join requests."""
         return self.needs_copy and self.process.state == "requesting"
 
     @property
     def troubled(self) -> bool:
-        """The status may report it, or it differs from other replicas with the same members."""
+        """Whether the status may have to report this replica, or it differs from other replicas
+        with the same members."""
         own = self.membership
         repaired = own.absent or own.requested_at or own.offers.live
         return bool(self.error or self.sleep.conflict or own.lost or own.rolled_back or repaired)
 
     def sleeps_after(self, config: Config) -> int:
-        """Its idle time before hibernation (µs); 0 means never."""
+        """Return the database's idle time before hibernation (µs). 0 means that it never
+        hibernates."""
         return config.sleeps_after(self.record)
