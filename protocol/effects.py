@@ -52,7 +52,8 @@ Problem = Literal[
     "quota-reached",
     "origin-unavailable",
 ]
-"""Why a request is rejected. Each comes with a detail that names the cause (R61)."""
+"""The reasons for which a request can be rejected. Each comes with a detail that names the cause
+(R61)."""
 
 Mode = Literal["bootstrap", "join", "restart"]
 
@@ -83,22 +84,24 @@ class Start:
     node_id: str
     join: tuple[str, ...] = ()
     sources: tuple[str, ...] = ()
-    """The other members."""
+    """The other members of the database."""
     yields: bool = False
-    """Its election timeout is longer, so it leads only if the others cannot (R68)."""
+    """If true, this rqlited gets a longer election timeout, so it leads only if the others cannot
+    (R68)."""
     votes: bool = True
-    """False: it joins as a non-voter."""
+    """If false, the member joins as a non-voter."""
     incomplete: bool = False
-    """It has not caught up yet, so its log may be blank. Without ``join``, it waits for a leader
-    that knows it. Any other ``restart`` on a blank log exits with ``data_missing``."""
+    """If true, the member has not caught up yet, so its log may be blank. Without ``join``, it
+    waits for a leader that knows it. Any other ``restart`` on a blank log exits with
+    ``data_missing``."""
     generation: Generation = FIRST_GENERATION
-    """The Raft group that it belongs to."""
+    """The generation, and so the Raft group, to which the member belongs."""
     voters: tuple[tuple[str, str], ...] = ()
     """For ``bootstrap``: the (node id, Raft address) pairs of the first configuration."""
     accepts: bool = True
-    """False: no Raft connection may reach it, because its node is not at the address in the record.
-    That address may have been another member's, and Raft does not check whom it has reached, so a
-    member could count its own vote twice (P79)."""
+    """If false, no Raft connection may reach this rqlited, because its node is not at the address
+    in the record. That address may have been another member's, and Raft does not check whom it has
+    reached, so a member could count its own vote twice (P79)."""
 
 
 @frozen
@@ -121,9 +124,10 @@ class Fetch:
 
 @frozen
 class BeginGeneration:
-    """The generation is published. History links it to its origin, and promotes the provisional
-    tail through ``generation.end``. An older generation's Raft directory is then set aside, and
-    deleted once nothing of it is needed. It is idempotent, and has no outcome."""
+    """Begin a generation that has been published. History links the generation to its origin, and
+    promotes the provisional tail through ``generation.end``. An older generation's Raft directory
+    is then set aside, and deleted once nothing of it is needed. This effect is idempotent, and has
+    no outcome."""
 
     internal: str
     incarnation: str
@@ -165,8 +169,8 @@ class Upload:
     incarnation: str
     through: Position
     verify: bool = False
-    """Also read back all that ``through`` needs (H7). If this node has no files of the history, it
-    succeeds at once, and is not ``verified``."""
+    """Also read back all that ``through`` needs (H7). If this node has no files of the history, the
+    upload succeeds at once, and is not ``verified``."""
     listed: bool = False
     """Find out how far the bucket reaches, even if nothing is new."""
 
@@ -262,7 +266,8 @@ class Snapshot:
 
 @frozen
 class Contents:
-    """Compute a digest of the replica's data. Equal data, equal digest. → ContentsRead, always."""
+    """Compute a digest of the replica's data. Replicas with equal data have equal digests. →
+    ContentsRead, always."""
 
     internal: str
     incarnation: str
@@ -290,10 +295,12 @@ class RemoveReplica:
     internal: str
     incarnation: str
     record: Record | None = None
-    """The last one, if this node was a member. A majority of its members has each write."""
+    """The database's last record, if this node was a member. A majority of the members in that
+    record has each write."""
     log: Literal["complete", "partial", "unstarted"] = "partial"
-    """``partial``: it may lack what this member has acknowledged. ``unstarted``: there is none,
-    because this member has not bootstrapped the record's generation."""
+    """The state of the replica's log. A ``partial`` log may lack what this member has acknowledged.
+    ``unstarted`` means that there is no log, because this member has not bootstrapped the record's
+    generation."""
 
 
 @frozen
@@ -418,7 +425,7 @@ class Described:
     request: int | None
     incarnation: str
     phase: Phase | None
-    """None: it was dropped."""
+    """The database's phase, or None if the database was dropped."""
     token_generation: int = 0
 
 
@@ -442,17 +449,18 @@ class SealedCopy:
     app: str
     name: str
     incarnation: str = ""
-    """Empty: this node has no copy to read, and the worker acknowledges nothing."""
+    """This is empty if the node has no copy to read. The worker then acknowledges nothing."""
     internal: str = ""
     generation: int = 0
     """Within a process, generations only grow."""
     open: bool = False
     current_at: int = 0
-    """It has every write that was acknowledged until then (µs, the clock of the inputs)."""
+    """The copy has every write that was acknowledged until this time (µs, the clock of the
+    inputs)."""
     hops: tuple[Hop, ...] = ()
     """Gateways that may have a copy, the best first, when this node has none."""
     proven: bool = False
-    """The copy was current at the time of the worker's request (P35)."""
+    """Whether the copy was current at the time of the worker's request (P35)."""
     seal: Seal | None = None
     """With ``open``: the runtime passes the permission on only if the file is still the one that a
     :class:`KeepCopy` named with this seal. Otherwise it reports that there is no copy."""
@@ -513,7 +521,7 @@ class Decision:
     because: str = ""
     """The reason, in plain words."""
     invariant: str = ""
-    """The number of the invariant that it follows, or empty."""
+    """The number of the invariant that the decision follows, or empty."""
     fields: tuple[tuple[str, str | int | float], ...] = ()
     """Structured fields for the log."""
 

@@ -49,8 +49,8 @@ class Boot:
     rows: tuple[tuple[str, bytes], ...] = ()
     """Every (key, value) that :class:`protocol.effects.Write` has left in the store."""
     found: bool = False
-    """This process bootstraps the cluster (P60). Any other with an empty store syncs first
-    (P61)."""
+    """Whether this process bootstraps the cluster (P60). Any other process with an empty store
+    syncs first (P61)."""
 
 
 @frozen
@@ -91,7 +91,7 @@ class DatabaseRequest:
     elsewhere: bool = False
     """The local rqlited has stalled, so route the query to other live members, if any."""
     creates: bool = True
-    """False: an unknown name fails with ``no-such-database`` (R23)."""
+    """If false, a request for an unknown name fails with ``no-such-database`` (R23)."""
     disk_short: bool = False
     """The query writes, and this node's disk is below its reserve. So route it to the other
     members, if the healthy ones are a majority (P78)."""
@@ -110,7 +110,7 @@ class CreateFrom:
     sources: tuple[str, ...] = ()
     """The nodes that have the origin's history. They are preferred as members."""
     replicas: int = 0
-    """The wanted number of members. 0: as in the settings."""
+    """The wanted number of members. 0 means the number in the settings."""
     expires: int = 0
     """See :attr:`protocol.wire.records.Creation.expires`."""
     evicted: bool = False
@@ -127,7 +127,8 @@ class Restore:
     incarnation: str
     origin: Origin
     key: str
-    """If one of the record's receipts has it, nothing is done again."""
+    """The idempotency key. If one of the record's receipts has this key, the restore is not done
+    again."""
     sources: tuple[str, ...] = ()
     """Nodes that have the origin's history, besides the members."""
     unless_after: Position | None = None
@@ -144,7 +145,7 @@ class Recover:
     request: int
     incarnation: str
     key: str
-    """As for :class:`Restore`."""
+    """The idempotency key, as for :class:`Restore`."""
     bucket: Position | None = None
     """The newest position that the bucket can restore."""
     record: Record | None = None
@@ -159,11 +160,13 @@ class Retire:
     request: int
     peer: str
     force: Literal["", "running", "lose-writes"] = ""
-    """Retire it although it runs; or even if it has writes that no other node has."""
+    """``running`` retires the node although it runs. ``lose-writes`` retires it even if it has
+    writes that no other node has."""
     responds: bool = False
-    """It has just responded to the runtime. It stays live for three heartbeats after it dies."""
+    """Whether the node has just responded to the runtime. Liveness cannot tell that, because a node
+    stays live for three heartbeats after it dies."""
     sole_writes: tuple[str, ...] = ()
-    """With ``running``: ``app/name`` of databases whose newest log it alone has."""
+    """With ``running``, the ``app/name`` of each database whose newest log only that node has."""
 
 
 @frozen
@@ -207,8 +210,8 @@ class DiskChanged:
 
 @frozen
 class RqlitedChecked:
-    """Whether rqlited can be started here has changed (P78). ``error`` is empty if it can. The
-    check involves no database, so no tenant can make a node unhealthy."""
+    """This node has become able or unable to start rqlited (P78). ``error`` is empty if it can
+    start rqlited. The check involves no database, so no tenant can make a node unhealthy."""
 
     now: int
     error: str
@@ -216,8 +219,8 @@ class RqlitedChecked:
 
 @frozen
 class RaftChecked:
-    """Whether this node can connect to the Raft port of ``peer`` has changed (P78). A peer that is
-    down counts as reached."""
+    """This node has become able or unable to connect to the Raft port of ``peer`` (P78). A peer
+    that is down counts as reached."""
 
     now: int
     peer: str
@@ -238,7 +241,7 @@ class PutToSleep:
     now: int
     request: int
     incarnation: str = ""
-    """Empty: all that are awake."""
+    """If this is empty, the order applies to all databases that are awake."""
 
 
 @frozen
@@ -256,7 +259,7 @@ class SetPreference:
 
 @frozen
 class SetBookmark:
-    """Give a name to a position in a database's history. Without one, delete the name."""
+    """Give a name to a position in a database's history. Without a position, delete the name."""
 
     now: int
     request: int
@@ -275,12 +278,13 @@ class DropDatabase:
     incarnation: str
     without_data: tuple[str, ...] = ()
     sent: int = 0
-    """When the request was sent, on the clock of ``now``; 0: unknown."""
+    """When the request was sent, on the clock of ``now``, or 0 if that is unknown."""
 
 
 @frozen
 class DataFound:
-    """The (internal name, incarnation) pairs in the data directory. At start, then hourly (R51)."""
+    """The runtime reports the (internal name, incarnation) pairs in the data directory. It does so
+    at the start, and then hourly (R51)."""
 
     now: int
     places: tuple[tuple[str, str], ...]
@@ -297,7 +301,7 @@ class CreateKey:
     app: str
     scope: Scope
     expires: int = 0
-    """Unix seconds, 0 for never."""
+    """When the key expires, in Unix seconds. 0 means never."""
     name: str = ""
     databases: str = "*"
     """See :attr:`protocol.wire.records.ApiKey.databases`."""
@@ -322,7 +326,7 @@ class DescribeDatabase:
     app: str
     name: str
     incarnation: str = ""
-    """The one that a token or a client names. If it was dropped, the response says so."""
+    """The incarnation that a token or a client names. If it was dropped, the response says so."""
 
 
 @frozen
@@ -408,7 +412,8 @@ class SealedAck:
 
 @frozen
 class ProcessReady:
-    """The first strong read on this run has succeeded. At most once, and before the run's exit."""
+    """The first strong read on this run has succeeded. This input comes at most once for a run, and
+    before the run's exit."""
 
     now: int
     incarnation: str
@@ -420,13 +425,13 @@ class ProcessReady:
     counter: int = 0
     """See :class:`Probed`."""
     http: int = 0
-    """The loopback port at which it serves HTTP. The runtime chooses it for each run."""
+    """The loopback port at which rqlited serves HTTP. The runtime chooses the port for each run."""
 
 
 @frozen
 class LeaderChanged:
-    """An rqlited reports its leader's node id. Empty: it knows none, as when Raft has just
-    started."""
+    """An rqlited reports its leader's node id. The id is empty if it knows no leader, as when Raft
+    has just started."""
 
     now: int
     incarnation: str
@@ -475,7 +480,8 @@ class RestoreChecked:
 
 @frozen
 class ProcessExited:
-    """A run has ended. Exactly one for each :class:`protocol.effects.Start`, even a failed one."""
+    """A run has ended. This input comes exactly once for each :class:`protocol.effects.Start`, even
+    for a start that failed."""
 
     now: int
     incarnation: str
@@ -533,14 +539,15 @@ class ContentsRead:
     applied: int = 0
     """The applied index, which was the same before and after the reading."""
     digest: bytes = b""
-    """Empty if the data could not be read, or was written to meanwhile."""
+    """The digest is empty if the data could not be read, or was written to meanwhile."""
     detail: str = ""
 
 
 @frozen
 class VotersRemoved:
-    """The outcome of :class:`protocol.effects.RemoveVoters`. ``ok``: none of them is a voter, and a
-    strong read has passed since. After that read the leader had applied ``applied``."""
+    """The outcome of :class:`protocol.effects.RemoveVoters`. ``ok`` means that none of the removed
+    node ids is a voter, and that a strong read has passed since. After that read the leader had
+    applied ``applied``."""
 
     now: int
     incarnation: str
@@ -577,7 +584,8 @@ class Archived:
 
 @frozen
 class LogEndRead:
-    """The outcome of :class:`protocol.effects.ReadLogEnd`. None: there is no readable log."""
+    """The outcome of :class:`protocol.effects.ReadLogEnd`. ``end`` is None if there is no readable
+    log."""
 
     now: int
     request: int
@@ -596,7 +604,8 @@ class Uploaded:
     verified: bool = False
     error: str = ""
     reached: Position | None = None
-    """The bucket has all writes up to here. None: an error, or there were no files to verify."""
+    """The bucket has all writes up to this position. It is None after an error, or if there were no
+    files to verify."""
 
 
 Input = (

@@ -48,8 +48,8 @@ from protocol.wire.records import (
 
 
 def on_order(turn: Turn, order: CreateFrom) -> None:
-    """An operator's creation. This node coordinates it, so only this node knows the origin until
-    the members are chosen."""
+    """Begin a creation that an operator has ordered. This node coordinates it, so only this node
+    knows the origin until the members are chosen."""
     state, name = turn.state, f"{order.app}/{order.name}"
     try:
         internal = DatabaseName.internal_of(order.app, order.name)
@@ -84,7 +84,8 @@ def on_request(turn: Turn, sender: Peer, message: CreateRequest) -> None:
 
 
 def _under_way(turn: Turn, message: CreateRequest | CreateResponse) -> CreationRound:
-    """This coordinator's creation of the name, in the message's attempt or a higher one."""
+    """Return this coordinator's round for the name, in the message's attempt or a higher one. If
+    there is no such round, begin it."""
     internal = DatabaseName.internal_of(message.app, message.name)
     work = turn.state.creations.get(internal)
     if work is None or work.attempt < message.attempt:
@@ -108,7 +109,8 @@ def _unused(turn: Turn, internal: str, attempt: Attempt) -> Attempt:
     if held is None or held.attempt < attempt or held.attempt.coordinator != turn.me:
         return attempt
     if turn.state.living(internal):
-        return attempt  # this node's own response ends the creation at once
+        # The name exists, so this node's own response ends the creation at once.
+        return attempt
     return Attempt(held.attempt.n + 1, turn.me)
 
 
@@ -136,7 +138,8 @@ def on_response(turn: Turn, sender: Peer, message: CreateResponse) -> None:
         turn.send(turn.me, _request(_under_way(turn, message)))
     work = turn.state.creations.get(internal)
     if work is None or work.attempt != message.attempt or work.phase != "gathering":
-        return  # a late offer of an earlier attempt does not count
+        # A late offer for an earlier attempt does not count.
+        return
     work.answers[sender] = message
     for peer in known_nodes.add_known(turn, message.known):
         work.named.add(peer)
@@ -164,14 +167,16 @@ def on_response(turn: Turn, sender: Peer, message: CreateResponse) -> None:
     elif len(denials) >= majority(len(turn.state.known)) and (
         len(members) == work.replication_factor
     ):
-        # Another zone is farther away, so its offers come last.
+        # Wait longer if the members are not spread over the zones yet. Another zone is farther
+        # away, so its offers come last.
         zones = placement.zone_count(turn.state, [member.peer for member in members])
         spread = zones >= min(len(members), placement.zone_count(turn.state, live))
         turn.after("offers", internal, limits.OFFER_GRACE if spread else limits.ABSENT_GRACE)
 
 
 def _learn(turn: Turn, record: Record) -> Record:
-    """Merge a response's record: this node may be a member that missed it."""
+    """Merge the record that a response contains, because this node may be a member that has missed
+    it."""
     turn.learn(record)
     known = turn.state.records.get(record.incarnation)
     return record if known is None else join(known, record)
@@ -185,14 +190,16 @@ def _exists(turn: Turn, work: CreationRound, record: Record) -> None:
 
 
 def on_record(turn: Turn, record: Record) -> None:
-    """The operator of a creation that another one has overtaken need not wait for its deadline."""
+    """End an operator's creation as soon as the name has a record, so that the operator need not
+    wait for the deadline when another creation has overtaken it."""
     work = turn.state.creations.get(record.creation.internal)
     if work is not None and work.order is not None:
         _exists(turn, work, record)
 
 
 def _end_with(turn: Turn, work: CreationRound, record: Record) -> None:
-    """The name has this record. Another coordinator may have finished the operator's creation."""
+    """End the round because the name has this record. That is a success if the record is one that
+    this round has proposed, since another coordinator may have finished the operator's creation."""
     if record.incarnation in work.minted:
         endings.end_creation(turn, work, None, record.incarnation)
     else:
@@ -200,7 +207,8 @@ def _end_with(turn: Turn, work: CreationRound, record: Record) -> None:
 
 
 def living_other(turn: Turn, creation: Creation) -> Record | None:
-    """A live incarnation of the same name, other than this creation."""
+    """Return the record of a live incarnation of the same name other than this creation, or
+    None."""
     return next(
         (
             record
@@ -233,7 +241,7 @@ def _superseded(turn: Turn, work: CreationRound, to: Peer, higher: int) -> None:
 
 
 def _denials(turn: Turn, work: CreationRound) -> dict[Peer, CreateResponse]:
-    """The denials that count, by their sender."""
+    """Return the denials that count, by their sender."""
     answers = work.answers
     return {
         peer: answers[peer]
@@ -252,9 +260,9 @@ def _members(
 def _with_absent(
     turn: Turn, work: CreationRound, members: tuple[Member, ...]
 ) -> tuple[Member, ...]:
-    """Fill the list with members without data, if a majority has made offers. These are nodes that
-    did not respond, are unhealthy or are being decommissioned. They join later, or are replaced
-    (R44)."""
+    """Fill the list with members that have no data yet, if a majority has made offers. The added
+    members are nodes that did not respond, are unhealthy or are being decommissioned. They join
+    later, or are replaced (R44)."""
     missing = work.replication_factor - len(members)
     if len(members) < max(2, majority(work.replication_factor)):
         return members
@@ -275,7 +283,8 @@ def on_offers_deadline(turn: Turn, internal: str) -> None:
 
 
 def _close(turn: Turn, work: CreationRound) -> None:
-    """End the offers. Resume a creation that was stored earlier, or mint a new one (P11)."""
+    """Stop collecting offers. Then resume a creation that was stored earlier, or mint a new one
+    (P11)."""
     turn.cancel("offers", work.internal)
     denials = _denials(turn, work)
     members = _members(turn, denials, work)
@@ -308,7 +317,8 @@ def _close(turn: Turn, work: CreationRound) -> None:
         kind: Problem = "insufficient-nodes"
         if known >= work.replication_factor:
             short = {answer.shortage for answer in work.answers.values() if answer.error}
-            for shortage in ("max-databases", "busy"):  # the one that ends soonest wins
+            # Report the shortage that is likely to end soonest.
+            for shortage in ("max-databases", "busy"):
                 kind = shortage if shortage in short else kind
         what = "responded" if kind == "insufficient-nodes" else "have room"
         if any(answer.error and not answer.shortage for answer in work.answers.values()):
@@ -375,8 +385,9 @@ def _store(turn: Turn, work: CreationRound) -> None:
 
 
 def _wait_or_fail(turn: Turn, work: CreationRound, problem: Problem, detail: str) -> None:
-    """There are too few denials or offers. Nodes that responded *unsure* are syncing and may soon
-    be done, so retry. Without such nodes no further response can come, and the creation fails."""
+    """Handle an attempt that has too few denials or offers. Nodes that responded *unsure* are
+    syncing and may soon be done, so the attempt is retried. Without such nodes no further response
+    can come, and the creation fails."""
     unsure = tuple(
         peer for peer, answer in sorted(work.answers.items()) if answer.stance == "unsure"
     )
@@ -406,7 +417,8 @@ def on_retry(turn: Turn, internal: str) -> None:
 
 
 def _next_attempt(turn: Turn, work: CreationRound, above: int = 0) -> None:
-    """Begin a higher attempt for the same requesters. Only a fetch has moved the deadline."""
+    """Begin a higher attempt for the same requesters. The creation keeps its deadline, unless
+    members have fetched the origin meanwhile."""
     order, work.order = work.order, None
     endings.end_creation(turn, work)
     held = turn.state.names.get(work.internal)
@@ -426,7 +438,8 @@ def _next_attempt(turn: Turn, work: CreationRound, above: int = 0) -> None:
 
 
 def _mint(turn: Turn, work: CreationRound, members: tuple[Member, ...]) -> Creation:
-    """A new incarnation: this store's next number, and a nonce, as a clone repeats numbers."""
+    """Return a creation with a new incarnation. Its id consists of this store's next number and a
+    nonce. The nonce is needed because a cloned store repeats numbers."""
     state = turn.state
     state.created += 1
     turn.write_identity()
@@ -485,7 +498,8 @@ def on_creation_deadline(turn: Turn, internal: str) -> None:
 
 
 def _fail(turn: Turn, work: CreationRound, problem: Problem, detail: str) -> None:
-    """Notify the requesters, and the nodes that made offers, so that they release them."""
+    """End the creation as failed. Notify the requesters, and also the nodes that made offers, so
+    that they release their slots."""
     endings.end_creation(turn, work, problem, detail)
     turn.decide("creation failed", None, detail, "", database=work.internal, problem=problem)
     for peer in sorted(work.requesters | work.answers.keys()):

@@ -23,7 +23,8 @@ _BEHIND: Final = "has waited too long for the creation of other databases"
 
 
 def create(turn: Turn, app: str, name: str, request: int) -> None:
-    """A client has written to a name that this node does not know (R1, R40)."""
+    """Queue the creation of a name to which a client has written, and which this node does not know
+    (R1, R40)."""
     internal = DatabaseName.internal_of(app, name)
     pending = turn.state.pending.get(internal)
     if pending is None:
@@ -49,14 +50,14 @@ def create(turn: Turn, app: str, name: str, request: int) -> None:
 
 
 def _concurrency(turn: Turn) -> int:
-    """How many creations this node may request at once. Each starts rqlited on several nodes, so
-    too many would all time out, and be retried for ever."""
+    """Return how many creations this node may request at once. Each creation starts rqlited on
+    several nodes, so too many at once would all time out, and be retried for ever."""
     return 1 if admission.strained(turn.state) else max(1, turn.state.config.starts // 2)
 
 
 def begin_next(turn: Turn, _key: str = "") -> None:
-    """Begin queued creations. A slow one does not block the queue, unless load is the cause.
-    A syncing node creates nothing (P61): it may yet learn that the name exists."""
+    """Begin queued creations. A slow creation does not block the queue, unless load is the cause. A
+    syncing node creates nothing (P61), because it may yet learn that the name exists."""
     if turn.state.syncing:
         return
     _expire_queued(turn)
@@ -68,7 +69,8 @@ def begin_next(turn: Turn, _key: str = "") -> None:
     created = [
         turn.state.replicas[incarnation].process.created_at for incarnation in turn.state.awake
     ]
-    begun += sum(at != 0 and turn.now < at + share for at in created)  # until they serve
+    # New databases also count against the limit until they serve.
+    begun += sum(at != 0 and turn.now < at + share for at in created)
     of_app = Counter(request.app for request in pending)
     waiting = sorted(
         (request for request in pending if request.waits), key=lambda request: of_app[request.app]
@@ -93,9 +95,9 @@ def _expire_queued(turn: Turn) -> None:
 
 
 def needs_slot(state: NodeState, internal: str) -> bool:
-    """Whether a creation needs every node, and this one has made no offer for it yet. Without a
-    slot it sends no request, because each node would have to keep its promise of the name for
-    good."""
+    """Return whether this node needs a free slot before it requests the creation. It does if the
+    creation needs every node, and this node has made no offer for it yet. Without a slot it sends
+    no request, because each node would have to keep its promise of the name for good."""
     return not (
         len(state.known) > state.config.replication_factor
         or internal in state.leases
@@ -125,8 +127,8 @@ def _enqueue(turn: Turn, pending: Pending, request: int) -> None:
 
 
 def _begin(turn: Turn, pending: Pending) -> None:
-    """If this node has just made an offer for the name, join that attempt. A higher one would
-    only void its offers."""
+    """Request the creation. If this node has just made an offer for the name, it joins that
+    attempt, because a higher attempt would only void the offers made so far."""
     internal = DatabaseName.internal_of(pending.app, pending.name)
     lease = turn.state.leases.get(internal)
     if lease is None:
@@ -151,7 +153,8 @@ def _attempt(turn: Turn, pending: Pending) -> None:
     later = [peer for peer in ranked if peer > pending.attempt.coordinator]
     n = max(pending.attempt.n, held.attempt.n if held else 0) + 1
     pending.attempt = Attempt(n, (later or ranked)[0])
-    # Under strain the coordinator is more likely slow than dead, and another would undo its work.
+    # Under strain the coordinator is more likely slow than dead, and another coordinator would undo
+    # its work.
     slow = admission.strained(turn.state)
     turn.after("attempt", internal, limits.CREATION_WAIT if slow else limits.COORDINATOR_TIMEOUT)
     turn.broadcast(_request(turn, pending))
@@ -182,7 +185,8 @@ def on_request_deadline(turn: Turn, internal: str) -> None:
 
 
 def fail(turn: Turn, pending: Pending, problem: Problem, detail: str) -> None:
-    """Reject the clients of a failed creation. If it only lacked a slot, they wait on."""
+    """Reject the clients of a failed creation. If the creation only lacked a slot, its clients keep
+    waiting."""
     if problem == "max-databases":
         room.wait(turn, pending.app, pending.name, pending.waiters, detail, back_off=True)
         return

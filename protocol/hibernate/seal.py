@@ -32,7 +32,7 @@ from protocol.wire.messages import SealRequest, SealResponse
 
 
 def _reading_time(replica: Replica) -> int:
-    """How much longer a comparison may take because of the size of the database (µs)."""
+    """Return how much longer a comparison may take because of the size of the database (µs)."""
     return replica.process.size // limits.SLOWEST_COPY
 
 
@@ -48,7 +48,8 @@ def on_request(turn: Turn, sender: Peer, message: SealRequest) -> None:
     ):
         replica.sleep.index = message.index
         replica.sleep.thorough = message.thorough
-        # The coordinator is at work. Twice its allowance, since its file may be larger.
+        # The coordinator is still at work, so extend the gate's deadline. Allow twice the local
+        # reading time, since the coordinator's file may be larger.
         turn.after("drain", replica.incarnation, limits.VOTE_WINDOW + 2 * _reading_time(replica))
         process.probe(turn, replica, "seal" if message.index < 0 else "reach")
     else:
@@ -56,7 +57,8 @@ def on_request(turn: Turn, sender: Peer, message: SealRequest) -> None:
 
 
 def on_strong_read(turn: Turn, replica: Replica, read: Probed) -> None:
-    """As the Raft leader's node: report the index, or that the strong read failed."""
+    """As the Raft leader's node, report the index of the strong read, or report that the read
+    failed."""
     if replica.vote:
         _check_voters(turn, replica)
     if replica.vote:
@@ -67,19 +69,21 @@ def on_strong_read(turn: Turn, replica: Replica, read: Probed) -> None:
 
 
 def _check_voters(turn: Turn, replica: Replica) -> None:
-    """This read is the last view of the Raft group before the sleep. If a member has lost its Raft
-    vote since the database became idle, veto the sleep."""
+    """Veto the sleep if a member has lost its Raft vote since the database became idle. The strong
+    read is the last view of the Raft group before the sleep."""
     if observe.outvoted(turn, replica):
         voting.used(turn, replica, "a member has no vote in the Raft group")
 
 
 def _compares(replica: Replica) -> bool:
-    """Whether this member's digest was requested since its last vote, not in an earlier round."""
+    """Return whether this member's digest was requested since its last vote, and not in an earlier
+    round."""
     return replica.sleep.index >= 0
 
 
 def on_reach_sample(turn: Turn, replica: Replica, sample: Probed) -> None:
-    """A follower lags the leader by one commit timeout. Poll until it has applied the index."""
+    """Read the contents once this member has applied the seal's index, and poll until then. A
+    follower lags behind the leader by one commit timeout."""
     if not _compares(replica):
         return
     if sample.ok and sample.applied >= replica.sleep.index:
@@ -126,7 +130,8 @@ def on_response(turn: Turn, sender: Peer, message: SealResponse) -> None:
     elif attempt.index < 0:
         attempt.index = message.index
         if len(attempt.votes) == 1:
-            voting.commit(turn, replica, attempt.index)  # there is nothing to compare it with
+            # A single replica has no other to be compared with.
+            voting.commit(turn, replica, attempt.index)
         else:
             _request_digests(turn, replica, attempt)
     elif message.index != attempt.index:
@@ -140,7 +145,8 @@ def on_response(turn: Turn, sender: Peer, message: SealResponse) -> None:
 
 
 def _was_requested(attempt: SleepRound, member: Peer) -> bool:
-    """Nothing is requested before the votes suffice, so an early response is void (P31)."""
+    """Return whether a response was requested from ``member``. Nothing is requested before the
+    votes suffice, so an earlier response is void (P31)."""
     return attempt.sealing and member in attempt.votes
 
 

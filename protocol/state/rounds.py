@@ -33,20 +33,21 @@ class Election:
     """What one run knows of its leader, and its pre-vote (:mod:`protocol.replica.election`)."""
 
     joins: bool = False
-    """It has started by joining, and has not known a leader yet."""
+    """Whether this run has started by joining, and has not known a leader yet."""
     raft_running: bool = False
     leader: Peer = ""
-    """The member that it follows, or itself. Empty: it knows no leader."""
+    """The member that this run follows, or its own node if it leads. It is empty if the run knows
+    no leader."""
     leads: bool = False
     candidate: Peer = ""
-    """The member to whose request it has responded, until that round ends."""
+    """The member to whose pre-vote request this member has responded, until that round ends."""
     token: int = 0
     """The candidate's number for the round."""
     check: int = 0
     """The token of the last :class:`protocol.effects.CheckLeader`."""
     responses: dict[Peer, messages.PreVoteResponse] = Factory(dict[Peer, messages.PreVoteResponse])
     rounds: int = 0
-    """Its pre-votes since it last knew a leader."""
+    """The number of this member's pre-votes since it last knew a leader."""
     campaigned: bool = False
 
 
@@ -57,9 +58,10 @@ class PromiseRound:
     epoch: int
     purpose: messages.Purpose
     left: Record | None = None
-    """If a member has to leave in this epoch: the record with only the remaining members."""
+    """If a member has to leave in this epoch, this is the record with only the remaining
+    members."""
     again: bool = False
-    """The epoch before it was lost for the same purpose."""
+    """Whether the previous epoch was requested for the same purpose, and lost."""
     granted: set[Peer] = Factory(set[Peer])
     rejected: set[Peer] = Factory(set[Peer])
     statuses: dict[Peer, messages.ReplicaStatus] = Factory(dict[Peer, messages.ReplicaStatus])
@@ -74,17 +76,17 @@ class SleepRound:
 
     epoch: int
     votes: dict[Peer, bool] = Factory(dict[Peer, bool])
-    """Voter → whether it is the Raft leader."""
+    """For each member that has voted, whether it is the Raft leader."""
     absent: set[Peer] = Factory(set[Peer])
     """Members that responded in this round that they have no replica, and can have none."""
     sealing: bool = False
-    """The seal's index has been requested from the leader."""
+    """Whether the seal's index has been requested from the leader."""
     committed: bool = False
     index: int = -1
     contents: dict[Peer, bytes] = Factory(dict[Peer, bytes])
-    """Voters that have applied everything up to ``index`` → the digest of their data (P34)."""
+    """For each voter that has applied everything up to ``index``, the digest of its data (P34)."""
     thorough: bool = False
-    """The files differ in their bytes, so their rows are compared too."""
+    """Whether the files differ in their bytes, so that their rows are compared too."""
     reports: dict[Peer, messages.SleepReport] = Factory(dict[Peer, messages.SleepReport])
 
 
@@ -105,9 +107,11 @@ class Step:
     members: tuple[Member, ...]
     """The members after the step."""
     remove_voters: tuple[str, ...] = ()
-    """These leave Raft's configuration before any record omits them (P51, P53)."""
+    """The node ids that leave Raft's configuration. They do so before any record omits them (P51,
+    P53)."""
     quorum_of: Record | None = None
-    """Most of its members must be ready, or clients would wait. None: the current ones."""
+    """Most members of this record must be ready, or clients would wait. None stands for the current
+    members."""
     joiner: Member | None = None
     leaver: Peer = ""
 
@@ -120,14 +124,15 @@ class Change:
     token: str = ""
     """The replica that has sent a join request, if any, and the token of that request."""
     offers: dict[Peer, messages.ReplacementOffer] | None = None
-    """None: no offers were requested."""
+    """The offers received so far, or None if no offers were requested."""
     step: Step | None = None
     epoch: int = 0
     applied: int = 0
     """The leader's applied index after the voters were removed."""
     record: Record | None = None
     stored: set[Peer] = Factory(set[Peer])
-    """The new list of members, and who has stored it (P6)."""
+    """``record`` has the new list of members, and ``stored`` names the members that have stored it
+    (P6)."""
     order: messages.JoinOrder | None = None
 
 
@@ -139,16 +144,17 @@ class CurrentRound:
     begun: int
     """If a quorum confirms, the sealed copy is current as of this time."""
     workers: set[int]
-    """Those whose request came before that time."""
+    """The workers whose request came before ``begun``."""
     later: set[int] = Factory(set[int])
-    """Those whose request came since. They need another round."""
+    """The workers whose request came after ``begun``. They need another round."""
     asleep: set[Peer] = Factory(set[Peer])
     awake: set[Peer] = Factory(set[Peer])
 
 
 @define
 class Backoff:
-    """After a failed repair: no retry before ``until``, unless the ``live`` nodes change."""
+    """The pause after a failed repair. There is no retry before ``until``, unless the ``live``
+    nodes change."""
 
     until: int = 0
     live: tuple[Peer, ...] = ()
@@ -160,17 +166,19 @@ class UploadRound:
     """The comparison of one replica's log with the bucket."""
 
     through: Position
-    """This node's history reaches it, so it is committed."""
+    """A position that this node's history reaches, and that is therefore committed."""
     end: Position | None = None
-    """The log has no later write. None: it has not been read since rqlited started or stopped."""
+    """The position after which the log has no write. It is None if the log has not been read since
+    rqlited started or stopped."""
     request: int = 0
-    """Identifies the reading that is under way, or 0."""
+    """The number that identifies the reading of the log that is under way, or 0."""
     due: bool = False
-    """It has waited for the members before it, so the upload follows that reading at once."""
+    """Whether this member has already waited for the members before it, so that the upload follows
+    the reading at once."""
     running: bool = False
-    """An upload is under way."""
+    """Whether an upload is under way."""
     unsettled: bool = False
-    """The bucket has ``through``, and does not reach ``end``."""
+    """Whether the bucket has ``through``, but does not reach ``end``."""
     backoff: int = 0
     """The pause after the last failure (µs), or 0."""
 
@@ -194,9 +202,9 @@ class Restoring:
     attempts: int = 0
     waiters: list[int] = Factory(list[int])
     coordinators: set[Peer] = Factory(set[Peer])
-    """The nodes that were given a lease to begin it."""
+    """The nodes that were given a lease to begin the reconfiguration."""
     failure: messages.RestoreFailed | None = None
-    """It is the answer once those leases have expired."""
+    """A failure that becomes the operator's answer once those leases have expired."""
 
 
 @define
@@ -208,18 +216,18 @@ class ReconfigurationRound:
     requester: Peer
     """The node at which an operator waits, or empty."""
     until: int
-    """The operator is known to wait until then."""
+    """The time until which the operator is known to wait."""
     interrupts: bool = False
-    """It stops the database if that is awake."""
+    """Whether the reconfiguration stops the database if it is awake."""
     stage: str = "preparing"
     """A state of :mod:`protocol.charts.reconfiguration`."""
     token: str = ""
     deadline: int = 0
     requests: dict[Peer, messages.Message] = Factory(dict[Peer, messages.Message])
     responses: dict[Peer, messages.Message] = Factory(dict[Peer, messages.Message])
-    """These four belong to the current stage."""
+    """``token``, ``deadline``, ``requests`` and ``responses`` belong to the current stage."""
     progressed: bool = False
-    """A member has reported that it is at work."""
+    """Whether a member has reported that it is still at work."""
     retries: int = 0
     offers: dict[Peer, Member] = Factory(dict[Peer, Member])
     epoch: int = 0
@@ -248,9 +256,10 @@ class DropRound:
 
     epoch: int
     excluded: set[Peer]
-    """Nodes that cannot withdraw it and need not: they are retired, or have lost their store."""
+    """The nodes that cannot prepare the drop and need not, because they are retired or have lost
+    their store."""
     prepared: set[Peer] = Factory(set[Peer])
-    """Those that have, and whose rqlited has ended."""
+    """The members that have prepared the drop, and whose rqlited has ended."""
 
 
 @define
@@ -271,12 +280,12 @@ class CreationRound:
     named: set[Peer] = Factory(set[Peer])
     """Nodes that the responses have made known, and that got the request too (P11)."""
     stored: dict[Peer, int] = Factory(dict[Peer, int])
-    """Who has stored the creation → the life of that store."""
+    """For each node that has stored the creation, the life of that node's store."""
     order: CreateFrom | None = None
     """The operator's command, until it is answered."""
     minted: set[str] = Factory(set[str])
-    """The incarnations that its attempts have proposed for that command."""
+    """The incarnations that this round's attempts have proposed for the operator's command."""
     fetched: dict[Peer, str] = Factory(dict[Peer, str])
-    """Members that have tried to fetch the origin → their error, or nothing."""
+    """For each member that has tried to fetch the origin, its error, or an empty string."""
     short: tuple[Problem, str] | None = None
     """The shortage of the last try, which is repeated because some nodes were still syncing."""

@@ -48,10 +48,11 @@ from sim.world.trace import Trace
 from sim.world.world import World
 
 RECOVERY: Final = RESTART_BACKOFF_MAX + 10 * SECOND
-"""The time to recover after the last fault: a node's start, the rest of a backoff, a wake."""
+"""The time to recover after the last fault. It covers a node's start, the rest of a backoff, and a
+wake."""
 ANSWERED_WITHIN: Final = 10 * SECOND
-"""After that time, a query that creates (R40) or wakes (R43) a database is answered within this
-one."""
+"""Once the world has recovered, a query that creates (R40) or wakes (R43) a database must be
+answered within this time."""
 FULL: Final = "max-databases"
 """The problem of a machine that is full by its settings. It counts as an answer."""
 STAYS: Final = 2 * SECOND
@@ -59,7 +60,8 @@ STAYS: Final = 2 * SECOND
 IDLE_PERIOD: Final = 10 * SECOND
 """How long a world of hibernating databases is checked for any activity."""
 STARTS_PER_CORE: Final = 2
-"""As on a real node (``runtime.node.assembly``)."""
+"""How many rqlited processes may start at once for each core, as on a real node
+(``runtime.node.assembly``)."""
 SCAN_EVERY: Final = 1 * SECOND
 """Simulated time between two full scans of all invariants."""
 
@@ -96,8 +98,8 @@ class Outcome:
 
     @property
     def missed(self) -> list[str]:
-        """A line for each required fault or client that never fired. Without it, the scenario does
-        not test what it describes."""
+        """A line for each required fault or client that never fired. A scenario in which one never
+        fires does not test what it describes."""
         required = [item for item in self.unfired if not item.optional]
         return [f"✗ never fired: {writer.entry(item)}" for item in required]
 
@@ -108,8 +110,9 @@ class Outcome:
 
     @property
     def surprise(self) -> str:
-        """How the run differs from what a stored scenario says, or empty. One with a known failure
-        has to fail in just that way, so that a fix and a change for the worse are both noticed."""
+        """How the run differs from what a stored scenario says, or empty. A scenario with a known
+        failure has to fail in just that way, so that a fix and a change for the worse are both
+        noticed."""
         known = self.scenario.known_failure
         if known is None:
             return self.failure
@@ -121,11 +124,12 @@ class Outcome:
 
 
 TWIN: Final = "-twin"
-"""Ends the name of a machine on which a second process runs under another machine's peer id."""
+"""The suffix of the name of a machine on which a second process runs under another machine's peer
+id."""
 
 
 def twin(current: Settings) -> Settings:
-    """Another machine under the same identity, with an empty disk (P63)."""
+    """Return the settings of another machine with the same identity and an empty disk (P63)."""
     host = f"{current.config.peer}{TWIN}"
     return evolve(
         current,
@@ -136,7 +140,8 @@ def twin(current: Settings) -> Settings:
 
 
 def settings(machines: Machines, name: str, rng: Random | None = None) -> Settings:
-    """One machine's settings. ``rng`` draws its clock's offset and drift; without it both are 0."""
+    """Return one machine's settings. ``rng`` draws the offset and drift of the machine's clock.
+    Without ``rng``, both are 0."""
     number = machines.names.index(name) if machines.count else 0
     founder = number % machines.founders
     # Without a count each machine is a cluster of its own.
@@ -243,7 +248,8 @@ def play(
             _check_redundancy(world, scenario)
             rollbacks.check(world, checks.quorums)
             upgrades.check(world)
-            if nothing_left:  # checked last: by now the heartbeats have reached everybody
+            # These checks come last, because by now the heartbeats have reached every node.
+            if nothing_left:
                 _check_eligible(world)
                 digest = world.trace.digest()
                 _check_idle(world, checks, scenario.machines.health_interval)
@@ -291,7 +297,7 @@ def _heal(world: World, scenario: Scenario, faults: Faults) -> None:
     bound = RECOVERY + (_convergence_time(scenario) if scenario.machines.count else 0)
     _run(world, world.schedule.now + bound, quiescence.settled)
     # A start that still hangs is a fault that has not ended. Its deadline has doubled with each
-    # one before it, so it ends within the time that has passed.
+    # start before it, so it ends within as much time again as has passed.
     _run(world, world.schedule.now + scenario.end, quiescence.none_hangs)
     _check_no_waiters(world)
 
@@ -311,8 +317,8 @@ def _check_no_waiters(world: World) -> None:
 
 
 def _convergence_time(scenario: Scenario) -> int:
-    """The time that nodes need to see each other as live, sync their directories, and let old
-    operations time out."""
+    """Return the time that nodes need to see each other as live, sync their directories, and let
+    old operations time out."""
     return (HEALTH_MISSES + 2) * scenario.machines.health_interval + 2 * VOTE_WINDOW
 
 
@@ -326,7 +332,8 @@ def _check_liveness(world: World, checks: Checks, scenario: Scenario) -> None:
         if node in nodes and not client.machine.halted:
             probes.append((f"{node}: {database}", client, client.send(writes=False, strong=True)))
     if not probes:
-        _run(world, sent_at + SCAN_EVERY)  # the scenario's last query may be on its way
+        # The scenario's last query may still be on its way.
+        _run(world, sent_at + SCAN_EVERY)
     _run(world, sent_at + ANSWERED_WITHIN, lambda _: all(probe.over for *_, probe in probes))
     for whose, client, probe in probes:
         if _lost(world, client):
@@ -355,7 +362,8 @@ def _check_liveness(world: World, checks: Checks, scenario: Scenario) -> None:
         repaired = quiescence.repairing(world)
         _run(world, over)
         if repaired:
-            _run(world, world.schedule.now + SCAN_EVERY)  # its processes may not have started yet
+            # The processes of the repair may not have started yet.
+            _run(world, world.schedule.now + SCAN_EVERY)
             _run(world, world.schedule.now + RECOVERY, quiescence.asleep)
         for (node, database), client in world.clients.items():
             machines = world.clusters[world.machines[node].settings.config.cluster]
@@ -416,8 +424,8 @@ def _await_uploads(world: World, machines: Machines) -> None:
 
 def _check_redundancy(world: World, scenario: Scenario) -> None:
     """Check that every database gets all its replicas. A repair may wait for a node's probation,
-    for ``replace_after``, for a candidate, and for a backoff. That has doubled with each failure,
-    so it ends within the time that has passed."""
+    for ``replace_after``, for a candidate, and for a backoff. The backoff has doubled with each
+    failure, so it ends within as much time again as has passed."""
     machines = scenario.machines
     probation = PROBATION * machines.health_interval
     bound = probation + machines.replace_after + CANDIDATE_TIMEOUT + world.schedule.now
@@ -443,8 +451,8 @@ def _check_eligible(world: World) -> None:
 
 def _check_idle(world: World, checks: Checks, health_interval: int) -> None:
     """Check that nodes do nothing while all databases hibernate. No client would notice such work.
-    It begins one heartbeat later, because late heartbeats of dead processes may get a response
-    (P63)."""
+    The check begins one heartbeat later, because late heartbeats of dead processes may get a
+    response (P63)."""
     if quiescence.asleep(world):
         _run(world, world.schedule.now + health_interval)
         checks.asleep = True
@@ -452,8 +460,8 @@ def _check_idle(world: World, checks: Checks, health_interval: int) -> None:
 
 
 def _check_listings(world: World, cluster: list[Machine]) -> None:
-    """Each node's list of an application's databases has all that answered a client, and none that
-    no client named (R35)."""
+    """Check that each node's list of an application's databases has every database that answered a
+    client, and none that no client named (R35)."""
     named: dict[str, set[str]] = {}
     answered: dict[str, set[str]] = {}
     for (node, database), client in world.clients.items():
@@ -476,8 +484,8 @@ def _check_listings(world: World, cluster: list[Machine]) -> None:
 
 
 def _check_voters(world: World, cluster: list[Machine], queried: set[str]) -> None:
-    """A database that was awake after the faults has no voter that its record does not name (P52).
-    Such a voter counts in every majority, and never votes."""
+    """Check that a database that was awake after the faults has no voter that its record does not
+    name (P52). Such a voter counts in every majority, and never votes."""
     for machine in quiescence.present(cluster):
         replicas = machine.node.engine.state.replicas if machine.node is not None else {}
         for replica in replicas.values():
@@ -496,6 +504,6 @@ def _check_voters(world: World, cluster: list[Machine], queried: set[str]) -> No
 
 
 def _lost(world: World, client: Client) -> bool:
-    """Whether the faults have destroyed the client's database (``sim.checks.data_loss``)."""
+    """Return whether the faults have destroyed the client's database (``sim.checks.data_loss``)."""
     cluster = world.clusters[client.machine.settings.config.cluster]
     return data_loss.directory(cluster) or data_loss.replicas(world, cluster, client.internal)
