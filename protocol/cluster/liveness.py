@@ -19,7 +19,7 @@ from protocol.wire.messages import AwayNode, Heartbeat
 
 
 def is_live(turn: Turn, peer: Peer) -> bool:
-    """Whether ``peer`` is this node, or its last heartbeat is recent enough."""
+    """Return whether ``peer`` is this node, or its last heartbeat is recent enough."""
     state = turn.state
     config = state.config
     if peer == config.peer:
@@ -32,8 +32,9 @@ def is_live(turn: Turn, peer: Peer) -> bool:
 
 
 def eligible(turn: Turn, peer: Peer) -> bool:
-    """Whether ``peer`` may coordinate, as far as this node knows: it may promise, a majority of the
-    known nodes is live for it, and it is live for a majority."""
+    """Return whether ``peer`` may coordinate, as far as this node knows. For that, the peer must be
+    able to promise, must see a majority of the known nodes as live, and must be seen as live by a
+    majority."""
     known, peers, me = turn.state.known, turn.state.peers, turn.me
     if not is_live(turn, peer) or (turn.state.syncing if peer == me else peers[peer].syncing):
         return False
@@ -90,8 +91,9 @@ def _awaited(turn: Turn) -> tuple[AwayNode, ...]:
 
 
 def _note_away(turn: Turn, sender: Peer, beat: Heartbeat) -> None:
-    """Record the planned stops of the sender and of others. A restarted node has forgotten them, so
-    it trusts its peers' reports until it gets a heartbeat from the node itself (R68)."""
+    """Record the planned stops of the sender and of other nodes. A restarted node has forgotten
+    such stops, so it trusts its peers' reports until it gets a heartbeat from the stopped node
+    itself (R68)."""
     away = turn.state.away
     if not beat.away:
         away.pop(sender, None)
@@ -116,8 +118,9 @@ def beat(turn: Turn, _key: str = "") -> None:
 
 
 def introduce(turn: Turn, coordinator: Peer) -> None:
-    """A coordinator ignores unknown nodes, so send it a heartbeat first, on the same stream. If
-    that is lost, only this node's vote is: the nodes to count are in the response itself (P11)."""
+    """Send the coordinator a heartbeat first, on the same stream, because a coordinator ignores
+    unknown nodes. If that heartbeat is lost, only this node's vote is lost with it, since the
+    response itself lists the nodes to count (P11)."""
     view = turn.state.peers.get(coordinator)
     if coordinator != turn.me and (view is None or not view.known.issuperset(turn.state.nodes)):
         turn.send(coordinator, heartbeat(turn))
@@ -133,7 +136,8 @@ def on_heartbeat(turn: Turn, sender: Peer, beat: Heartbeat) -> bool:
     if beat.cluster != turn.state.config.cluster:
         rejected = turn.state.rejected_peers
         if sender not in rejected and len(rejected) < limits.KNOWN_NODES:
-            rejected.add(sender)  # logged once: foreign heartbeats must not fill the log
+            # Log each sender only once, so that foreign heartbeats cannot fill the log.
+            rejected.add(sender)
             turn.decide(
                 "heartbeat refused", None, f"it is of cluster {beat.cluster!r}", "P60", peer=sender
             )

@@ -45,7 +45,8 @@ def poll(turn: Turn) -> None:
 
 
 def on_heartbeat(turn: Turn, sender: Peer, before: PeerView | None) -> None:
-    """A node may be back at a new address, which the clients of its databases wait for (P79)."""
+    """Look for repairs at once if a node is back at a new address, because the clients of its
+    databases wait until that address is recorded (P79)."""
     view = turn.state.peers.get(sender)
     known = {(seen.host, seen.raft, seen.syncing) if seen else None for seen in (view, before)}
     if len(known) > 1 and _any_moved(turn):
@@ -76,7 +77,8 @@ def _awake(turn: Turn) -> list[Replica]:
 
 
 def on_awake(turn: Turn, replica: Replica) -> None:
-    """It has woken, or this node now leads it. Check at once: it may sleep before the next poll."""
+    """Check at once whether a database needs a repair, when it has woken or this node has become
+    its leader. The database may be asleep again before the next poll."""
     if replica.state == "hibernating" or replica.record.phase != "active" or turn.state.syncing:
         return
     if _free(turn) and change.needed(turn, replica) and liveness.eligible(turn, turn.me):
@@ -84,7 +86,7 @@ def on_awake(turn: Turn, replica: Replica) -> None:
 
 
 def _free(turn: Turn) -> int:
-    """How many more awake databases this node may repair now."""
+    """Return how many more awake databases this node may repair now."""
     state = turn.state
     under_way = sum(
         _changes(state.replicas[incarnation], admits=False) for incarnation in state.awake
@@ -98,8 +100,9 @@ def _changes(replica: Replica, *, admits: bool) -> bool:
 
 
 def _find_leaders(turn: Turn) -> None:
-    """A node learns only from idle probes whether it leads, and without hibernation there are none.
-    So probe when the members must change: a dead one may have led, or a new one got its vote."""
+    """Probe the databases whose members must change, to find out whether this node leads them. A
+    dead member may have been the leader, or a new member may have got its vote. A node otherwise
+    learns that only from idle probes, and without hibernation there are none."""
     for replica in _awake(turn):
         known = replica.process.leader and _all_vote(replica)
         if known or _changes(replica, admits=True) or not replica.steady:
@@ -110,8 +113,9 @@ def _find_leaders(turn: Turn) -> None:
 
 
 def _poll_absent(turn: Turn) -> None:
-    """No member leaves before the others have their copies. Each reports its completion only once,
-    and that may be lost, so the Raft leader's node polls."""
+    """As the Raft leader's node, request the status of members that still lack their copies. No
+    member leaves before the others have their copies, but each reports its completion only once,
+    and that report may be lost."""
     for replica in _awake(turn):
         record = replica.record
         if replica.process.leader and replica.steady and len(record.joined) > record.wanted:

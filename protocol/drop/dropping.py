@@ -70,7 +70,8 @@ def on_order(turn: Turn, order: DropDatabase) -> None:
 
 
 def _send_request(turn: Turn, record: Record, dropping: Dropping) -> None:
-    """A member may be down without anybody knowing yet, so move to the next after a few tries."""
+    """Send the drop request to one member, and move on to the next member after a few tries,
+    because a member may be down without anybody knowing yet."""
     joined = tuple(member.peer for member in record.joined)
     members = epochs.candidates(turn, joined) or joined
     member = members[dropping.attempts // limits.DROP_TRIES % len(members)]
@@ -80,7 +81,8 @@ def _send_request(turn: Turn, record: Record, dropping: Dropping) -> None:
 
 
 def on_check(turn: Turn, sender: Peer, message: DropCheck) -> None:
-    """Confirm only while the drop can still begin before the operator gets a timeout."""
+    """Confirm the request, but only while the drop can still begin before the operator gets a
+    timeout."""
     dropping = turn.state.dropping.get(message.incarnation)
     if dropping is not None and turn.now + limits.DROP_FRESH <= dropping.deadline:
         turn.send(sender, DropRequest(message.incarnation, message.until))
@@ -120,7 +122,8 @@ def on_dropped_anywhere(turn: Turn, incarnation: str) -> None:
 
 
 def on_request(turn: Turn, sender: Peer, message: DropRequest) -> None:
-    """A drop needs no rqlited, so the database may be hibernating."""
+    """Coordinate a drop for the operator's node. A drop needs no rqlited, so the database may be
+    hibernating."""
     replica = turn.state.replicas.get(message.incarnation)
     record = turn.state.records.get(message.incarnation) if replica is None else replica.record
     if record is None or (replica is None and not record.only(turn.me)):
@@ -133,19 +136,23 @@ def on_request(turn: Turn, sender: Peer, message: DropRequest) -> None:
         _drop_alone(turn, record)
     elif replica.drop.round is not None:
         _send_prepares(turn, replica, replica.drop.round)
-    elif replica.epochs.round is None and not replica.ended:  # else after the reconfiguration
+    # If the generation has ended, the drop has to wait for the reconfiguration.
+    elif replica.epochs.round is None and not replica.ended:
         epochs.request_epoch(turn, replica, "drop")
         if message.until < turn.now + epochs.timeout(replica):
             turn.after("promise", replica.incarnation, message.until - turn.now)
 
 
 def _stale(turn: Turn, message: DropRequest | PrepareDrop) -> bool:
-    """The message may have waited for minutes while this machine was stalled."""
+    """Return whether the message has to be confirmed before it is obeyed. It may have waited for
+    minutes while this machine was stalled."""
     return not turn.now < message.until <= turn.now + limits.DROP_FRESH
 
 
 def _drop_alone(turn: Turn, record: Record) -> None:
-    """The lost store may have known of further members, which serve. Any node could be one."""
+    """Drop a database whose only member has lost its store, once the directories of all other nodes
+    are merged. The lost store may have known of further members that still serve, and any node
+    could be such a member."""
     if unmerged := _unmerged(turn):
         for peer in epochs.live(turn, unmerged):
             directory_sync.begin(turn, peer)
@@ -163,8 +170,9 @@ def _force_drop(turn: Turn, record: Record, because: str) -> None:
 
 
 def drop(turn: Turn, replica: Replica, ballot: PromiseRound) -> None:
-    """A majority has promised the epoch, so no older record can be written any more. The epoch was
-    requested for a drop, or the responses to another request have shown prepared members."""
+    """Begin or abort the drop under an epoch that a majority has promised, so that no older record
+    can be written any more. Either the epoch was requested for a drop, or the responses to another
+    request have shown prepared members."""
     if ballot.purpose != "drop" and drop_quorum.can_abort(replica, ballot):
         _abort(turn, replica, ballot)
         return
@@ -175,7 +183,8 @@ def drop(turn: Turn, replica: Replica, ballot: PromiseRound) -> None:
 
 
 def _abort(turn: Turn, replica: Replica, ballot: PromiseRound) -> None:
-    """No majority has prepared, and clients may have written since. A new record ends the drop."""
+    """Abort the drop by writing a new record. No majority has prepared the drop, and clients may
+    have written since."""
     runs = any(status.state in replica_status.RUNNING for status in ballot.statuses.values())
     phase, seal = replica.record.phase, replica.record.seal
     if runs and phase == "hibernating":
@@ -200,7 +209,8 @@ def on_prepare_check(turn: Turn, sender: Peer, message: PrepareDropCheck) -> Non
 
 
 def on_prepared(turn: Turn, sender: Peer, message: DropPrepared) -> None:
-    """Unless all have prepared, wait for a lease: another member may still lead and serve reads."""
+    """Count a member that has prepared the drop. Unless all members have prepared, the coordinator
+    waits for a lease to expire, because another member may still lead and serve reads."""
     replica = turn.state.replicas.get(message.incarnation)
     work = replica.drop.round if replica is not None else None
     if replica is None or work is None or work.epoch != message.epoch:
@@ -214,12 +224,12 @@ def on_prepared(turn: Turn, sender: Peer, message: DropPrepared) -> None:
 
 
 def lease_wait(turn: Turn) -> int:
-    """After this time (µs), a leader without a majority answers no read any more."""
+    """Return the time (µs) after which a leader without a majority no longer answers any read."""
     return max(limits.LEASE, turn.state.config.leader_lease * 3 // 2)
 
 
 def _stopped(replica: Replica, work: DropRound) -> bool:
-    """Whether the drop is decided, and nobody can write to the database any more."""
+    """Return whether the drop is decided, and nobody can write to the database any more."""
     decided = enough(work.prepared, replica.record)
     return decided and drop_quorum.none_could_serve(replica.record, work.prepared | work.excluded)
 
@@ -234,35 +244,37 @@ def _announce(turn: Turn, replica: Replica) -> None:
 
 
 def on_promised(turn: Turn, sender: Peer, message: PromiseRequest) -> None:
-    """This member has responded to another one's request for an epoch."""
+    """Note that this member has responded to another member's request for an epoch."""
     replica = turn.state.replicas.get(message.incarnation)
     if replica is not None and message.purpose == "drop" and sender != turn.me:
         note_promise(turn, replica)
 
 
 def note_promise(turn: Turn, replica: Replica) -> None:
-    """The holder of this epoch may prepare a drop and be cut off. Check after the drop's
-    deadline."""
+    """Arrange to check the outcome after the drop's deadline, because the holder of this epoch may
+    prepare a drop and then be cut off."""
     replica.drop.unresolved = replica.epochs.promise.epoch
     resolve_later(turn, replica)
 
 
 def _unresolved(replica: Replica) -> bool:
-    """A database that sleeps gets a new record anyway when it wakes."""
+    """Return whether a record is still needed to settle a possible drop. A sleeping database needs
+    none, because it gets a new record anyway when it wakes."""
     record = replica.record
     return record.phase == "active" and record.version.epoch < replica.drop.unresolved
 
 
 def resolve_later(turn: Turn, replica: Replica) -> None:
-    """Also when the phase has changed: the record of an earlier wake may come after the promise."""
+    """Set the timer that settles a possible drop. This is also called when the record's phase has
+    changed, because the record of an earlier wake may arrive after the promise."""
     if _unresolved(replica):
         pause = limits.DROP_DEADLINE + epochs.rank(turn, replica) * limits.RANK_DELAY
         turn.after("resolve", replica.incarnation, pause)
 
 
 def on_resolve_timer(turn: Turn, replica: Replica) -> None:
-    """Have a record written that aborts the drop. If this member lost its store, nobody would know
-    the outcome otherwise, and the drop would continue, whatever was written since."""
+    """Have a record written that aborts the drop. Otherwise, if this member lost its store, nobody
+    would know the outcome, and the drop would continue regardless of what was written since."""
     if _unresolved(replica):
         resolve_later(turn, replica)
         if replica.steady:
@@ -293,7 +305,8 @@ def on_prepare(turn: Turn, sender: Peer, message: PrepareDrop) -> None:
 
 
 def _prepare(turn: Turn, replica: Replica, epoch: int) -> None:
-    """Stop rqlited quickly, which loses no acknowledged write. A quarantined replica has none."""
+    """Prepare the drop by stopping rqlited quickly, which loses no acknowledged write. A
+    quarantined replica has no rqlited to stop."""
     incarnation, before, replica.drop.epoch = replica.incarnation, replica.drop.epoch, epoch
     if fire(turn, replica, "prepare_drop"):
         for kind in process.TIMERS:
@@ -327,15 +340,16 @@ def _report(turn: Turn, replica: Replica) -> None:
 
 
 def on_exit(turn: Turn, replica: Replica) -> None:
-    """Its rqlited has ended."""
+    """Store and report the prepared drop, now that the replica's rqlited has ended."""
     _store(turn, replica)
     _report(turn, replica)
     follow(turn, replica)
 
 
 def on_prepared_timeout(turn: Turn, replica: Replica) -> None:
-    """On the coordinator: a majority has prepared, and any other leader's lease has expired. On
-    another member: the outcome is overdue, so request an epoch. The responses will show it."""
+    """Handle the deadline of a prepared drop. On the coordinator it means that a majority has
+    prepared, and that any other leader's lease has expired. On another member it means that the
+    outcome is overdue, so that member requests an epoch, and the responses show the outcome."""
     if replica.drop.round is not None and _stopped(replica, replica.drop.round):
         _announce(turn, replica)
         return
@@ -356,7 +370,8 @@ def on_prepared_timeout(turn: Turn, replica: Replica) -> None:
 
 
 def follow(turn: Turn, replica: Replica) -> None:
-    """A record of a later epoch has aborted the drop. Resume as soon as rqlited has exited."""
+    """Resume the replica if a record of a later epoch has aborted the drop, as soon as its rqlited
+    has exited."""
     record, epoch = replica.record, replica.drop.epoch
     if (
         not epoch
@@ -379,7 +394,8 @@ def follow(turn: Turn, replica: Replica) -> None:
 
 
 def dropped_here(turn: Turn, incarnation: str) -> list[int]:
-    """Take the waiting clients of a dropped database. They want the name, so they get no error."""
+    """Remove and return the waiting requests of a dropped database. Their clients want the name and
+    not this incarnation, so they get no error."""
     replica = turn.state.replicas.get(incarnation)
     if replica is None:
         return []

@@ -41,7 +41,8 @@ from protocol.wire.records import Member, Record, enough
 from protocol.wire.rows import EpochPromise, Joining, RolledBack
 
 FOREIGN = "data_foreign"
-"""An exit cause: it cannot serve until an operator acts, so the others go on without it."""
+"""The exit cause of a replica that cannot serve until an operator acts. The other members go on
+without it."""
 
 
 def set_lost(turn: Turn, replica: Replica, lost: Lost) -> None:
@@ -66,14 +67,16 @@ def adopt(turn: Turn, record: Record) -> None:
     if own is None or turn.state.syncing or incarnation in turn.state.replicas:
         return
     if turn.state.decommissioning and not own.raft:
-        return  # another node will be named in its place
+        # This node is being decommissioned, so another node will be named in its place.
+        return
     if record.phase == "hibernating" and len(record.members) > 1:
         turn.state.unreplicated.setdefault(incarnation, Backoff())
     if record.phase != "active" or record.fenced or len(record.members) < 2:
         return
     promise = EpochPromise(incarnation, record.version.epoch, promises.NOBODY)
     replica = Replica(record, "waking", EpochState(promise))
-    replica.membership.lost = "" if own.raft else "missing"  # a new member never had a copy
+    # A new member has no Raft port in the record yet, and never had a copy.
+    replica.membership.lost = "" if own.raft else "missing"
     turn.state.add_replica(replica)
     turn.write(f"promise/{incarnation}", promise)
     rollback.forget(turn, replica)
@@ -101,9 +104,10 @@ def _token(turn: Turn, replica: Replica) -> str:
 
 
 def _request(turn: Turn, replica: Replica) -> None:
-    """Send a join request to all others, since any may lead. Hold back while this node is at its
-    limit of copies, is unhealthy, or has no room for the size in the last order. Also pause after
-    several copies in a row were set aside: what made them diverge is probably still there."""
+    """Send a join request to all other members, since any of them may lead. Hold back while this
+    node is at its limit of copies, is unhealthy, or has no room for the size in the last order.
+    Also pause after several copies in a row were set aside, because whatever made them diverge is
+    probably still there."""
     pause = min(
         limits.REBUILD_REPEAT << min(replica.membership.requests, 16), limits.REBUILD_REPEAT_MAX
     )
@@ -111,7 +115,8 @@ def _request(turn: Turn, replica: Replica) -> None:
     resume = replica.membership.set_aside_at + limits.SET_ASIDE_PAUSE
     pauses = replica.membership.copies_set_aside > 1 and turn.now < resume
     if _unable(turn, replica):
-        # Whoever leads next has to know it, so that another node gets the place.
+        # The next leader has to know that this member cannot join, so that another node gets its
+        # place.
         _send_status(turn, replica)
     elif not pauses and _copies(turn) + _recent_requests(turn, replica) < limits.REBUILDS:
         replica.membership.requests += 1
@@ -124,14 +129,15 @@ def _send_status(turn: Turn, replica: Replica) -> None:
 
 
 def too_large(turn: Turn, replica: Replica) -> bool:
-    """Whether this member waits for room on its disk. A copy that was begun goes on."""
+    """Return whether this member waits for room on its disk. A copy that has already begun
+    continues regardless."""
     own = replica.membership
     return not own.joining and own.copy_size > turn.state.spare(replica.incarnation)
 
 
 def _unable(turn: Turn, replica: Replica) -> bool:
-    """A member that joins gets a vote, and sets aside what data it has. On an unhealthy node it
-    would get nothing in return (P78)."""
+    """Return whether this node cannot take a copy now. A member that joins gets a vote, and sets
+    aside whatever data it has. On an unhealthy node it would get nothing in return (P78)."""
     return health.condition(turn, turn.me) is not None or too_large(turn, replica)
 
 
@@ -151,7 +157,7 @@ def _send_request(turn: Turn, replica: Replica) -> None:
 
 
 def _copies(turn: Turn) -> int:
-    """How many copies are being made on this node."""
+    """Return how many copies are being made on this node."""
     state = turn.state
     return sum(
         state.replicas[incarnation].process.state in ("starting", "ready")
@@ -160,8 +166,9 @@ def _copies(turn: Turn) -> int:
 
 
 def _recent_requests(turn: Turn, replica: Replica) -> int:
-    """For how many other databases this node has just sent join requests. A request may cost
-    another member its vote before the order comes, so send only as many as can be copied (P51)."""
+    """Return for how many other databases this node has just sent join requests. A request may cost
+    another member its vote before the order comes, so a node sends only as many requests as it can
+    make copies (P51)."""
     since = turn.now - limits.PROMISE_WINDOW
     return sum(
         other is not replica
@@ -188,20 +195,23 @@ def on_order(turn: Turn, _sender: Peer, message: JoinOrder) -> None:
         return
     replica.membership.copy_size = message.size
     if _copies(turn) >= limits.REBUILDS or _unable(turn, replica):
-        return  # the order will be repeated
+        # This node cannot make the copy now. The leader will repeat its order.
+        return
     incarnation, anew = replica.incarnation, own.join != replica.membership.joining
     turn.cancel("rebuild", incarnation)
     if anew:
         replica.membership.joining = own.join
         turn.write(f"joining/{incarnation}", Joining(incarnation, own.join))
-    if replica.membership.lost == "stale":  # the join begins with an empty directory
+    # The join begins with an empty directory, so the replica is no longer stale.
+    if replica.membership.lost == "stale":
         set_rolled_back(turn, replica, None)
         set_lost(turn, replica, "missing")
     if anew and own.raft:
         promises.fence(turn, replica, replica.record.version.epoch)
         rollback.rejoined(turn, replica)
     elif own.raft:
-        turn.after("recall", "", 0)  # it may count in quorums only now (P62)
+        # Only from now on may this member count in quorums (P62).
+        turn.after("recall", "", 0)
     replica.membership.copied = False
     replica.membership.awaited = message.index
     process.note_start(turn, replica)
@@ -217,8 +227,8 @@ def on_order(turn: Turn, _sender: Peer, message: JoinOrder) -> None:
 
 
 def complete(turn: Turn, replica: Replica, applied: int) -> bool:
-    """Whether this member may serve, after a strong read. A new copy must first have applied all
-    that the leader had, and is polled until then (P54)."""
+    """Return whether this member may serve, after a strong read. A new copy must first have applied
+    all that the leader had applied at the join, and is polled until then (P54)."""
     process.end_join_requests(turn, replica)
     if replica.membership.joining and applied < replica.membership.awaited:
         turn.after("reprobe", replica.incarnation, limits.REPROBE)
@@ -240,7 +250,8 @@ def complete(turn: Turn, replica: Replica, applied: int) -> bool:
             join=replica.membership.joining,
         )
         forget_copy(turn, replica)
-        _send_status(turn, replica)  # until now they count it as one without a copy
+        # Until they get this status, the other members count this one as having no copy.
+        _send_status(turn, replica)
     return True
 
 
@@ -251,7 +262,8 @@ def forget_copy(turn: Turn, replica: Replica) -> None:
 
 
 def begin_anew(turn: Turn, replica: Replica) -> None:
-    """A new generation has begun, so what was known about the old one's replicas is void."""
+    """Forget what was known about the replicas of the old generation, because a new generation has
+    begun."""
     own = replica.record.member(turn.me)
     set_rolled_back(turn, replica, None)
     replica.membership = MembershipState()
@@ -260,12 +272,14 @@ def begin_anew(turn: Turn, replica: Replica) -> None:
 
 
 def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, *, starting: bool) -> None:
-    """Note what data is left. An incomplete copy is kept. ``starting``: it was never ready."""
+    """Note what data is left after rqlited has exited. An incomplete copy is kept. ``starting``
+    says that the process was never ready."""
     membership.end(turn, replica)
     process.end_join_requests(turn, replica)
     if replica.membership.lost == "stale":
         return
-    # The failure says nothing about its data. It retries, and the others serve its clients.
+    # Such a failure says nothing about the replica's data. The member retries, and the other
+    # members serve its clients meanwhile.
     blameless = exited.cause in ("disk", "binary_missing") or (
         replica.state != "hibernating" and health.dispensable(turn, replica.record)
     )
@@ -311,9 +325,9 @@ def set_aside(turn: Turn, replica: Replica) -> None:
 
 
 def follow(turn: Turn, replica: Replica) -> None:
-    """Restart if the record has another node id for this member: two leaders admitted it at once,
-    and the other one won. The group rejects this process; the next start sets its data aside
-    (P53)."""
+    """Restart rqlited if the record has another node id for this member. That happens when two
+    leaders admitted the member at once, and the other leader won. The Raft group rejects this
+    process, and the next start sets its data aside (P53)."""
     own = replica.record.member(turn.me)
     if (
         own is None
@@ -334,8 +348,8 @@ def follow(turn: Turn, replica: Replica) -> None:
 
 
 def on_sample(turn: Turn, replica: Replica, sample: Probed, applied_before: int) -> None:
-    """This member has joined: check whether its copy is complete. The runtime reports no progress
-    once a process is ready, so the rest of the log is observed here."""
+    """Check whether the copy of a member that has joined is complete. The runtime reports no
+    progress once a process is ready, so progress through the rest of the log is observed here."""
     due = turn.now >= replica.process.progressed_at + limits.REBUILD_REPEAT_MAX
     if due and sample.ok and sample.applied > applied_before:
         turn.broadcast(WakeProgress(replica.incarnation))
@@ -352,7 +366,8 @@ def on_timer(turn: Turn, replica: Replica) -> None:
     if not replica.requests_copy:
         return
     if replica.membership.lost == "damaged" and replica.membership.requests >= limits.REBUILD_TRIES:
-        # Nobody can admit it. The others may need its data, and the crashes may be over: start it.
+        # No leader can admit this member. The others may need its data, and the crashes may be
+        # over, so start it on the data that it has.
         set_lost(turn, replica, "")
         process.restart(turn, replica)
     elif is_needed(turn, replica):
@@ -365,19 +380,21 @@ def on_timer(turn: Turn, replica: Replica) -> None:
 
 
 def _votes(turn: Turn, replica: Replica) -> bool:
-    """Whether this member may have a vote, under the node id of its incomplete copy."""
+    """Return whether this member may have a vote, under the node id of its incomplete copy."""
     own = replica.record.member(turn.me)
     return own is not None and own.raft != 0 and 0 < replica.membership.joining == own.join
 
 
 def may_start(turn: Turn, replica: Replica) -> bool:
-    """Whether it would start alone, on a copy that is incomplete or seemed damaged."""
+    """Return whether this member would start alone, on a copy that is incomplete or seemed
+    damaged."""
     return replica.membership.lost == "damaged" or _votes(turn, replica)
 
 
 def is_needed(turn: Turn, replica: Replica) -> bool:
-    """Whether this member may have a vote, and the others seem to be no quorum: too few of them are
-    live and have data, or its join requests have long been unanswered."""
+    """Return whether this member may have a vote, and the others seem to be no quorum without it.
+    That is so if too few of them are live and have data, or if its join requests have long been
+    unanswered."""
     if not _votes(turn, replica) or turn.state.syncing:
         return False
     live = {*epochs.live(turn, replica.record.peers)}
@@ -388,7 +405,7 @@ def is_needed(turn: Turn, replica: Replica) -> bool:
 def start_alone(turn: Turn, replica: Replica) -> None:
     because = "the others are no quorum without this member"
     turn.decide("copy resumed", replica, because, join=replica.membership.joining)
-    # The first entry that it applies is the leader's snapshot.
+    # The first entry that this member applies is the leader's snapshot.
     replica.membership.awaited = max(replica.membership.awaited, 1)
     turn.after("wake", replica.incarnation, turn.state.config.wake_deadline)
     turn.after("rebuild", replica.incarnation, limits.REBUILD_REPEAT_MAX)
@@ -396,6 +413,7 @@ def start_alone(turn: Turn, replica: Replica) -> None:
 
 
 def started_alone(turn: Turn, replica: Replica) -> bool:
-    """Whether it has started alone and has no leader. Only then is the timer set while it runs."""
+    """Return whether this member has started alone and has no leader. Only in that case is the
+    timer for join requests set while its process runs."""
     requests = turn.state.timers.is_set("rebuild", replica.incarnation)
     return replica.membership.joining != 0 and replica.process.state == "starting" and requests

@@ -29,13 +29,16 @@ from protocol.wire.rows import EpochPromise
 
 
 def on_generation(turn: Turn, replica: Replica) -> None:
-    """The record has a later generation. The rows of the old one go in the step that stores it."""
+    """Handle a record of a later generation. The rows of the old generation are erased in the same
+    step that stores this record."""
     record, fence = replica.record, replica.fence
     if bootstrap.invited(turn, record):
         rollback.rejoined(turn, replica)
     if rollback.may_promise(turn, replica.incarnation):
         bootstrap.allow(turn, replica)
-    else:  # it may have run this generation, and forgotten that (P67)
+    # After a rollback, this member may have run the new generation already, and forgotten that
+    # (P67).
+    else:
         bootstrap.forbid(turn, replica)
     fence.holds = fence.accepted is not None and (
         fence.accepted.successor.generation == record.generation
@@ -44,21 +47,23 @@ def on_generation(turn: Turn, replica: Replica) -> None:
         fence.accepted = None
         turn.erase(f"accepted/{replica.incarnation}")
     fence.superseded, fence.unreadable = True, False
-    promises.end_round(turn, replica)  # or it would delay the new generation's first epoch
+    # End any request for an epoch, which would otherwise delay the new generation's first epoch.
+    promises.end_round(turn, replica)
     promises.fence(turn, replica, max(replica.epochs.promise.epoch, record.version.epoch))
     join.forget_copy(turn, replica)
 
 
 def may_bootstrap(turn: Turn, successor: Record) -> bool:
-    """Whether this node would bootstrap this successor, once it is published."""
+    """Return whether this node would bootstrap this successor, once it is published."""
     own, incarnation = successor.member(turn.me), successor.incarnation
     intact = incarnation in turn.state.replicas and rollback.may_promise(turn, incarnation)
     return own is not None and (intact or bootstrap.invited(turn, successor))
 
 
 def adopt(turn: Turn, record: Record) -> None:
-    """Create the replica of a generation that was chosen with this node as a new member. That of a
-    first generation is made by its creation, unless it has ended already."""
+    """Create the replica of a generation that was chosen with this node as a new member. The
+    replica of a first generation is made by the database's creation instead, unless that generation
+    has ended already."""
     incarnation = record.incarnation
     if (record.generation.number == 1 and not record.fenced) or not bootstrap.invited(turn, record):
         return
@@ -80,7 +85,8 @@ def on_synced(turn: Turn) -> None:
 
 
 def follow(turn: Turn, replica: Replica) -> None:
-    """Do what the record's fence and generation demand. Also runs after the process has exited."""
+    """Do what the record's fence and generation demand. This is also called after the process has
+    exited."""
     if not replica.ended or replica.discard:
         return
     if fire(turn, replica, "fence"):
@@ -104,7 +110,8 @@ def follow(turn: Turn, replica: Replica) -> None:
 
 
 def await_coordinator(turn: Turn, replica: Replica) -> None:
-    """The members take over in the order of their rank."""
+    """Set the deadline after which this member takes over as the coordinator. The members take over
+    in the order of their rank."""
     pause = epochs.timeout(replica) + epochs.rank(turn, replica) * limits.RANK_DELAY
     turn.after("fenced", replica.incarnation, pause)
 
@@ -117,7 +124,8 @@ def read_log(turn: Turn, request: int, task: Task) -> None:
 
 
 def _resume(turn: Turn, replica: Replica) -> None:
-    """The old generation's process has exited."""
+    """Resume the replica in the new generation, now that the old generation's process has
+    exited."""
     record = replica.record
     replica.fence.superseded, replica.error = False, ""
     gates.forget(turn, replica)
@@ -131,7 +139,8 @@ def _resume(turn: Turn, replica: Replica) -> None:
     else:
         origin.link(turn, replica)
     if not fire(turn, replica, "renew"):
-        return  # this generation is fenced too
+        # The new generation is fenced too.
+        return
     turn.cancel("fenced", replica.incarnation)
     if record.phase == "active":
         hibernation.begin(turn, replica, "assume", record.version.epoch - 1)
@@ -151,7 +160,7 @@ def fetch_generation(turn: Turn, record: Record, task: Task) -> None:
 
 
 def add_task(turn: Turn, task: Task) -> int:
-    """Returns the number under which the task's effects are requested."""
+    """Register a task, and return the number under which its effects are requested."""
     turn.state.probes += 1
     turn.state.tasks[turn.state.probes] = task
     return turn.state.probes
