@@ -136,8 +136,8 @@ def on_request(turn: Turn, sender: Peer, message: DropRequest) -> None:
         _drop_alone(turn, record)
     elif replica.drop.round is not None:
         _send_prepares(turn, replica, replica.drop.round)
-    # If the generation has ended, the drop has to wait for the reconfiguration.
     elif replica.epochs.round is None and not replica.ended:
+        # A drop of a generation that has ended waits for the reconfiguration instead.
         epochs.request_epoch(turn, replica, "drop")
         if message.until < turn.now + epochs.timeout(replica):
             turn.after("promise", replica.incarnation, message.until - turn.now)

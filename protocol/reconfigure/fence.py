@@ -36,9 +36,8 @@ def on_generation(turn: Turn, replica: Replica) -> None:
         rollback.rejoined(turn, replica)
     if rollback.may_promise(turn, replica.incarnation):
         bootstrap.allow(turn, replica)
-    # After a rollback, this member may have run the new generation already, and forgotten that
-    # (P67).
     else:
+        # After a rollback, this member may have run the new generation and forgotten that (P67).
         bootstrap.forbid(turn, replica)
     fence.holds = fence.accepted is not None and (
         fence.accepted.successor.generation == record.generation
