@@ -514,7 +514,10 @@ class Connection:
         finally:
             self._client = self._preparing = False
             self._permitted = ""
-        return Cursor(cursor, self._description, form) if self._description else None
+        if not self._description:
+            return None
+        # Only the statements of a transaction are ever repeated.
+        return Cursor(cursor, self._description, form, compared=self._db.in_transaction)
 
     def read(self, cursor: Cursor, max_rows: int, max_bytes: int, *, page: bool) -> bytes:
         """:meth:`Cursor.read`, with errors as in :meth:`run`. A cursor that fails is closed."""

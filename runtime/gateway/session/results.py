@@ -37,16 +37,17 @@ for them. A parser that rejects them gives an error, never another value."""
 
 
 class Cursor:
-    """The rows of one statement, which SQLite computes as they are read."""
+    """The rows of one statement, which SQLite computes as they are read. Only a cursor that is
+    ``compared`` can be used with :meth:`repeats`."""
 
-    def __init__(self, cursor: Any, description: Description, form: Form) -> None:
+    def __init__(self, cursor: Any, description: Description, form: Form, compared: bool) -> None:
         self._cursor, self._form = cursor, form
         self._rows: Iterator[Any] = cursor
         self.description = description
         self._columns, types, self._described = _columns_of(description)
         self._rqlite = RqliteValues(types, form.blob_array) if form.rqlite else None
         self._names = None if form.rows else _distinct(self._columns)
-        self._hash = hashlib.sha256()
+        self._hash = hashlib.sha256() if compared else None
         self.count = 0
         """How many rows have been read."""
         self.done = False
@@ -81,6 +82,8 @@ class Cursor:
         """Whether this cursor gives the same rows as an earlier one, as far as that was read."""
         for _ in self._chunks(max(0, earlier.count + earlier.done - self.count)):
             pass
+        if self._hash is None or earlier._hash is None:
+            return False
         return (self._columns, self._hash.digest()) == (earlier._columns, earlier._hash.digest())
 
     def close(self) -> None:
@@ -99,8 +102,9 @@ class Cursor:
             if chunk:
                 self.count += len(chunk)
                 part = self._json(chunk)[1:-1]
-                self._hash.update(part)
-                self._hash.update(b",")
+                if self._hash is not None:
+                    self._hash.update(part)
+                    self._hash.update(b",")
                 wanted = min(2 * wanted, _CHUNK_ROWS) if len(part) < _CHUNK_BYTES else 1
                 yield part
 
