@@ -36,7 +36,7 @@ async def test_R61_writes_that_wait_share_a_batch(tmp_path: Path) -> None:
             await trio.sleep(PAUSE_S)
             assert not ids, "nobody is answered before the commit"
             first.release.set()
-        assert len(proxy.batches()) < WRITERS / 2
+        assert len(proxy.batches()) <= WRITERS / 6, "each batch is one Raft entry"
         assert dict(await rows(client, "SELECT rowid, v FROM t")) == ids
         assert len(ids) == WRITERS
 
