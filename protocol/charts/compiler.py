@@ -35,7 +35,8 @@ class Transition:
 
 
 class Chart:
-    """A compiled declaration. Raises :class:`ChartError`."""
+    """A declaration that is compiled to a table. The constructor raises :class:`ChartError` if the
+    declaration uses a feature that is not modelled."""
 
     def __init__(self, declaration: type[StateMachine]) -> None:
         self.declaration = declaration
@@ -45,7 +46,8 @@ class Chart:
         )
         self.states = tuple(state.id for state in states if not state.states)
         self._table: dict[tuple[str, str], list[Transition]] = {}
-        for state in states:  # a state's own transitions have priority over its parent's
+        # A state's own transitions have priority over those of its parent.
+        for state in states:
             for source in (state, *state.ancestors()):
                 for transition in self.transitions:
                     if transition.source == source.id:

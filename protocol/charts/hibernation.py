@@ -12,17 +12,22 @@ from protocol.charts.compiler import Chart
 
 class Hibernation(StateMachine):
     awake = State(initial=True)
-    closing = State()  # a proposal has closed the gate; it votes when no query is in flight (P30)
+    # A proposal has closed the gate. The member votes when no query is in flight (P30).
+    closing = State()
     voted = State()
-    following = State()  # the others hibernate without its vote; it drains its gate (P33)
-    stopping = State()  # and stopped, until the next wake
+    # The others hibernate without this member's vote, and it drains its gate (P33).
+    following = State()
+    # The member is stopping or has stopped. It stays in this state until the next wake.
+    stopping = State()
 
     propose = awake.to(closing)
     vote = closing.to(voted)
-    void = voted.to(closing)  # a newer epoch is promised (P32)
+    # The promise of a newer epoch voids the vote (P32).
+    void = voted.to(closing)
     follow = awake.to(following)
     stop = stopping.from_(voted, following)
-    assume = awake.to(stopping)  # it has no process, and takes the record's word for the epoch
+    # The member has no process, and takes the epoch of the sleep from the record.
+    assume = awake.to(stopping)
     reset = awake.from_(closing, voted, following, stopping)
 
 

@@ -21,19 +21,21 @@ class Lifecycle(StateMachine):
     """Of two transitions with the same source and event, the first whose guards hold is taken."""
 
     class starting(State.Compound, initial=True):  # noqa: N801
-        creating = State(initial=True)  # a new, empty database; one with an origin hibernates first
+        # The database is new and empty. A database that has an origin hibernates first.
+        creating = State(initial=True)
         waking = State()
 
     class serving(State.Compound):  # noqa: N801
         active = State(initial=True)
         idle = State()
-        replacing = State()  # its members are changing, so it stays awake
+        replacing = State()  # The members are changing, so the database stays awake.
 
         quiet = active.to(idle, cond="nothing_in_flight")
         used = idle.to(active)
         replace = active.to(replacing)
         replaced = replacing.to(active)
-        postpone = replacing.to(active)  # the change takes too long, and no client uses it
+        # The change of members takes too long, and no client uses the database.
+        postpone = replacing.to(active)
 
     hibernating = State()
     fenced = State()
@@ -41,7 +43,7 @@ class Lifecycle(StateMachine):
     dropping = State()
     dropped = State(final=True)
 
-    # Hibernation: by its own vote, or after the other members.
+    # A member hibernates by its own vote, or follows the other members.
     commit = serving.idle.to(hibernating, cond="vote_is_highest_promise", on="snapshot_and_stop")
     followed = serving.to(
         hibernating, cond="nothing_newer_promised", on=["close_gate", "snapshot_and_stop"]
@@ -53,7 +55,8 @@ class Lifecycle(StateMachine):
     wake_failed = starting.to(hibernating, cond="record_hibernates", on=["stop", "reject_waiters"])
     exited = serving.to(starting.waking, on=["close_gate", "restart"])
 
-    # Its generation has ended. It hibernates in the next one (H5).
+    # The replica is fenced when its generation has ended. It then hibernates in the next generation
+    # (H5).
     fence = (
         serving.to(fenced, on=["close_gate", "stop"])
         | hibernating.to(fenced, on="stop")

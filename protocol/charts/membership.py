@@ -15,12 +15,13 @@ class Membership(StateMachine):
     stable = State(initial=True)
 
     class changing(State.Compound):  # noqa: N801
-        probing = State(initial=True)  # a replica has sent a join request; does this node lead?
-        recruiting = State()  # other nodes offer room
-        promising = State()  # a majority promises an epoch
-        removing = State()  # voters leave Raft's configuration (P51)
-        storing = State()  # a majority stores the new list (P6)
-        joining = State()  # the replica holds the lease of its join order (P52)
+        # A replica has sent a join request, and this node checks whether it leads.
+        probing = State(initial=True)
+        recruiting = State()  # Other nodes offer room for a replica.
+        promising = State()  # A majority promises an epoch.
+        removing = State()  # Voters leave Raft's configuration (P51).
+        storing = State()  # A majority stores the new list of members (P6).
+        joining = State()  # The new replica holds the lease of its join order (P52).
 
         remove = promising.to(removing)
         store = removing.to(storing)

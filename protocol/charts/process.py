@@ -16,13 +16,13 @@ from protocol.charts.compiler import Chart
 
 class Process(StateMachine):
     none = State(initial=True)
-    requesting = State()  # it has no usable data, and waits for a join order
+    requesting = State()  # The replica has no usable data, and waits for a join order.
 
     class running(State.Compound):  # noqa: N801
-        starting = State(initial=True)  # from the time that the start is queued
-        ready = State()  # a strong read has passed
+        starting = State(initial=True)  # This state begins when the start is queued.
+        ready = State()  # A strong read has succeeded.
         snapshotting = State()
-        stopping = State()  # SIGTERM was sent
+        stopping = State()  # SIGTERM has been sent.
 
         started = starting.to(ready)
         snapshot = ready.to(snapshotting)
@@ -31,7 +31,8 @@ class Process(StateMachine):
 
     request = none.to(requesting)
     launch = running.starting.from_(none, requesting)
-    cancel = none.from_(requesting, running.starting)  # only while the start is queued
+    # A start can be cancelled only while it is queued.
+    cancel = none.from_(requesting, running.starting)
     exited = running.to(none)
 
 

@@ -45,8 +45,8 @@ class SortedSet:
             del self._items[at]
 
     def page(self, prefix: str, after: str, limit: int) -> tuple[list[str], bool]:
-        """The first ``limit`` items that begin with ``prefix`` and are greater than ``after``, and
-        whether there are more."""
+        """Return the first ``limit`` items that begin with ``prefix`` and are greater than
+        ``after``, and whether there are more."""
         first = max(bisect_left(self._items, prefix), bisect_right(self._items, after))
         end = bisect_left(self._items, prefix + _AFTER_ALL)
         return self._items[first : min(end, first + limit)], first + limit < end
@@ -56,7 +56,7 @@ class _Key(NamedTuple):
     phase: Phase
     wanted: int
     members: tuple[tuple[Peer, str, int], ...]
-    """Each with its host and its Raft port, which is 0 until it has joined."""
+    """Each member with its host and its Raft port. The port is 0 until the member has joined."""
 
 
 @define
@@ -66,7 +66,7 @@ class Group:
 
     key: _Key
     records: dict[str, Record] = Factory(dict[str, Record])
-    """By incarnation."""
+    """The records of the group, by incarnation."""
 
     @property
     def example(self) -> Record:
@@ -76,16 +76,18 @@ class Group:
 @define
 class Catalog:
     names: SortedSet = Factory(SortedSet)
-    """``app/name`` of every database. A name counts once, even if it has several (P15)."""
+    """The ``app/name`` of every database. A name counts once, even if it has several databases
+    (P15)."""
     per_app: Counter[str] = Factory(Counter[str])
-    """Application → how many of ``names`` it has."""
+    """For each application, how many of ``names`` it has."""
     per_node: Counter[Peer] = Factory(Counter[Peer])
-    """Node → the number of databases of which it is a member, whether it has joined or not."""
+    """For each node, the number of databases of which it is a member, whether it has joined or
+    not."""
     _groups: dict[_Key, Group] = Factory(dict[_Key, Group])
     _group_of: dict[str, Group] = Factory(dict[str, Group])
 
     def groups(self, *phases: Phase) -> list[Group]:
-        """All groups, or those in one of these phases."""
+        """Return all groups, or only those in one of these phases."""
         return [group for key, group in self._groups.items() if not phases or key.phase in phases]
 
     def put(self, record: Record) -> None:
@@ -123,5 +125,5 @@ class Catalog:
 
 
 def size_of(groups: Iterable[Group]) -> int:
-    """How many databases these groups have."""
+    """Return how many databases these groups have."""
     return sum(len(group.records) for group in groups)

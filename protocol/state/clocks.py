@@ -33,7 +33,8 @@ class Context:
         )
 
     def add(self, dot: Dot) -> bool:
-        """Add one dot. Returns whether it is new: then its store's :meth:`row` must be written."""
+        """Add one dot, and return whether it is new. If so, the caller must write its store's
+        :meth:`row`."""
         if dot in self:
             return False
         runs = self._runs.setdefault(dot.store, [])

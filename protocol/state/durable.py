@@ -24,7 +24,8 @@ from protocol.wire.versions import ClusterVersion
 def violations(
     state: NodeState, stored: Mapping[str, bytes], decode: Callable[[bytes], Any]
 ) -> Iterator[str]:
-    """Missing, outdated and surplus rows. Only meaningful while no commit is in progress."""
+    """Yield a sentence for each missing, outdated or surplus row. The result is only meaningful
+    while no commit is in progress."""
     wanted = dict(_rows(state))
     for key, row in wanted.items():
         if key not in stored:
@@ -32,7 +33,8 @@ def violations(
         elif decode(stored[key]) != row:
             yield f"{key} is {row}, and on the disk {decode(stored[key])}"
     for key in stored.keys() - wanted.keys():
-        if not key.startswith("seen/"):  # the causal context, whose rows cover many dots each
+        if not key.startswith("seen/"):
+            # The rows of the causal context are skipped, because each covers many dots.
             yield f"{key} is on the disk, and stands for nothing"
 
 
