@@ -17,8 +17,8 @@ from protocol.wire.records import Bookmark, join_bookmarks
 
 
 def on_set(turn: Turn, order: SetBookmark) -> None:
-    """A node that is still syncing may not know the latest version, and its change would silently
-    lose."""
+    """Set or delete a bookmark. A node that is still syncing rejects the order, because it may not
+    know the latest version, and its change would then silently lose."""
     record = turn.state.records.get(order.incarnation)
     if record is None:
         turn.answer(order.request, "no-such-database", "this database was dropped meanwhile")

@@ -16,13 +16,14 @@ from protocol.wire import codec
 from protocol.wire.records import ApiKey, AppLimit
 
 SIZE = 16
-"""Bytes of a hash, of a leaf and of the root."""
+"""The size in bytes of a hash, of a leaf and of the root."""
 SHORT = 8
-"""Bytes of a record's hash in a page: enough to distinguish two versions of one incarnation."""
+"""The size in bytes of a record's hash in a page. It is enough to distinguish two versions of one
+incarnation."""
 
 
 def leaf_of(incarnation: str) -> int:
-    """The leaf to which an incarnation belongs, the same on every node."""
+    """Return the leaf to which an incarnation belongs. The leaf is the same on every node."""
     return hashlib.blake2b(incarnation.encode(), digest_size=2).digest()[0] % limits.BUCKETS
 
 
@@ -45,7 +46,7 @@ def replace_key(state: NodeState, key: ApiKey) -> None:
 
 
 def replace_limit(state: NodeState, limit: AppLimit) -> None:
-    """The same for an application's limit. Limits share the leaves of the keys."""
+    """Update the tree with an application's new limit. Limits share the leaves of the API keys."""
     _swap(state, leaf_of(limit.app), state.quotas.get(limit.key), limit)
 
 
@@ -64,17 +65,18 @@ def _hash(row: bytes) -> int:
 
 
 def short(state: NodeState, incarnation: str) -> bytes:
-    """The hash of one record, as lists for other nodes contain it."""
+    """Return the short hash of one record, as the lists that are sent to other nodes contain it."""
     return (state.hashes[incarnation] >> (8 * (SIZE - SHORT))).to_bytes(SHORT, "big")
 
 
 def leaves(state: NodeState) -> bytes:
-    """The non-empty leaves, each as one byte for its number and ``SIZE`` bytes for its hash."""
+    """Encode the leaves of the records that are not empty. Each leaf takes one byte for its number
+    and ``SIZE`` bytes for its hash."""
     return _joined(state.leaves)
 
 
 def key_leaves(state: NodeState) -> bytes:
-    """The same for API keys."""
+    """Encode the leaves of the API keys, in the format of :func:`leaves`."""
     return _joined(state.key_leaves)
 
 
@@ -92,7 +94,8 @@ def _joined(leaves: dict[int, int]) -> bytes:
 
 
 def _parted(joined: bytes) -> dict[int, int]:
-    """The inverse of :func:`_joined`. Whatever the bytes, the result is at most a full tree."""
+    """Decode the output of :func:`_joined`. Whatever the bytes are, the result is at most a full
+    tree."""
     width = 1 + SIZE
     upto = min(len(joined), limits.BUCKETS * width)
     return {
@@ -102,7 +105,8 @@ def _parted(joined: bytes) -> dict[int, int]:
 
 
 def root(state: NodeState) -> bytes:
-    """The digest of all leaves. It is computed once for each change, not for each heartbeat."""
+    """Return the digest of all leaves. It is computed once for each change, not for each
+    heartbeat."""
     if not state.root:
         records, keys = leaves(state), key_leaves(state)
         state.root = hashlib.blake2b(
@@ -112,12 +116,13 @@ def root(state: NodeState) -> bytes:
 
 
 def differing(state: NodeState, theirs: bytes) -> list[int]:
-    """The leaves, ascending, in which this node's directory differs from ``theirs``."""
+    """Return the leaves in which this node's records differ from ``theirs``, in ascending order."""
     return _differing(state.leaves, theirs)
 
 
 def differing_keys(state: NodeState, theirs: bytes) -> list[int]:
-    """The same for API keys."""
+    """Return the leaves in which this node's API keys differ from ``theirs``, in ascending
+    order."""
     return _differing(state.key_leaves, theirs)
 
 

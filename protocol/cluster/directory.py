@@ -17,8 +17,9 @@ from protocol.wire.rows import NamePromise
 
 
 def dropped(state: NodeState, incarnation: str) -> bool:
-    """Whether the incarnation was seen and is absent. A cloned store may have used one dot twice:
-    the dot of a living incarnation says nothing about the other one (P14)."""
+    """Return whether the incarnation was dropped, which means that it was seen and is absent. A
+    cloned store may have used one dot for two incarnations. So while one of them lives, the dot
+    says nothing about the other one (P14)."""
     dot = dot_of(incarnation)
     return dot in state.context and dot not in state.dots and incarnation not in state.records
 
@@ -65,8 +66,8 @@ def notify_workers(turn: Turn, before: Record, after: Record | None) -> None:
 
 
 def _quarantine_duplicates(turn: Turn, internal: str) -> None:
-    """Quarantine all databases of a name but one. Every node keeps the same one, in any order of
-    messages (P15)."""
+    """Quarantine all databases of a name except one. Every node keeps the same database, in
+    whatever order the messages arrive (P15)."""
     created = list(turn.state.living(internal))
     if len(created) < 2:
         return
@@ -82,15 +83,16 @@ def _quarantine_duplicates(turn: Turn, internal: str) -> None:
 
 
 def chosen(state: NodeState, internal: str) -> Record | None:
-    """The record that a name resolves to, or None. Among several that are not quarantined it is the
-    latest: this node has not learned yet that the older one was dropped."""
+    """Return the record that a name resolves to, or None. If several records are not quarantined,
+    the latest one is chosen, because this node has not learned yet that the older one was
+    dropped."""
     free = [record for record in state.living(internal) if record.phase != "quarantined"]
     return max(free, key=by_creation, default=None)
 
 
 def drop(turn: Turn, incarnation: str) -> Record | None:
-    """Delete a record but keep its dot, so that it is seen and absent. Returns it, if it
-    existed."""
+    """Delete a record but keep its dot, so that the incarnation counts as seen and absent. Returns
+    the record, or None if there was none."""
     state = turn.state
     turn.see(dot_of(incarnation))
     record = state.records.pop(incarnation, None)

@@ -68,7 +68,8 @@ def on_heartbeat(turn: Turn, sender: Peer, beat: messages.Heartbeat) -> None:
 
 
 def begin(turn: Turn, peer: Peer) -> None:
-    """Begin an exchange with one peer, unless one is under way that may still end."""
+    """Begin an exchange with one peer, unless an exchange with it is under way and has not timed
+    out."""
     current = turn.state.exchanges.get(peer)
     if current is None or turn.now - current.begun > limits.SYNC_TIMEOUT:
         request_round(turn, peer)
@@ -87,14 +88,16 @@ def request_round(turn: Turn, peer: Peer) -> None:
         exchange.queued, exchange.advanced = True, 0
         return
     if state.syncing:
-        turn.send(peer, heartbeat(turn))  # it responds only to nodes that it knows
+        # The heartbeat goes first, because the peer responds only to nodes that it knows.
+        turn.send(peer, heartbeat(turn))
     store = (state.store, state.life, state.process, state.promised, state.trail, state.whole)
     leaves = digest.leaves(state), digest.key_leaves(state)
     turn.send(peer, messages.SyncRequest(state.sync_rounds, *leaves, *store, exchange.cursor))
 
 
 def _advancing(turn: Turn, exchange: Exchange) -> bool:
-    """Repeated requests do not count, or a peer that never answers would keep the others queued."""
+    """Return whether the exchange has recently moved on to a further round. Repeated requests do
+    not count, because a peer that never answers would then keep the other exchanges queued."""
     return exchange.advanced > 0 and turn.now - exchange.advanced <= limits.SYNC_TIMEOUT
 
 
@@ -127,7 +130,8 @@ def on_sync_timer(turn: Turn, _key: str = "") -> None:
 
 
 def on_retire(turn: Turn, order: Retire) -> None:
-    """Retire a node. With fewer known nodes, the merged directories may already be a majority's."""
+    """Retire a node, and check whether syncing can end. With fewer known nodes, the directories
+    that are already merged may be those of a majority."""
     known_nodes.on_retire(turn, order)
     consider(turn)
 
@@ -136,7 +140,8 @@ def on_retire(turn: Turn, order: Retire) -> None:
 
 
 def on_sync_request(turn: Turn, sender: Peer, request: messages.SyncRequest) -> None:
-    """List what differs. A requester whose store was rolled back is only notified of that (P62)."""
+    """Send the requester a list of what differs. If the requester's store was rolled back, it is
+    only notified of the rollback (P62)."""
     if not rollback.note(turn, sender, request):
         return
     known_nodes.may_join(turn, sender)
@@ -165,7 +170,7 @@ def on_sync_request(turn: Turn, sender: Peer, request: messages.SyncRequest) -> 
 
 
 def _leaves_of_round(state: NodeState, request: messages.SyncRequest) -> tuple[list[int], int]:
-    """The differing leaves that this round lists, and the first leaf of the next round."""
+    """Return the differing leaves that this round lists, and the first leaf of the next round."""
     leaves: list[int] = []
     listed = 0
     for leaf in digest.differing(state, request.leaves):
@@ -178,7 +183,7 @@ def _leaves_of_round(state: NodeState, request: messages.SyncRequest) -> tuple[l
 
 
 def _listed(state: NodeState, leaf: int) -> Iterator[tuple[str, str, tuple[messages.Entry, ...]]]:
-    """The contents of one leaf, in pages that together cover the whole leaf."""
+    """Yield the contents of one leaf, in pages that together cover the whole leaf."""
     incarnations = sorted(state.in_leaf.get(leaf, ()))
     after = ""
     for at in range(0, max(1, len(incarnations)), limits.SYNC_PAGE):
@@ -196,8 +201,8 @@ def _listed(state: NodeState, leaf: int) -> Iterator[tuple[str, str, tuple[messa
 
 
 def on_sync_want(turn: Turn, sender: Peer, message: messages.SyncWant) -> None:
-    """Send the wanted records. Of those that are missing here, name the dropped and want the
-    rest."""
+    """Send the records that the peer wants. Of the incarnations that are missing here, report those
+    that were dropped, and request the others if the peer has them."""
     state = turn.state
     _drop(turn, message.dropped)
     records = tuple(
@@ -218,7 +223,8 @@ def on_sync_want(turn: Turn, sender: Peer, message: messages.SyncWant) -> None:
 
 
 def _drop(turn: Turn, incarnations: tuple[str, ...]) -> None:
-    """Drop those of which this node has a record or data. The others do not concern it."""
+    """Drop the incarnations of which this node has a record or data. The others do not concern this
+    node."""
     for incarnation in incarnations:
         if incarnation in turn.state.records or incarnation in turn.state.orphans:
             turn.inbox.append(messages.Dropped(incarnation))
@@ -268,8 +274,8 @@ def on_sync_page(turn: Turn, sender: Peer, page: messages.SyncPage) -> None:
 
 
 def on_sync_names(turn: Turn, sender: Peer, message: messages.SyncNames) -> None:
-    """Adopt promises of names, which this node may once have given itself: for each name the
-    highest attempt (P10), and the creation that was stored last (P11)."""
+    """Adopt promises of names, which this node may once have given itself. For each name, keep the
+    highest attempt (P10) and the creation that was stored last (P11)."""
     exchange, state = _current(turn, sender, message.number), turn.state
     if exchange is None:
         return
@@ -290,7 +296,8 @@ def on_sync_names(turn: Turn, sender: Peer, message: messages.SyncNames) -> None
 def on_sync_keys(
     turn: Turn, sender: Peer, message: messages.SyncKeys | messages.SyncLimits
 ) -> None:
-    """Merge the peer's keys or limits. The peer gets ours by its own exchange (P23)."""
+    """Merge the peer's keys or limits. The peer gets those of this node by its own exchange
+    (P23)."""
     if isinstance(message, messages.SyncKeys):
         keys.merge(turn, sender, message.keys)
     else:
@@ -351,7 +358,8 @@ def _conclude(turn: Turn, sender: Peer, exchange: Exchange) -> None:
     for peer in sorted(peer for peer, other in state.exchanges.items() if other.queued):
         state.exchanges[peer].advanced = turn.now if is_live(turn, peer) else 0
         request_round(turn, peer)
-    if state.syncing and not state.whole:  # this exchange may have named further joined nodes
+    if state.syncing and not state.whole:
+        # This exchange may have named further joined nodes.
         for peer in sorted(
             known_nodes.joined(turn) - state.synced - state.unjoined.keys() - state.exchanges.keys()
         ):
@@ -376,7 +384,7 @@ def consider(turn: Turn) -> None:
 
 
 def enough(turn: Turn) -> bool:
-    """Whether this process has merged the directories of a majority (P61)."""
+    """Return whether this process has merged the directories of a majority (P61)."""
     state = turn.state
     others = known_nodes.may_have_voted(turn)
     needed = majority(len(others) + 1) - 1 if state.whole else majority(len(others))

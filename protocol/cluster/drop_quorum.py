@@ -11,7 +11,8 @@ from protocol.wire.records import Record, enough
 
 
 def prepared(replica: Replica, ballot: PromiseRound) -> set[Peer]:
-    """The members that have prepared a drop (R8) that no record of a later epoch has aborted."""
+    """Return the members that have prepared a drop (R8) that no record of a later epoch has
+    aborted."""
     epoch = _recorded(replica, ballot)
     return {
         peer
@@ -21,7 +22,8 @@ def prepared(replica: Replica, ballot: PromiseRound) -> set[Peer]:
 
 
 def _recorded(replica: Replica, ballot: PromiseRound) -> int:
-    """The epoch of the newest record. One that came with a response is not stored yet."""
+    """Return the epoch of the newest record. The records in the responses are considered too,
+    because they are not stored yet."""
     records = [
         replica.record,
         *(status.record for status in (ballot.statuses | ballot.abstaining).values()),
@@ -30,13 +32,15 @@ def _recorded(replica: Replica, ballot: PromiseRound) -> int:
 
 
 def _bound(ballot: PromiseRound) -> set[Peer]:
-    """The members that have fenced all earlier epochs. That includes one that has rejected this
-    epoch because it has promised it to another node, or has promised a later one."""
+    """Return the members that have fenced all earlier epochs. They include a member that has
+    rejected this epoch because it has promised the epoch to another node, or has promised a later
+    epoch."""
     return {peer for peer, status in ballot.statuses.items() if status.promised >= ballot.epoch}
 
 
 def can_abort(replica: Replica, ballot: PromiseRound) -> bool:
-    """Whether no majority has prepared the drop, nor ever will under an earlier epoch."""
+    """Return whether the drop can be aborted: no majority has prepared it, and none ever will under
+    an earlier epoch."""
     others, record = _bound(ballot) - prepared(replica, ballot), replica.record
     if _just_changed(record):
         return enough(others, record)
@@ -44,15 +48,16 @@ def can_abort(replica: Replica, ballot: PromiseRound) -> bool:
 
 
 def _just_changed(record: Record) -> bool:
-    """Whether the list of members may never have taken effect (P6). Then a majority of the former
-    list may have prepared, and only a majority of this one is sure to intersect it."""
+    """Return whether the list of members may never have taken effect (P6). In that case a majority
+    of the former list may have prepared the drop, and only a majority of the present list is sure
+    to intersect that majority."""
     return record.stamp.epoch == record.version.epoch
 
 
 def outcome_known(turn: Turn, replica: Replica, ballot: PromiseRound) -> bool:
-    """Whether the responses show how an interrupted drop has ended. If members that could know are
-    down, it stays undecided until they are back, or an operator repeats the drop. No drop begins or
-    continues while the unreachable members could serve."""
+    """Return whether the responses show how an interrupted drop has ended. If members that could
+    know are down, the drop stays undecided until they are back, or an operator repeats it. No drop
+    begins or continues while the unreachable members could serve."""
     done, ordered = prepared(replica, ballot), ballot.purpose == "drop"
     if not ordered and (not done or can_abort(replica, ballot)):
         return True
@@ -63,15 +68,17 @@ def outcome_known(turn: Turn, replica: Replica, ballot: PromiseRound) -> bool:
 
 
 def excluded(turn: Turn, ballot: PromiseRound) -> set[Peer]:
-    """The nodes that run no rqlited, and will never say whether they have prepared. One that merely
-    had no data at some earlier time does not count: it may have served since."""
+    """Return the nodes that run no rqlited, and will never report whether they have prepared the
+    drop. A node that merely had no data at some earlier time does not count, because it may have
+    served since."""
     return turn.state.retired | ballot.abstaining.keys()
 
 
 def none_could_serve(record: Record, without: set[Peer]) -> bool:
-    """Whether Raft has no quorum without these members. A member that waits for a copy may have no
-    vote, but at least half of the members have one (P51). So the rest must be no majority of that
-    half. With up to four members, any majority of them is enough for this."""
+    """Return whether Raft has no quorum without the members in ``without``. A member that waits for
+    a copy may have no vote, but at least half of the members have one (P51). So the remaining
+    members must not be a majority of that half. With up to four members, this holds whenever
+    ``without`` is a majority."""
     rest = sum(member.peer not in without for member in record.joined)
     fewest_voters = (len(record.joined) + 1) // 2
     return rest <= fewest_voters // 2

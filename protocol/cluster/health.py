@@ -29,8 +29,9 @@ from protocol.wire.records import Record, enough
 
 
 def condition(turn: Turn, peer: Peer, replicas: int = limits.MEMBERS) -> Condition | None:
-    """What keeps this live node from hosting a database of so many ``replicas``, or None. An only
-    replica has no Raft traffic."""
+    """Return the condition that keeps a live node from hosting a database with this number of
+    ``replicas``, or None. Blocked Raft ports do not matter for a database with one replica, which
+    has no Raft traffic."""
     period = turn.state.unhealthy.get(peer)
     if period is None or period.condition is None or not liveness.is_live(turn, peer):
         return None
@@ -38,43 +39,47 @@ def condition(turn: Turn, peer: Peer, replicas: int = limits.MEMBERS) -> Conditi
 
 
 def healthy(turn: Turn, peers: Iterable[Peer]) -> list[Peer]:
-    """The live and healthy ones among ``peers``."""
+    """Return those of ``peers`` that are live and healthy."""
     return [peer for peer in peers if liveness.is_live(turn, peer) and not condition(turn, peer)]
 
 
 def blocked(turn: Turn, peer: Peer) -> Set[Peer]:
-    """The nodes to whose Raft port ``peer`` cannot connect, if it is live."""
+    """Return the nodes to whose Raft port ``peer`` cannot connect. The set is empty if ``peer`` is
+    down."""
     if peer == turn.me:
         return turn.state.blocked
     return turn.state.peers[peer].blocked if liveness.is_live(turn, peer) else frozenset()
 
 
 def takes_copies(turn: Turn, peer: Peer) -> bool:
-    """Whether an existing database may get a replica there: it is healthy, and off probation."""
+    """Return whether an existing database may get a replica on this node. The node must be healthy,
+    and not on probation."""
     return peer not in turn.state.unhealthy
 
 
 def dispensable(turn: Turn, record: Record) -> bool:
-    """Whether this node is unhealthy, and the healthy members are a quorum without it."""
+    """Return whether this node is unhealthy, and the healthy members are a quorum without it."""
     return bool(condition(turn, turn.me)) and enough(healthy(turn, record.peers), record)
 
 
 def replaceable(turn: Turn, peer: Peer, record: Record) -> bool:
-    """Whether this member has been unhealthy for so long that it counts as dead."""
+    """Return whether this member has been unhealthy for so long that it counts as dead."""
     if not condition(turn, peer, record.wanted):
         return False
     return 0 < turn.state.config.replace_after <= waited(turn, peer) and most_are_healthy(turn)
 
 
 def waited(turn: Turn, peer: Peer) -> int:
-    """For how long this unhealthy node has waited for its replacement (µs). After an outbreak the
-    nodes recover one by one, so the last ones get their whole time again."""
+    """Return how long this unhealthy node has waited for its replacement (µs). The wait begins
+    again after a time in which the healthy nodes were no majority, because the nodes then recover
+    one by one, and the last ones should get their whole time."""
     return turn.now - max(turn.state.unhealthy[peer].since, turn.state.outbreak_at)
 
 
 def most_are_healthy(turn: Turn) -> bool:
-    """Otherwise the cause is probably common to all, such as a bad package or a full shared volume.
-    Moving everything to the few that are left would only bring those down too."""
+    """Return whether a majority of the known nodes is healthy. If not, the cause is probably common
+    to all nodes, such as a bad package or a full shared volume. Moving every replica to the few
+    healthy nodes would only bring those down too."""
     return len(healthy(turn, turn.state.known)) >= majority(len(turn.state.known))
 
 
@@ -107,7 +112,8 @@ def on_heartbeat(turn: Turn, sender: Peer, beat: Heartbeat) -> None:
 
 
 def review(turn: Turn) -> None:
-    """Judge this node anew, and announce a change at once. Also ends probations."""
+    """Evaluate this node's health again, and announce a change at once. Also end the probations
+    that are over."""
     state = turn.state
     if _note(turn, turn.me, _own_condition(turn)):
         turn.after("heartbeat", "", 0)
@@ -128,7 +134,8 @@ def _own_condition(turn: Turn) -> Condition | None:
         return None
     if _closed(turn, turn.me):
         return Condition("raft-ports", "most other nodes cannot connect to its Raft port")
-    # Its own firewall may keep it from connecting. Nodes that nobody reaches are not its fault.
+    # This node's own firewall may keep it from connecting. Peers that most nodes cannot reach are
+    # left out, because they say nothing about this node.
     others = [peer for peer in state.known if peer != turn.me and not _closed(turn, peer)]
     if _most(len(state.blocked.intersection(others)), len(others)):
         return Condition("raft-ports", "it cannot connect to the Raft ports of most other nodes")
@@ -136,13 +143,15 @@ def _own_condition(turn: Turn) -> Condition | None:
 
 
 def _closed(turn: Turn, peer: Peer) -> bool:
-    """Whether most of the other nodes cannot connect to ``peer``. One that is down has no say."""
+    """Return whether most of the other nodes cannot connect to ``peer``. The report of a node that
+    is down does not count."""
     others = [other for other in turn.state.known if other != peer]
     return _most(sum(peer in blocked(turn, other) for other in others), len(others))
 
 
 def _most(count: int, of: int) -> bool:
-    """One node's word is not enough, or its firewall would make all others unhealthy."""
+    """Return whether ``count`` is more than half. The report of a single node must not be enough,
+    because that node's firewall would then make all others unhealthy."""
     return 2 * count > of
 
 

@@ -32,8 +32,8 @@ T = TypeVar("T")
 
 
 def on_create(turn: Turn, order: CreateKey) -> None:
-    """Create a key. Rejected if it is invalid, there are too many, or its id is taken (a retry
-    generates another)."""
+    """Create a key. The order is rejected if the key is invalid, if there are too many keys, or if
+    its id is taken. In the last case, a retry generates another id."""
     state = turn.state
     try:
         key = ApiKey(
@@ -84,7 +84,8 @@ def _owner(key: ApiKey) -> str:
 
 
 def _unreachable(turn: Turn, will: str) -> str:
-    """Names the nodes that are down. An operator who revokes a key needs to know them (R61)."""
+    """Return a clause that names the nodes that are down, or an empty string. An operator who
+    revokes a key needs to know these nodes (R61)."""
     down = [peer for peer in turn.state.known if not liveness.is_live(turn, peer)]
     return (
         f"; these nodes are down, and will {will} it when they are back: {', '.join(down)}"
@@ -127,7 +128,7 @@ def merge(turn: Turn, sender: Peer, keys: tuple[ApiKey, ...]) -> None:
 
 
 def differing(state: NodeState, theirs: bytes) -> Iterator[tuple[ApiKey, ...]]:
-    """All keys in leaves that differ from ``theirs``, in pages."""
+    """Yield, in pages, all keys in the leaves that differ from ``theirs``."""
     leaves = set(digest.differing_keys(state, theirs))
     if leaves:
         yield from pages(
@@ -144,7 +145,8 @@ def pages(found: list[T]) -> Iterator[tuple[T, ...]]:
 
 
 def notify_workers(turn: Turn, changed: tuple[ApiKey, ...]) -> None:
-    """Send these keys to every worker, and whether this node may lack others (P61)."""
+    """Send these keys to every worker, and report whether this node may still lack other keys
+    (P61)."""
     if turn.state.workers:
         turn.act(Keys(None, changed, not turn.state.syncing))
 

@@ -27,24 +27,26 @@ from protocol.wire.rows import Known, Retired
 
 
 def majority(of: int) -> int:
-    """The smallest number that is more than half of ``of``."""
+    """Return the smallest number that is more than half of ``of``."""
     return of // 2 + 1
 
 
 def count(turn: Turn) -> None:
-    """Recompute ``state.known``: this node, the configured and the learned, without the retired."""
+    """Recompute ``state.known``. It consists of this node, the configured nodes and the nodes that
+    it has learned of, without those that are retired."""
     state = turn.state
     state.known = tuple(sorted({turn.me, *state.config.known, *state.nodes} - state.retired))
 
 
 def joined(turn: Turn) -> set[Peer]:
-    """The other known nodes whose stores were whole once, or may have been."""
+    """Return the other known nodes whose stores were whole once, or may have been."""
     return {peer for peer, row in turn.state.nodes.items() if row.joined}
 
 
 def may_have_voted(turn: Turn) -> set[Peer]:
-    """The joined nodes that count for a syncing node. One is left out if it responded that it is
-    joining too, and no earlier store of it is known. It has counted this node since then (P61)."""
+    """Return the joined nodes over which a syncing node counts its majority. A peer is left out if
+    it has responded that it is joining too, and no earlier store of it is known. Such a peer has
+    counted this node since that response (P61)."""
     nodes, unjoined = turn.state.nodes, turn.state.unjoined
     never = {
         peer
@@ -63,7 +65,9 @@ def admit(turn: Turn, sender: Peer, beat: Heartbeat) -> bool:
     heartbeat."""
     because = f"{sender} knows that an operator retired it"
     if turn.me in beat.retired:
-        retire(turn, turn.me, because=because)  # whoever reports it: the others now ignore us
+        # The report counts even if its sender is retired, because the other nodes now ignore this
+        # one.
+        retire(turn, turn.me, because=because)
     if sender in turn.state.retired:
         return False
     if beat.retired:
@@ -99,8 +103,8 @@ def _note(turn: Turn, peer: Peer, has_joined: bool) -> bool:
 
 
 def counted(turn: Turn) -> tuple[KnownNode, ...]:
-    """The other known nodes, for use inside a response: a separate message could be lost (P11,
-    P61)."""
+    """Return the other known nodes. They are sent inside a response, because a separate message
+    could be lost (P11, P61)."""
     nodes = turn.state.nodes
     return tuple(
         [
@@ -137,8 +141,8 @@ def add_known(turn: Turn, named: tuple[KnownNode, ...]) -> tuple[Peer, ...]:
 
 
 def counts(turn: Turn, peer: Peer, life: int) -> bool:
-    """Whether a response from this life of the peer's store counts for a majority. It does not once
-    the peer is retired, or has lost that store and its promises (P62)."""
+    """Return whether a response from this life of the peer's store counts for a majority. It no
+    longer counts once the peer is retired, or has lost that store and its promises (P62)."""
     row = turn.state.nodes.get(peer)
     return peer in turn.state.known and (row is None or life >= row.life)
 
@@ -153,13 +157,13 @@ def write(turn: Turn, row: Known) -> None:
 
 
 def quorum_lost(state: NodeState, record: Record, without_data: tuple[Peer, ...] = ()) -> bool:
-    """Whether the members that are neither retired nor ``without_data`` are too few for a quorum.
-    Then the database can never serve or change again."""
+    """Return whether the members that are neither retired nor ``without_data`` are too few for a
+    quorum. If so, the database can never serve or change again."""
     return not enough({*record.peers}.difference(state.retired, without_data), record)
 
 
 def trusted_gateways(turn: Turn) -> tuple[bytes, ...]:
-    """The fingerprints of the other nodes' gateways, from their signed heartbeats."""
+    """Return the fingerprints of the other nodes' gateways, from their signed heartbeats."""
     views = turn.state.peers
     return tuple(
         sorted({views[peer].fingerprint for peer in turn.state.known if peer in views} - {b""})
@@ -187,19 +191,22 @@ def retire(turn: Turn, *peers: Peer, because: str) -> None:
     if new:
         count(turn)
         turn.act(TrustGateways(None, trusted_gateways(turn)))
-        turn.after("heartbeat", "", 0)  # the others wait for this news, and so do databases
+        # Announce the retirement at once, because other nodes and databases wait for it.
+        turn.after("heartbeat", "", 0)
         halt_if_retired(turn)
 
 
 def halt_if_retired(turn: Turn) -> None:
-    """Also called at boot, because a supervisor may restart a retired node."""
+    """Stop this node if it is retired. This is also called at boot, because a supervisor may
+    restart a retired node."""
     if turn.me in turn.state.retired:
         turn.act(Halt("an operator retired this node: its peer id cannot rejoin the cluster (P64)"))
 
 
 def on_retire(turn: Turn, order: Retire) -> None:
-    """An operator retires a node. Rejected for this node itself, which could not announce it, and
-    for an unknown peer, so that a mistyped id is noticed."""
+    """Retire a node for an operator. The order is rejected if it names this node, which could not
+    announce its own retirement. It is also rejected for an unknown peer, so that a mistyped id is
+    noticed."""
     state, peer = turn.state, order.peer
     if peer == turn.me:
         turn.answer(

@@ -21,7 +21,7 @@ def on_stopping(turn: Turn, _stopping: Stopping) -> None:
 
 
 def expected(turn: Turn, peer: Peer) -> bool:
-    """Whether this peer is in a planned stop, and may still be back in time."""
+    """Return whether this peer is in a planned stop, and may still be back in time."""
     return turn.now < turn.state.away.get(peer, 0)
 
 
@@ -33,12 +33,15 @@ def is_decommissioning(turn: Turn, peer: Peer) -> bool:
 
 
 def yields(turn: Turn) -> bool:
-    """Whether this node leaves the lead to other members: it can be replaced only then."""
+    """Return whether this node leaves the Raft leadership to other members. A node that is
+    unhealthy or being decommissioned does so, because its replicas can be replaced only while they
+    do not lead."""
     return turn.state.decommissioning or health.condition(turn, turn.me) is not None
 
 
 def on_decommission(turn: Turn, order: Decommission) -> None:
-    """An operator's command, which may be given on any node."""
+    """Pass an operator's order to begin or cancel a decommissioning to the node concerned. The
+    order may be given on any node."""
     peer = order.peer
     if not liveness.is_live(turn, peer):
         detail = f"{peer} is not heard; if its machine is gone for good: torpor node retire {peer}"

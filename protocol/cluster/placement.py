@@ -20,23 +20,27 @@ BYTES_PER_REPLICA: Final = 64 << 20
 
 
 class Rank(NamedTuple):
-    """Compared field by field. The lowest rank is the best place for a replica."""
+    """How well a node suits a replica. Ranks are compared field by field, and the lowest rank is
+    the best place."""
 
     avoided: bool
-    """It is unhealthy or on probation, or has no disk space to spare, whatever its zone (P78)."""
+    """Whether the node is unhealthy, is on probation, or has no disk space to spare. Such a node
+    ranks last, whatever its zone (P78)."""
     same_zone: int
-    """How many other replicas of the database are in its zone."""
+    """How many other replicas of the database are in the node's zone."""
     full: bool
-    """It has at most one free slot of ``max_databases``, so the start may evict another one."""
+    """Whether the node has at most one free slot of ``max_databases``, so that the start may evict
+    another database."""
     load: int
-    """Its replicas, plus its bytes in units of ``BYTES_PER_REPLICA``."""
+    """The number of the node's replicas, plus its stored bytes in units of
+    ``BYTES_PER_REPLICA``."""
     busy: int
     """The negated number of free slots."""
 
 
 def rank(state: NodeState, peer: Peer, others: Iterable[Peer], room: int = 1) -> Rank:
-    """How well ``peer`` suits a database whose other replicas are on ``others``. ``room`` is the
-    number of free slots in its offer; omit it to compare nodes that are members already."""
+    """Return how well ``peer`` suits a database whose other replicas are on ``others``. ``room`` is
+    the number of free slots in its offer; omit it to compare nodes that are members already."""
     own = zone(state, peer)
     same_zone = sum(zone(state, other) == own for other in others if other != peer) if own else 0
     load = _replicas(state, peer) + _stored(state, peer) // BYTES_PER_REPLICA
@@ -45,22 +49,22 @@ def rank(state: NodeState, peer: Peer, others: Iterable[Peer], room: int = 1) ->
 
 
 def spare(state: NodeState, peer: Peer) -> int:
-    """The bytes that the node has for further replicas, as of its last heartbeat."""
+    """Return the bytes that the node has for further replicas, as of its last heartbeat."""
     if peer == state.config.peer:
         return state.spare()
     return state.peers[peer].spare if peer in state.peers else 1
 
 
 def zone(state: NodeState, peer: Peer) -> str:
-    """The node's ``node.zone``. Empty if it has none, or has sent no heartbeat to this process.
-    Such a node shares a zone with no other."""
+    """Return the node's ``node.zone``. It is empty if the node has no zone, or has sent no
+    heartbeat to this process. Such a node shares a zone with no other."""
     if peer == state.config.peer:
         return state.config.zone
     return state.peers[peer].zone if peer in state.peers else ""
 
 
 def zone_count(state: NodeState, peers: Iterable[Peer]) -> int:
-    """The number of different zones among these nodes."""
+    """Return the number of different zones among these nodes."""
     return len({zone(state, peer) or peer for peer in peers})
 
 
@@ -71,8 +75,9 @@ def _stored(state: NodeState, peer: Peer) -> int:
 
 
 def _replicas(state: NodeState, peer: Peer) -> int:
-    """Includes the creations that this node has placed but that have no record yet, and its
-    repairs. Otherwise concurrent ones would all choose the same nodes."""
+    """Return the number of replicas on ``peer``. It includes the creations that this node has
+    placed but that have no record yet, and this node's repairs. Otherwise, concurrent placements
+    would all choose the same nodes."""
     placed = [work.creation for work in state.creations.values() if work.creation is not None]
     pending = [creation for creation in placed if creation.incarnation not in state.records]
     created = sum(member.peer == peer for creation in pending for member in creation.members)
@@ -89,9 +94,9 @@ def choose(
     count: int,
     sources: Collection[Peer] = (),
 ) -> tuple[Member, ...]:
-    """The members of a new database: at most ``count``, no node twice. ``sources`` have its
-    origin already, so they are preferred unless health or zones speak against them. The lowest peer
-    id breaks ties."""
+    """Choose at most ``count`` members for a new database, each on a different node. The nodes in
+    ``sources`` have the database's origin already, so they are preferred unless health or zones
+    speak against them. The lowest peer id breaks ties."""
     offers = {
         answer.offer.peer: (answer.offer, answer.room)
         for answer in answers

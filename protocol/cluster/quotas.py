@@ -22,20 +22,23 @@ from protocol.wire.records import UNSET, AppLimit, LimitKind, join_limits
 
 
 def value(state: NodeState, app: str, kind: LimitKind, default: int = UNSET) -> int:
-    """One limit of an application, or ``default`` if it has none of its own. 0: unlimited."""
+    """Return one limit of an application, or ``default`` if the application has none of its own. 0
+    means unlimited."""
     known = state.quotas.get(f"{app}/{kind}")
     return default if known is None or known.value == UNSET else known.value
 
 
 def history_limit(state: NodeState, now: int, app: str, default: int) -> int:
-    """Bytes that its dropped databases may hold; 0: unlimited. Nothing is deleted while the limit
-    may be unknown here, or so new that a mistyped one may still be corrected."""
+    """Return how many bytes the application's dropped databases may hold. 0 means unlimited. The
+    result is also 0, so that nothing is deleted, while this node may not know the limit, or the
+    limit is so new that a mistyped one may still be corrected."""
     unsure = state.syncing or now < state.history_grace.get(app, 0)
     return 0 if unsure else value(state, app, "size", default)
 
 
 def may_create(state: NodeState, app: str, name: str) -> bool:
-    """Whether the application may have this database. Creations in progress here count."""
+    """Return whether the application's limit allows it to have this database. Creations that are in
+    progress on this node count against the limit."""
     most, names = value(state, app, "databases"), state.catalog.names
     if most <= 0 or f"{app}/{name}" in names:
         return True
@@ -46,8 +49,9 @@ def may_create(state: NodeState, app: str, name: str) -> bool:
 
 
 def on_set(turn: Turn, order: SetLimits) -> None:
-    """Give each limit a version above the known one. A node that is still syncing may not know the
-    latest version, and its change would silently lose."""
+    """Set an application's limits, each with a version above the known one. A node that is still
+    syncing rejects the order, because it may not know the latest version, and its change would then
+    silently lose."""
     state, app = turn.state, order.app
     try:
         DatabaseName.internal_of(app, "any")
@@ -104,7 +108,7 @@ def _put(turn: Turn, limit: AppLimit) -> None:
 
 
 def differing(state: NodeState, theirs: bytes) -> Iterator[tuple[AppLimit, ...]]:
-    """All limits in leaves that differ from ``theirs``, in pages."""
+    """Yield, in pages, all limits in the leaves that differ from ``theirs``."""
     leaves = set(digest.differing_keys(state, theirs))
     rows = sorted(state.quotas.items()) if leaves else []
     return keys.pages([limit for _, limit in rows if digest.leaf_of(limit.app) in leaves])

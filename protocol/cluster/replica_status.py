@@ -14,14 +14,16 @@ from protocol.turn import Turn
 from protocol.wire.messages import Dropped, ReplicaStatus
 
 ABSENT = "absent"
-"""In place of a state: this node is a member, but has no replica and can start none (P54)."""
+"""This value is reported in place of a state if the node is a member, but has no replica and can
+start none (P54)."""
 DROP_PREPARED = "withdrawn"
-"""In place of a state: this member has stopped its rqlited for a drop (R8)."""
+"""This value is reported in place of a state if the member has stopped its rqlited for a drop
+(R8)."""
 RUNNING = ("creating", "active", "idle", "waking", "replacing")
 
 
 def of(replica: Replica) -> ReplicaStatus:
-    """This member's own view, as it reports it to others."""
+    """Return this member's own view, as it reports it to others."""
     state, slept = replica.state, replica.sleep_epoch if replica.state == "hibernating" else 0
     if replica.drop.epoch:
         state, slept = DROP_PREPARED, replica.drop.epoch
@@ -38,7 +40,8 @@ def of(replica: Replica) -> ReplicaStatus:
 
 
 def known(turn: Turn, incarnation: str) -> ReplicaStatus | None:
-    """This node's status for a database, even if it has only the record."""
+    """Return this node's status for a database, even if the node has only the record. Returns None
+    if it has no record, or has no replica and is still syncing."""
     replica = turn.state.replicas.get(incarnation)
     if replica is not None:
         return of(replica)

@@ -40,11 +40,11 @@ from protocol.wire.records import Member, Record
 from protocol.wire.rows import Forgotten, Known, ProcessMark
 
 EPOCHS_OF_A_LIFE: Final = 10**9
-"""More epochs than a database uses: ten a second for three years."""
+"""This number is more epochs than a database uses: it allows ten a second for three years."""
 
 
 def behind(report: Heartbeat | SyncRequest | NodeState, newest: Known | RollbackNotice) -> bool:
-    """Whether the store of this ``report`` is behind the ``newest`` state known of it."""
+    """Return whether the store of this ``report`` is behind the ``newest`` state known of it."""
     if report.life != newest.life:
         return report.life < newest.life
     if newest.store not in ("", report.store):
@@ -57,8 +57,8 @@ def behind(report: Heartbeat | SyncRequest | NodeState, newest: Known | Rollback
 
 
 def note(turn: Turn, sender: Peer, report: Heartbeat | SyncRequest) -> bool:
-    """Remember the newest state of a peer's store, or tell the peer that its store is behind.
-    Returns False when it is behind, and for an unknown peer."""
+    """Remember the newest state of a peer's store, or notify the peer that its store is behind.
+    Returns False if the store is behind, or the peer is unknown."""
     row = turn.state.nodes.get(sender)
     if row is None:
         return False
@@ -66,8 +66,8 @@ def note(turn: Turn, sender: Peer, report: Heartbeat | SyncRequest) -> bool:
         turn.send(sender, RollbackNotice(row.store, row.life, row.process, row.promised))
         return False
     now = Known(row.peer, row.joined, report.store, report.life, report.process, report.promised)
-    # A count may rise with each heartbeat. That must not stop a node whose disk is full, and
-    # which would write nothing else.
+    # The peer's count of promises may rise with each heartbeat. Storing it must not stop a node
+    # whose disk is full, and which would otherwise write nothing.
     counts = now == evolve(row, promised=now.promised)
     if now != row and not (counts and turn.state.disk_short and not turn.state.awake):
         known_nodes.write(turn, now)
@@ -75,7 +75,8 @@ def note(turn: Turn, sender: Peer, report: Heartbeat | SyncRequest) -> bool:
 
 
 def silent(turn: Turn) -> set[Peer]:
-    """The known nodes whose heartbeat is overdue, although they may not count as down yet."""
+    """Return the known nodes whose heartbeat is overdue, although they may not count as down
+    yet."""
     state = turn.state
     late = turn.now - 3 * state.config.health_interval // 2
     recent = {peer for peer, view in state.peers.items() if view.last_seen >= late}
@@ -83,10 +84,11 @@ def silent(turn: Turn) -> set[Peer]:
 
 
 def count_time(turn: Turn) -> None:
-    """Raft's acknowledgements are promises too, which this node does not see. While a peer is
-    silent, its members' databases have writes on two nodes only, and an only replica always has
-    them here alone. So each heartbeat counts as one more promise then, and the other nodes notice a
-    rollback of this one."""
+    """Count a heartbeat as one more promise while a rollback of this node could lose writes. Raft's
+    acknowledgements are promises too, but the engine does not see them. While a peer's heartbeat is
+    overdue, the databases of which it is a member have their new writes on two nodes only, and a
+    database with one replica always has them on this node alone. The rising count lets the other
+    nodes notice a rollback of this one."""
     state, quiet = turn.state, silent(turn)
 
     def exposed(record: Record) -> bool:
@@ -101,7 +103,8 @@ def count_time(turn: Turn) -> None:
 
 
 def on_rollback_notice(turn: Turn, sender: Peer, notice: RollbackNotice) -> bool:
-    """Returns whether this store was rolled back. If so, none of its state is trusted (P62)."""
+    """Handle a peer's notice that this store is behind. Returns whether the store was indeed rolled
+    back, in which case none of its state is trusted (P62)."""
     state = turn.state
     if not behind(state, notice):
         return False
@@ -114,9 +117,9 @@ def on_rollback_notice(turn: Turn, sender: Peer, notice: RollbackNotice) -> bool
 
 
 def on_record(turn: Turn, record: Record) -> bool:
-    """Whether a record shows that this store was rolled back: this store wrote it, in an epoch
-    above all that it knows to have promised. So a lost promise is noticed even if no heartbeat
-    reported it (P5, P62)."""
+    """Check whether a record shows that this store was rolled back, and return True if so. That is
+    the case if this store wrote the record in an epoch above all that it remembers having promised.
+    So a lost promise is noticed even if no heartbeat has reported it (P5, P62)."""
     replica = turn.state.replicas.get(record.incarnation)
     version = record.version
     if (
@@ -148,9 +151,10 @@ def _on_rollback(turn: Turn, life: int, because: str) -> None:
     for creation in tuple(state.creations.values()):
         endings.end_creation(turn, creation)
     for replica in state.replicas.values():
-        # Everything that rests on the promises of this store ends: rounds, votes, and the sleeps
-        # that this node coordinates. By this old state some coordinator, perhaps this node itself,
-        # holds the highest promise, but it may have lost it since. So that epoch is fenced.
+        # End everything that rests on the promises of this store: rounds, votes, and the sleeps
+        # that this node coordinates. According to the old state, some coordinator, perhaps this
+        # node itself, holds the highest promise. It may have lost that promise since, so the epoch
+        # is fenced.
         endings.end_all(turn, replica)
         promises.fence(turn, replica, replica.epochs.promise.epoch)
         forget(turn, replica)
@@ -160,21 +164,24 @@ def _on_rollback(turn: Turn, life: int, because: str) -> None:
 def forget(turn: Turn, replica: Replica) -> None:
     """Mark this node's promises for the database as lost."""
     turn.state.forgotten[replica.incarnation] = {}
-    gates.distrust_files(replica)  # it may have run since, and forgotten that too
+    # The replica may have run since the restored state, and the store would have forgotten that
+    # too.
+    gates.distrust_files(replica)
     bootstrap.forbid(turn, replica)
     turn.write(f"forgotten/{replica.incarnation}", Forgotten(replica.incarnation))
     turn.after("recall", "", 0)
 
 
 def rejoined(turn: Turn, replica: Replica) -> None:
-    """This node has rejoined under a newer stamp of the members. It rejects requests with an older
-    stamp, so its lost promises no longer matter (P1, P62)."""
+    """Note that this node has rejoined under a newer stamp of the members. It rejects requests with
+    an older stamp, so its lost promises no longer matter (P1, P62)."""
     if replica.incarnation in turn.state.forgotten:
         _unmark(turn, replica.incarnation)
 
 
 def may_promise(turn: Turn, incarnation: str) -> bool:
-    """False while this node's earlier promises for the database are lost."""
+    """Return whether this node may promise for the database. It may not while its earlier promises
+    are lost."""
     return incarnation not in turn.state.forgotten
 
 
@@ -200,7 +207,8 @@ def request_lost_promises(turn: Turn, _key: str = "") -> None:
 
 
 def on_lost_promises_request(turn: Turn, sender: Peer, message: LostPromisesRequest) -> None:
-    """Report the highest epochs promised or seen in use, except where our own promises are lost."""
+    """Report the highest epoch that this node has promised or seen in use for each database.
+    Databases for which its own promises are lost are left out."""
     highest: list[HighestPromise] = []
     for incarnation in message.incarnations:
         replica = turn.state.replicas.get(incarnation)
@@ -218,8 +226,10 @@ def on_lost_promises_request(turn: Turn, sender: Peer, message: LostPromisesRequ
 
 
 def _reports(replica: Replica) -> bool:
-    """The requester may have accepted a successor, and no epoch makes up for forgetting that. So
-    the other members finish the reconfiguration without it. Of two, both have accepted."""
+    """Return whether this member reports its promises. It does not once the generation has ended:
+    the requester may have accepted a successor, and no epoch makes up for forgetting that. The
+    other members then finish the reconfiguration without the requester. With only two members, both
+    have accepted, so the report is sent."""
     return not replica.ended or len(replica.record.joined) == 2
 
 
@@ -229,7 +239,8 @@ def on_lost_promises_response(turn: Turn, sender: Peer, message: LostPromisesRes
         if (
             replica is not None
             and incarnation in turn.state.forgotten
-            and generation <= replica.record.version.generation  # else it must learn that first
+            # If the sender has a newer generation, this node must learn of it first.
+            and generation <= replica.record.version.generation
             and replica.record.member(sender) is not None
         ):
             turn.state.forgotten[incarnation][sender] = epoch
@@ -247,7 +258,8 @@ def _complete(turn: Turn, replica: Replica) -> bool:
         if {member.peer for member in replica.record.joined} - {turn.me} - epochs.keys():
             return False
         if replica.needs_copy and (not own.raft or own.join != replica.membership.joining):
-            return False  # a candidate does not count before it is ordered to join (P6)
+            # A candidate does not count before it is ordered to join (P6).
+            return False
     epoch = (
         max(replica.record.version.epoch, *epochs.values())
         if epochs
@@ -270,9 +282,10 @@ def _complete(turn: Turn, replica: Replica) -> bool:
 
 
 def _half(record: Record, own: Member, reported: Collection[Peer]) -> bool:
-    """Whether the number of members is even, and half of them have reported. Any two majorities of
-    an even number share two members, so one may forget its promises. The number is even while a
-    member joins, and if another fails just then, the database needs the new one's vote."""
+    """Return whether the number of members is even, and half of them have reported. That is enough,
+    because any two majorities of an even number share two members, so one member may forget its
+    promises. The number is even while a member joins, and if another member fails just then, the
+    database needs the new member's vote."""
     joined = [member.peer for member in record.joined]
     others = sum([peer in reported for peer in joined])
     return own.raft != 0 and len(joined) % 2 == 0 and 2 * others >= len(joined)

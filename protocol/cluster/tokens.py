@@ -47,14 +47,16 @@ def on_revoke(turn: Turn, order: RevokeTokens) -> None:
     ):
         turn.answer(order.request, "busy", f"{limits.REVOCATIONS} revocations are running: retry")
         return
-    key = f"{state.process}/{order.request}"  # no response to an earlier revocation matches it
+    # The key is unique, so that no response to an earlier revocation matches it.
+    key = f"{state.process}/{order.request}"
     deadline = turn.now + limits.REVOCATION_WINDOW
     state.revocations[key] = Revocation(order.request, app, order.incarnation, deadline)
     on_timer(turn, key)
 
 
 def on_timer(turn: Turn, key: str) -> None:
-    """Send the request of the current phase to those that have not confirmed it, or end it."""
+    """Send the request of the current phase to the nodes that have not confirmed it. End the
+    revocation instead if its deadline has passed, or the database was dropped."""
     state, revocation = turn.state, turn.state.revocations[key]
     record, missing = state.records.get(revocation.incarnation), _missing(state, revocation)
     if record is None:
@@ -76,13 +78,15 @@ def on_timer(turn: Turn, key: str) -> None:
 
 
 def _wanted(revocation: Revocation) -> tuple[int, int]:
-    """The least generation, and the least reserved one, that confirm the current phase."""
+    """Return the lowest generation and the lowest reserved generation that confirm the current
+    phase."""
     new = revocation.generation
     return {"read": (0, 0), "reserve": (0, new), "publish": (new, new)}[revocation.phase]
 
 
 def on_request(turn: Turn, sender: Peer, message: TokenGenerationRequest) -> None:
-    """The caller has merged the record. A syncing node may have lost what it stored (P61)."""
+    """Report the stored token generations. The caller has already merged the request's record. A
+    syncing node does not respond, because it may have lost what it had stored (P61)."""
     record = turn.state.records.get(message.record.incarnation)
     if record is not None and not turn.state.syncing:
         stored = record.token_generation, record.token_reserved
@@ -95,7 +99,8 @@ def on_response(turn: Turn, sender: Peer, message: TokenGenerationResponse) -> N
         return
     generation, reserved = _wanted(revocation)
     if message.generation < generation or message.reserved < reserved:
-        return  # the response to an earlier phase
+        # This is the response to an earlier phase.
+        return
     revocation.confirmed.add(sender)
     if revocation.phase == "read":
         revocation.generation = max(revocation.generation, message.reserved + 1)
@@ -114,7 +119,7 @@ def has_majority(state: NodeState, revocation: Revocation) -> bool:
 
 
 def awaited(turn: Turn, revocation: Revocation) -> bool:
-    """Whether a live node has not confirmed the current phase yet."""
+    """Return whether a live node has not confirmed the current phase yet."""
     return bool(epochs.live(turn, _missing(turn.state, revocation)))
 
 

@@ -35,7 +35,7 @@ def monitor(turn: Turn, sender: Peer, beat: Heartbeat, before: PeerView | None) 
 
 
 def on_twin(turn: Turn, _sender: Peer, message: Twin) -> None:
-    """A peer reports another process under some peer id, which may be this node's."""
+    """Handle a peer's report of a second process under some peer id, which may be this node's."""
     state = turn.state
     if message.peer != turn.me or message.process == state.process:
         return

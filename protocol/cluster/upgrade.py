@@ -24,12 +24,12 @@ from protocol.wire.messages import Message
 from protocol.wire.versions import UNKNOWN, ClusterVersion, Versions, mismatch
 
 KEY = "version"
-"""Of the row :class:`ClusterVersion`."""
+"""The key of the row :class:`ClusterVersion`."""
 
 
 def load(turn: Turn, rows: list[ClusterVersion], founds: bool) -> None:
-    """At boot. A new cluster begins at the newest version. The driver has checked the row with
-    :func:`protocol.wire.versions.directory_mismatch`."""
+    """Load the cluster's protocol version at boot. A new cluster begins at the newest version. The
+    driver has already checked the row with :func:`protocol.wire.versions.directory_mismatch`."""
     state = turn.state
     state.versions = own = Versions(state.config.release, *state.config.protocols)
     if rows:
@@ -50,7 +50,7 @@ def _store(turn: Turn, prepared: int, active: int) -> None:
 
 
 def raise_to(turn: Turn, prepared: int, active: int, because: str) -> None:
-    """Raise either number durably, and announce it at once."""
+    """Raise the prepared or the active version durably, and announce the change at once."""
     own = turn.state.versions
     prepared, active = max(own.prepared, prepared), max(own.active, active)
     if (prepared, active) == (own.prepared, own.active):
@@ -63,8 +63,8 @@ def raise_to(turn: Turn, prepared: int, active: int, because: str) -> None:
 
 
 def admits(turn: Turn, sender: Peer, theirs: Versions) -> bool:
-    """Whether to accept a heartbeat that announces ``theirs``. If so, adopt its versions. If this
-    node is the one that does not fit, it stops."""
+    """Return whether to accept a heartbeat that announces the versions ``theirs``, and if so, adopt
+    them. If it is this node's release that does not fit the cluster, the node stops."""
     state = turn.state
     if reason := mismatch(state.versions, theirs):
         turn.decide("version refused", None, reason, "P75", peer=sender)
@@ -84,9 +84,9 @@ def admits(turn: Turn, sender: Peer, theirs: Versions) -> bool:
 
 
 def reads(turn: Turn, sender: Peer, message: Message) -> bool:
-    """Whether to handle a message. One in a newer format may overtake the heartbeat that announces
-    that format. It proves that the format is active, but this node may store it only if its data
-    directory is prepared for it."""
+    """Return whether to handle a message. A message in a newer format may overtake the heartbeat
+    that announces that format. It proves that the format is active, but this node may store it only
+    if its data directory is prepared for the format."""
     own = turn.state.versions
     if codec.as_of(message, own.written) == message:
         return True
@@ -97,7 +97,8 @@ def reads(turn: Turn, sender: Peer, message: Message) -> bool:
 
 
 def announced(state: NodeState, peer: Peer) -> Versions | None:
-    """What a node has last announced, or None if this process has had no heartbeat from it."""
+    """Return the versions that a node has last announced, or None if this process has had no
+    heartbeat from it."""
     if peer == state.config.peer:
         return state.versions
     latest = state.refused.get(peer) or state.peers.get(peer)
@@ -105,20 +106,22 @@ def announced(state: NodeState, peer: Peer) -> Versions | None:
 
 
 def unprepared(state: NodeState) -> list[Peer]:
-    """The known nodes that have not announced the version that this one has prepared."""
+    """Return the known nodes that have not announced the version that this one has prepared."""
     wanted = state.versions.prepared
     return [peer for peer in state.known if (announced(state, peer) or UNKNOWN).prepared < wanted]
 
 
 def inactive(state: NodeState) -> list[Peer]:
-    """Those, or else the ones that have not announced that they use it."""
+    """Return the nodes that have not prepared this node's version. If all have, return the nodes
+    that have not announced that they use it."""
     wanted = state.versions.prepared
     behind = [peer for peer in state.known if (announced(state, peer) or UNKNOWN).active < wanted]
     return unprepared(state) or behind
 
 
 def activate(turn: Turn) -> None:
-    """The second phase. A store that is not whole may not know all nodes yet (P61)."""
+    """Run the second phase if all nodes have prepared the version. A node whose store is not whole
+    waits, because it may not know all nodes yet (P61)."""
     state = turn.state
     own = state.versions
     if own.active < own.prepared and state.whole and not unprepared(state):
@@ -126,13 +129,13 @@ def activate(turn: Turn) -> None:
 
 
 def possible(state: NodeState) -> int:
-    """The newest version that all known nodes speak, as far as they have announced."""
+    """Return the newest version that all known nodes speak, as far as they have announced."""
     return min((announced(state, peer) or Versions(newest=0)).newest for peer in state.known)
 
 
 def finalize(turn: Turn, request: int, down: list[Peer]) -> None:
-    """An operator begins the first phase. It cannot be undone, so it is rejected unless the second
-    can follow at once. ``down``: the known nodes that are not live."""
+    """Begin the first phase for an operator. The phase cannot be undone, so the order is rejected
+    unless the second phase can follow at once. ``down`` lists the known nodes that are not live."""
     state = turn.state
     if down or state.syncing:
         detail = (
