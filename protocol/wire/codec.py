@@ -39,7 +39,8 @@ __all__ = [
 ]
 
 VERSION: Final = 1
-"""Of this envelope, for ever. It is not the protocol version (:mod:`protocol.wire.versions`)."""
+"""The version of this envelope, which never changes. It is not the protocol version
+(:mod:`protocol.wire.versions`)."""
 
 TAGS: Final[dict[int, type]] = {
     1: messages.CreateRequest,
@@ -134,15 +135,16 @@ TAGS: Final[dict[int, type]] = {
     100: rows.Unstarted,
     121: versions.ClusterVersion,
 }
-"""Wire tags. A tag never gets another meaning. A class may only gain fields with ``Since``."""
+"""The class of each wire tag. A tag never gets another meaning, and a class may only gain fields
+that are marked with ``Since``."""
 
 WIRE: Final = frozenset(tag for tag in TAGS if not 64 <= tag < 128)
 ROWS: Final = TAGS.keys() - WIRE
 
 
 def as_of(value: Any, version: int) -> Any:
-    """A message or row as this protocol version has it: newer fields have their defaults. None if
-    its class is newer, which a class attribute ``SINCE`` declares."""
+    """Return a message or row as this protocol version has it, so that newer fields have their
+    defaults. Returns None if the whole class is newer, which its attribute ``SINCE`` declares."""
     return None if getattr(value, "SINCE", 0) > version else without_newer(value, version)
 
 
@@ -150,7 +152,7 @@ def as_of(value: Any, version: int) -> Any:
 
 
 def _head(tag: int) -> bytes:
-    """The bytes with which every value of this tag begins."""
+    """Return the bytes with which every value of this tag begins."""
     return cbor2.dumps([VERSION, tag, None])[:-1]
 
 
@@ -183,7 +185,8 @@ def _decode(data: bytes, tags: typing.Container[int]) -> Any:
         raise CodecError(f"version {version!r} is not spoken here (this node speaks {VERSION})")
     if type(tag) is not int or tag not in tags:
         raise CodecError(f"unknown tag {tag!r}")
-    if TAGS[tag] is messages.Heartbeat:  # that of any later release must be read (P75)
+    if TAGS[tag] is messages.Heartbeat:
+        # The heartbeat of any later release must be readable, so further fields are ignored (P75).
         body = array(body, None, "a Heartbeat")[: len(shape(messages.Heartbeat))]
     try:
         return _DECODERS[tag](body)
@@ -194,12 +197,12 @@ def _decode(data: bytes, tags: typing.Container[int]) -> Any:
 
 
 def decode(data: bytes) -> messages.Message:
-    """The message of these bytes. Raises CodecError; never anything else."""
+    """Decode a message. Raises CodecError for invalid bytes, and never any other error."""
     if len(data) > limits.MESSAGE_BYTES:
         raise CodecError(f"{len(data)} bytes are above the bound of {limits.MESSAGE_BYTES}")
     return cast("messages.Message", _decode(data, WIRE))
 
 
 def decode_row(data: bytes) -> Any:
-    """The durable row of these bytes. Raises CodecError."""
+    """Decode a durable row. Raises CodecError."""
     return _decode(data, ROWS)

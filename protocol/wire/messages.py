@@ -35,8 +35,9 @@ Purpose = Literal["sleep", "wake", "rebuild", "replace", "rest", "drop", "reconf
 
 
 class KnownNode(NamedTuple):
-    """A node that the sender counts. ``store`` and ``life``: its newest known store, if any (P62).
-    ``joined``: its store may be whole, so it may take part in decisions (P61)."""
+    """A node that the sender counts. ``store`` and ``life`` describe its newest known store, if any
+    (P62). ``joined`` means that its store may be whole, so that it may take part in decisions
+    (P61)."""
 
     peer: str
     store: str
@@ -343,7 +344,7 @@ class CreateRequest:
     name: str
     replication_factor: int
     asleep: bool = False
-    """It will hibernate at first, so it needs no slot of ``max_databases``."""
+    """If true, the database hibernates at first, so it needs no slot of ``max_databases``."""
 
 
 @frozen
@@ -465,7 +466,7 @@ class DropRequest:
 
     incarnation: str
     until: int = 0
-    """From that member's :class:`DropCheck`; 0 before it."""
+    """The value from that member's :class:`DropCheck`, or 0 before the check."""
 
 
 @frozen
@@ -474,7 +475,7 @@ class DropCheck:
 
     incarnation: str
     until: int
-    """The response is valid until then (µs, the sender's clock)."""
+    """The response is valid until this time (µs, on the sender's clock)."""
 
 
 @frozen
@@ -484,7 +485,7 @@ class PrepareDrop:
     incarnation: str
     epoch: int
     until: int = 0
-    """From that member's :class:`PrepareDropCheck`; 0 before it."""
+    """The value from that member's :class:`PrepareDropCheck`, or 0 before the check."""
 
 
 @frozen
@@ -494,7 +495,7 @@ class PrepareDropCheck:
     incarnation: str
     epoch: int
     until: int
-    """The response is valid until then (µs, the sender's clock)."""
+    """The response is valid until this time (µs, on the sender's clock)."""
 
 
 @frozen
@@ -691,7 +692,8 @@ class PromiseResponse:
     granted: bool
     status: ReplicaStatus
     abstains: bool = False
-    """The sender has lost its data and its promises, so it can neither grant nor reject."""
+    """If true, the sender has lost its data and its promises, so it can neither grant nor reject
+    the epoch."""
 
 
 # --- sleep ----------------------------------------------------------------------------------------
@@ -823,19 +825,22 @@ class Goal:
     """What the next generation shall be."""
 
     origin: Origin | None = None
-    """Its contents. None: those at the end of the current generation."""
+    """The contents of the next generation. None means the contents at the end of the current
+    generation."""
     members: tuple[str, ...] = ()
-    """Empty: the members that have joined."""
+    """The members of the next generation. If this is empty, they are the members that have
+    joined."""
     evict: bool = False
-    """Its members keep no files. This is ignored if any has bootstrapped the current one (H7)."""
+    """If true, the next generation's members keep no files. This is ignored if any member has
+    bootstrapped the current generation (H7)."""
     sources: tuple[str, ...] = ()
-    """Nodes that have the origin's history, besides the members."""
+    """The nodes that have the origin's history, besides the members."""
     key: str = ""
     """An operator's idempotency key, under which the record gets a receipt."""
     recovers: bool = False
-    """It proceeds without a majority (P68)."""
+    """If true, this is a recovery, which proceeds without a majority (P68)."""
     bucket: Position | None = None
-    """For a recovery: the newest position that the bucket has."""
+    """In a recovery, this is the newest position that the bucket has."""
     unless_after: Position | None = None
     """The origin is ignored if the newest log ends after this position."""
 
@@ -847,7 +852,7 @@ class RestoreRequest:
     incarnation: str
     goal: Goal
     until: int = 0
-    """From the coordinator's :class:`RestoreCheck`; 0 before it."""
+    """The value from the coordinator's :class:`RestoreCheck`, or 0 before the check."""
 
 
 @frozen

@@ -40,7 +40,7 @@ class Position(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> Position:
-        """The position of this text. Raises ValueError."""
+        """Parse a text such as ``3.1042``. Raises ValueError if it is not a position."""
         found = _POSITION.fullmatch(text)
         if found is None:
             raise ValueError(f"{text[:64]!r} is not a position, such as 3.1042")
@@ -64,11 +64,12 @@ class Origin(NamedTuple):
     """The contents with which a generation begins: a position in some history."""
 
     history: str = ""
-    """An incarnation, or ``staged-<hex>`` for an imported file. Empty: the empty database."""
+    """The id of an incarnation, or ``staged-<hex>`` for an imported file. An empty string stands
+    for the empty database."""
     position: Position = Position(0, 0)
     term: int = 0
-    """Not 0: the position is the end of a stopped log with this last term, so its tail may not be
-    archived yet."""
+    """If this is not 0, the position is the end of a stopped log with this last term, so the log's
+    tail may not be archived yet."""
 
 
 EMPTY: Final = Origin()
@@ -79,15 +80,16 @@ class Generation:
     """One Raft group of an incarnation. Each member bootstraps it from ``origin`` (P12)."""
 
     number: int = 1
-    """Equal to ``Version.generation`` and ``Stamp.generation`` of the record."""
+    """The generation's number, which equals ``Version.generation`` and ``Stamp.generation`` of the
+    record."""
     origin: Origin = EMPTY
     index: int = 1
-    """The Raft index of its first snapshot, so ``Position(number, index)`` has the origin's
-    contents. Never below the index of ``end``."""
+    """The Raft index of the generation's first snapshot, so that ``Position(number, index)`` has
+    the origin's contents. It is never below the index of ``end``."""
     end: LogEnd | None = None
     """Where the previous generation ended."""
     evicted: bool = False
-    """The members hold no files. The bucket has the origin."""
+    """If true, the members hold no files, and only the bucket has the origin."""
 
     @property
     def start(self) -> Position:
@@ -117,7 +119,8 @@ class Attempt(NamedTuple):
 
 
 Membership = tuple[int, tuple[tuple[Peer, str, int], ...]]
-"""The wanted number of members, and each member with its host and Raft port (0: a candidate)."""
+"""The wanted number of members, and each member with its host and Raft port. The port of a
+candidate is 0."""
 
 
 class Stamp(NamedTuple):
@@ -144,9 +147,10 @@ class Preference(NamedTuple):
     change: int = 0
     store: str = ""
     sleep_after: int = -1
-    """The idle time before it hibernates (µs). 0: never. -1: as in the settings."""
+    """The idle time before the database hibernates (µs). 0 means never, and -1 that the settings
+    apply."""
     replicas: int = 0
-    """The wanted number of members. 0: as at its creation."""
+    """The wanted number of members. 0 means the number that the database had at its creation."""
 
 
 NO_PREFERENCE: Final = Preference()
@@ -154,7 +158,7 @@ NO_PREFERENCE: Final = Preference()
 
 class Bookmark(NamedTuple):
     """A name for a position. Each name is a last-writer-wins register, ordered by ``change`` and
-    then by the position. One that was deleted has ``generation`` 0."""
+    then by the position. A deleted bookmark has ``generation`` 0."""
 
     name: str
     change: int
@@ -164,8 +168,9 @@ class Bookmark(NamedTuple):
 
 
 def join_bookmarks(left: tuple[Bookmark, ...], right: tuple[Bookmark, ...]) -> tuple[Bookmark, ...]:
-    """The latest version of each name. A record has to fit into a message, so beyond twice the
-    limit the oldest deletions are forgotten, and only then the oldest bookmarks."""
+    """Merge two lists of bookmarks, keeping the latest version of each name. A record has to fit
+    into a message, so the result has at most twice ``limits.BOOKMARKS`` entries. The oldest
+    deletions are forgotten first, and only then the oldest bookmarks."""
     if left == right:
         return left
     latest = {bookmark.name: bookmark for bookmark in sorted((*left, *right))}.values()
@@ -197,8 +202,8 @@ class Member:
 
 @frozen
 class Creation:
-    """The immutable facts of an incarnation. ``attempt`` is the one
-    that began it, even if a later attempt takes it over (P11)."""
+    """The immutable facts of an incarnation. ``attempt`` is the attempt that began the creation,
+    even if a later attempt takes it over (P11)."""
 
     incarnation: str
     app: str
@@ -207,11 +212,11 @@ class Creation:
     members: tuple[Member, ...]
     attempt: Attempt
     origin: Origin = EMPTY
-    """The contents of its first generation."""
+    """The contents of the database's first generation."""
     expires: int = 0
-    """When a temporary fork is dropped, in Unix seconds. 0: never."""
+    """When a temporary fork is dropped, in Unix seconds. 0 means never."""
     evicted: bool = False
-    """The bucket has the origin, and no member fetches it before the first use."""
+    """If true, the bucket has the origin, and no member fetches it before the first use."""
 
     @property
     def internal(self) -> str:
@@ -244,16 +249,17 @@ class Record:
     seal: Seal | None = None
     preference: Preference = NO_PREFERENCE
     token_generation: int = 0
-    """Each revocation raises it. A token that names a lower one is revoked (P24)."""
+    """Each revocation raises this number. A token that names a lower number is revoked (P24)."""
     token_reserved: int = 0
     """The highest token generation that a revocation has reserved. It revokes nothing."""
     generation: Generation = FIRST_GENERATION
     """The current Raft group. It changes only with ``version.generation``."""
     bookmarks: tuple[Bookmark, ...] = ()
     fenced: bool = False
-    """That group has ended, and no member that knows this starts it again (H5)."""
+    """If true, the current Raft group has ended, and no member that knows this starts it again
+    (H5)."""
     receipts: tuple[Receipt, ...] = ()
-    """Those of the last restores and recoveries, oldest first."""
+    """The receipts of the last restores and recoveries, oldest first."""
 
     @property
     def incarnation(self) -> str:
@@ -278,13 +284,14 @@ class Record:
         return next((receipt for receipt in self.receipts if receipt.key == key), None)
 
     def counts(self, peer: Peer) -> bool:
-        """Whether the peer counts for quorums. A candidate, with no Raft port yet, does not
+        """Return whether the peer counts for quorums. A candidate, with no Raft port yet, does not
         (R44)."""
         member = self.member(peer)
         return member is not None and member.raft != 0
 
     def only(self, peer: Peer) -> bool:
-        """Whether this peer is the only joined member. There may be a candidate beside it."""
+        """Return whether this peer is the only joined member. There may be a candidate beside
+        it."""
         return [member.peer for member in self.joined] == [peer]
 
     @property
@@ -294,7 +301,7 @@ class Record:
 
     @property
     def wanted(self) -> int:
-        """How many members it should have."""
+        """How many members the database should have."""
         return self.preference.replicas or len(self.creation.members)
 
     @property
@@ -314,12 +321,14 @@ class Record:
         return tuple(member.peer for member in self.members)
 
     def at(self, version: Version, phase: Phase, seal: Seal | None = None) -> Record:
-        """The record in another phase, under a later version. Any earlier seal is removed."""
+        """Return the record in another phase, under a later version. Any earlier seal is
+        removed."""
         assert version > self.version, (version, self.version)
         return evolve(self, version=version, phase=phase, seal=seal)
 
     def with_tokens(self, generation: int, reserved: int) -> Record:
-        """The record with at least this token generation, and at least this reserved one (P24)."""
+        """Return the record with at least this token generation, and at least this reserved one
+        (P24)."""
         if generation <= self.token_generation and reserved <= self.token_reserved:
             return self
         return evolve(
@@ -329,7 +338,8 @@ class Record:
         )
 
     def of(self, members: tuple[Member, ...]) -> Record:
-        """The same version with other members. The caller must hold the promise of its epoch."""
+        """Return the record with other members and a new stamp, in the same version. The caller
+        must hold the promise of the version's epoch."""
         generation, epoch, _, _ = self.version
         again = self.stamp[:2] == (generation, epoch)
         stamp = Stamp(generation, epoch, self.stamp.sequence + 1 if again else 0)
@@ -337,13 +347,14 @@ class Record:
 
 
 def enough(peers: Iterable[Peer], record: Record) -> bool:
-    """Whether these peers are a quorum of the database."""
+    """Return whether these peers are a quorum of the database."""
     return sum([record.counts(peer) for peer in peers]) >= record.quorum
 
 
 def initial_record(creation: Creation) -> Record:
-    """The first record. The writer of epoch 1 is the creation itself, so every node that finishes
-    the creation writes exactly this record (P5). Only an empty database begins awake."""
+    """Return the first record of a database. The writer of epoch 1 is the creation itself, so every
+    node that finishes the creation writes exactly this record (P5). Only an empty database begins
+    awake."""
     return Record(
         creation,
         Version(1, 1, 0, creation.dot.store),
@@ -355,19 +366,21 @@ def initial_record(creation: Creation) -> Record:
 
 
 def quarantined(record: Record) -> Record:
-    """The record of a database that has lost its name to another (P15). It has no seal."""
+    """Return the record of a database that has lost its name to another one (P15). The record has
+    no seal."""
     return evolve(record, phase="quarantined", seal=None)
 
 
 def by_creation(record: Record) -> tuple[Attempt, str]:
-    """The sort key that chooses between two databases of one name, from immutable facts (P15). One
-    that was created after the other was dropped has the higher attempt (P10)."""
+    """Return the sort key that chooses between two databases of one name. It uses only immutable
+    facts (P15). A database that was created after the other one was dropped has the higher attempt
+    (P10)."""
     return record.creation.attempt, record.incarnation
 
 
 def join(left: Record, right: Record) -> Record:
-    """The join of two views of one incarnation: the facts of the later version, with the members of
-    the later stamp, the later preference and bookmarks, and the higher token generation
+    """Merge two views of one incarnation. The result has the facts of the later version, the
+    members of the later stamp, the later preference and bookmarks, and the higher token generation
     (P24). A quarantine ends only in a later generation, whatever else is written (P15)."""
     assert left.incarnation == right.incarnation
     if left.version == right.version and (left.phase, left.seal) != (right.phase, right.seal):
@@ -403,13 +416,14 @@ class ApiKey:
     app: str
     scope: Scope
     expires: int
-    """Unix seconds, 0 for never. Only gateways check it."""
+    """When the key expires, in Unix seconds. 0 means never. Only gateways check this field."""
     name: str
     store: str
     """The store of the node that created the key."""
     revoked: bool = False
     databases: str = "*"
-    """The name of the database that it opens, in which ``*`` stands for any characters (R24)."""
+    """The name of the database that the key opens, in which ``*`` stands for any characters
+    (R24)."""
 
     def __attrs_post_init__(self) -> None:
         if not _KEY_ID.fullmatch(self.id):
@@ -428,13 +442,14 @@ class ApiKey:
 
     @property
     def digest(self) -> str:
-        """The key is found by this, not by its id: two keys with the same id are two keys."""
+        """The SHA-256 in hex. A key is looked up by this digest and not by its id, so two keys with
+        the same id are still two keys."""
         return self.sha256.hex()
 
 
 def join_keys(left: ApiKey, right: ApiKey) -> ApiKey:
-    """Merge two views of one key: revoked in either is revoked (P23). Should the other fields
-    differ, every node chooses the same view."""
+    """Merge two views of one key. The result is revoked if either view is (P23). Should the other
+    fields differ, every node chooses the same view."""
     assert left.sha256 == right.sha256
     facts = attrgetter("store", "id", "app", "scope", "expires", "name", "databases")
     chosen = max(left, right, key=facts)
@@ -442,14 +457,16 @@ def join_keys(left: ApiKey, right: ApiKey) -> ApiKey:
 
 
 LimitKind = Literal["size", "databases", "rate", "backup-waived"]
-"""The last is no limit, but an operator's choice for the whole cluster, stored in the same way."""
+"""The kinds of limits. ``backup-waived`` is not a limit, but an operator's choice for the whole
+cluster, which is stored in the same way."""
 UNSET: Final = -1
 
 
 @frozen
 class AppLimit:
-    """One limit of an application (R69): bytes, databases, or requests a second. A ``value`` of 0
-    means unlimited, and ``UNSET`` that the settings apply. Versioned like a :class:`Preference`."""
+    """One limit of an application (R69), in bytes, databases, or requests a second. A ``value`` of
+    0 means unlimited, and ``UNSET`` means that the settings apply. A limit is versioned like a
+    :class:`Preference`."""
 
     app: str
     kind: LimitKind
@@ -463,5 +480,6 @@ class AppLimit:
 
 
 def join_limits(left: AppLimit, right: AppLimit) -> AppLimit:
-    """The later version. The value breaks a tie, which only a rolled-back store can cause."""
+    """Return the later of two versions of a limit. The value breaks a tie, which only a rolled-back
+    store can cause."""
     return max(left, right, key=lambda setting: (setting.change, setting.store, setting.value))

@@ -4,7 +4,7 @@ The rows are durable: a row is written before any message is sent that relies on
 are ``identity``, ``name/<internal>``, ``promise/<incarnation>``, ``instance/<incarnation>``,
 ``record/<incarnation>`` (a :class:`protocol.wire.records.Record`), ``key/<sha256>`` (a
 :class:`protocol.wire.records.ApiKey`), ``limit/<app>/<kind>``, ``seen/<store id>``,
-``known/<peer>``, ``retired/<peer>``, ``forgotten/<incarnation>``, ``moved/<incarnation>``,
+``known/<peer>``, ``retired/<peer>``, ``forgotten/<incarnation>``, ``uploaded/<incarnation>``,
 ``joining/<incarnation>``, ``accepted/<incarnation>``, ``rolledback/<incarnation>``,
 ``unstarted/<incarnation>``, ``withdrawn/<incarnation>`` and ``version`` (a
 :class:`protocol.wire.versions.ClusterVersion`).
@@ -20,7 +20,7 @@ from protocol.wire.records import Attempt, Creation, Member, Position, Record
 
 
 class ProcessMark(NamedTuple):
-    """In how many steps a store has promised anything, up to the end of one process."""
+    """The number of steps in which a store has promised anything, up to the end of one process."""
 
     process: str
     promised: int
@@ -28,24 +28,26 @@ class ProcessMark(NamedTuple):
 
 @frozen
 class Identity:
-    """Whose store this is, and how far it has advanced. Peers detect a rollback by it (P62)."""
+    """The row that says whose store this is, and how far the store has advanced. Peers detect a
+    rollback by these values (P62)."""
 
     peer: str
     store: str
     created: int
-    """How many creations it has begun. No (store id, number) is ever used twice (P14)."""
+    """How many creations this store has begun. No pair of store id and number is ever used twice
+    (P14)."""
     life: int
-    """This is the n-th store of its peer."""
+    """The number of this store among those that its peer has had, beginning with 1."""
     process: str
     """The last process on this store. ``promised`` is as in its :class:`ProcessMark`."""
     promised: int
     trail: tuple[ProcessMark, ...]
-    """The processes before it, oldest first."""
+    """The processes before the last one, oldest first."""
     whole: bool
-    """It has all that its peer ever promised: since the bootstrap, or since its first sync
-    (P61)."""
+    """Whether the store has all that its peer ever promised. That is so from the cluster's
+    bootstrap, or from the store's first sync (P61)."""
     decommissioning: bool
-    """An operator is decommissioning the node (R68)."""
+    """Whether an operator is decommissioning the node (R68)."""
 
 
 @frozen
@@ -56,12 +58,14 @@ class NamePromise:
     attempt: Attempt
     creation: Creation | None = None
     stored: Attempt | None = None
-    """The attempt under which ``creation`` was last stored. It is higher once resumed (P11)."""
+    """The attempt under which ``creation`` was last stored. It is higher than the creation's own
+    attempt once the creation has been resumed (P11)."""
 
 
 @frozen
 class EpochPromise:
-    """The highest promised epoch. An empty ``holder`` means that it is fenced (P1, P3)."""
+    """The highest epoch that this member has promised. An empty ``holder`` means that the epoch is
+    fenced (P1, P3)."""
 
     incarnation: str
     epoch: int
@@ -116,8 +120,9 @@ class Accepted:
 
 @frozen
 class Known:
-    """A node that majorities count until it is retired (P64). ``joined``: its store was whole once,
-    so it may have voted (P61). The other fields are the newest state of its store (P62)."""
+    """A node that counts for majorities until it is retired (P64). ``joined`` means that its store
+    was whole once, so that it may have voted (P61). The other fields are the newest known state of
+    its store (P62)."""
 
     peer: str
     joined: bool = False
@@ -129,8 +134,9 @@ class Known:
 
 @frozen
 class UploadReceipt:
-    """What ``bucket`` is known to have of a replica: all writes up to ``through``, and if
-    ``complete``, every write of its log. That is withdrawn before rqlited starts."""
+    """What ``bucket`` is known to have of a replica. It has all writes up to ``through``, and if
+    ``complete`` is true, every write of the replica's log. ``complete`` is withdrawn before rqlited
+    starts."""
 
     incarnation: str
     bucket: str
@@ -164,7 +170,7 @@ class RolledBack:
     generation: int = 0
     suspects: tuple[Member, ...] = ()
     keep: bool = False
-    """This member is a suspect itself, so its past is kept aside before the rebuild."""
+    """If true, this member is a suspect itself, so its past is kept aside before the rebuild."""
 
 
 @frozen

@@ -47,8 +47,8 @@ def _is_class(kind: Any) -> bool:
 
 @cache
 def shape(kind: Any) -> tuple[tuple[str, Any], ...]:
-    """(field name, type) of an encoded class, in order. Fields that a class computes for itself
-    (``init=False``) are left out."""
+    """Return the (name, type) of each field of an encoded class, in order. Fields that a class
+    computes for itself (``init=False``) are left out."""
     hints = get_type_hints(kind)
     names: tuple[str, ...] = (
         kind._fields
@@ -60,7 +60,8 @@ def shape(kind: Any) -> tuple[tuple[str, Any], ...]:
 
 @cache
 def added(kind: Any) -> dict[str, tuple[int, Any]]:
-    """Field name → (protocol version, default), for the fields of a class that have ``Since``."""
+    """Return the protocol version and the default of each field of a class that is marked with
+    ``Since``, by the field's name."""
     hints = get_type_hints(kind, include_extras=True)
     names = [name for name, _ in shape(kind)]
     found = {
@@ -81,7 +82,7 @@ def added(kind: Any) -> dict[str, tuple[int, Any]]:
 
 @cache
 def newest_in(kind: Any) -> int:
-    """The latest protocol version that has added a field anywhere in a type, or 0."""
+    """Return the latest protocol version that has added a field anywhere in a type, or 0."""
     if not _is_class(kind):
         return max(map(newest_in, get_args(kind)), default=0)
     own = (version for version, _ in added(kind).values())
@@ -89,7 +90,7 @@ def newest_in(kind: Any) -> int:
 
 
 def without_newer(value: Any, version: int) -> Any:
-    """A message or row in which all fields that were added after ``version`` have their
+    """Return a message or row in which all fields that were added after ``version`` have their
     defaults."""
     kind = cast("Any", type(value))
     if kind is tuple:
@@ -102,7 +103,8 @@ def without_newer(value: Any, version: int) -> Any:
 
 
 def _alternatives(kind: Any) -> tuple[Any, ...]:
-    """The types that a union allows, without None. Empty for any other type."""
+    """Return the types that a union allows, without None. The result is empty for any other
+    type."""
     if get_origin(kind) not in (Union, types.UnionType):
         return ()
     return tuple(argument for argument in get_args(kind) if argument is not types.NoneType)
@@ -113,8 +115,8 @@ def _is_repeated(arguments: tuple[Any, ...]) -> bool:
 
 
 def spelled(kind: Any, done: dict[Any, str] | None = None) -> str:
-    """A type as text, down to its last field. Two programs can read each other's bytes only if this
-    text is the same in both."""
+    """Return a type as text, down to its last field. Two programs can read each other's bytes only
+    if this text is the same in both."""
     done = {} if done is None else done
     if _is_class(kind):
         if kind not in done:
@@ -135,7 +137,7 @@ def spelled(kind: Any, done: dict[Any, str] | None = None) -> str:
 
 
 def encoder(kind: Any) -> Encode | None:
-    """A function that prepares a value for cbor2, or None if cbor2 encodes it as it is."""
+    """Return a function that prepares a value for cbor2, or None if cbor2 encodes it as it is."""
     if attrs.has(kind):
         return _class_encoder(kind)
     if _is_named_tuple(kind):
@@ -159,7 +161,8 @@ def _class_encoder(kind: Any) -> Encode:
         f"v.{name}" if part is None else f"e{i}(v.{name})" for i, (name, part) in enumerate(parts)
     )
     scope: dict[str, Any] = {f"e{i}": part for i, (_, part) in enumerate(parts) if part is not None}
-    whole = cast("Encode", eval(f"lambda v: [{getters}]", scope))  # names are of our own classes
+    # The eval is safe, because the names come from our own classes only.
+    whole = cast("Encode", eval(f"lambda v: [{getters}]", scope))
     optional = list(reversed(added(kind).items()))
 
     def shortest(value: Any) -> Any:
@@ -224,15 +227,16 @@ def _fail(expected: str, value: object) -> Any:
 
 
 def array(value: Any, count: int | None, expected: str) -> list[Any]:
-    """The value as a list. It must have ``count`` items, if ``count`` is given."""
+    """Return the value as a list. Raises :class:`CodecError` if it is not a list, or if ``count``
+    is given and the list has another length."""
     if type(value) is not list or (count is not None and len(cast("list[Any]", value)) != count):
         raise CodecError(f"expected {expected}, got {type(cast('object', value)).__name__}")
     return cast("list[Any]", value)
 
 
 class _Tags(dict[int, Any]):
-    """Rejects those of CBOR's tags that it lacks. Some refer to an earlier value, so that a few
-    bytes could stand for a tree of any size."""
+    """The decoders of the allowed CBOR tags. All other tags are rejected, because some refer to an
+    earlier value, so that a few bytes could stand for a tree of any size."""
 
     def __missing__(self, tag: int) -> Any:
         raise CodecError(f"the tag {tag} is not allowed")
@@ -248,7 +252,7 @@ _TAGS = _Tags({2: _bignum})
 
 
 def loads(data: bytes) -> Any:
-    """CBOR as plain values. Raises :class:`CodecError`, whatever the bytes."""
+    """Parse CBOR into plain values. Raises only :class:`CodecError`, whatever the bytes are."""
     try:
         return cbor2.loads(data, semantic_decoders=_TAGS, strict_hashable_types=True)
     except (cbor2.CBORDecodeError, ValueError, RecursionError, MemoryError, OverflowError) as error:
@@ -256,7 +260,8 @@ def loads(data: bytes) -> Any:
 
 
 def decoder(kind: Any) -> Decode:
-    """The inverse of :func:`encoder`. It raises :class:`CodecError`, or a class's own error."""
+    """Return a function that inverts the one from :func:`encoder`. That function raises
+    :class:`CodecError`, or a class's own error."""
     if _is_class(kind):
         return _class_decoder(kind)
     origin, arguments = get_origin(kind), get_args(kind)
@@ -273,7 +278,8 @@ def decoder(kind: Any) -> Decode:
         return lambda v: None if v is None and absent else decode_one(v)
     if origin in (tuple, list, deque, set, frozenset, dict, Mapping):
         return _collection_decoder(origin, arguments)
-    if kind is float:  # a whole number may be written for one
+    if kind is float:
+        # A float may have been written as a whole number.
         return lambda v: float(v) if type(v) in (float, int) else _fail("float", v)
     if kind in _PLAIN:
         return lambda v: v if type(v) is kind else _fail(kind.__name__, v)
@@ -282,8 +288,8 @@ def decoder(kind: Any) -> Decode:
 
 @cache
 def _class_decoder(kind: Any) -> Decode:
-    """One expression for each class, as for encoding. A loop over the fields would take half as
-    long again, for every message."""
+    """Compile a class's decoder to one expression, as is done for encoding. A loop over the fields
+    would take half as long again, for every message."""
     scope: dict[str, Any] = {"kind": kind, "array": array, "fail": _fail}
     parts: list[str] = []
     for i, (_, hint) in enumerate(shape(kind)):
@@ -300,7 +306,8 @@ def _class_decoder(kind: Any) -> Decode:
         f"kind({', '.join(parts[:count])}) if type(v) is list and len(v) == {count} else "
         for count in range(len(parts) - len(added(kind)), len(parts) + 1)
     )
-    return cast("Decode", eval(source + refuse, scope))  # names come from our own classes only
+    # The eval is safe, because the names come from our own classes only.
+    return cast("Decode", eval(source + refuse, scope))
 
 
 def _union_decoder(alternatives: tuple[Any, ...]) -> Decode:
@@ -343,5 +350,5 @@ def _collection_decoder(origin: Any, arguments: tuple[Any, ...]) -> Decode:
             return deque([first(item) for item in array(items, None, "an array")], longest)
 
         return build_deque
-    make = cast("Decode", origin)  # tuple, list, set or frozenset
+    make = cast("Decode", origin)  # The origin is tuple, list, set or frozenset.
     return lambda v: make([first(item) for item in array(v, None, "an array")])

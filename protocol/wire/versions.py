@@ -12,10 +12,12 @@ from typing import Final, NamedTuple
 from attrs import frozen
 
 OLDEST: Final = 2
-"""At most the :data:`NEWEST` of the previous release, so that the two can work together. The only
-exception is :data:`EXPORT_ONLY`."""
+"""The oldest protocol version that this release speaks. It is at most the :data:`NEWEST` of the
+previous release, so that the two releases can work together. The only exception is
+:data:`EXPORT_ONLY`."""
 NEWEST: Final = 2
-"""The first change of a format after a release raises it by one."""
+"""The newest protocol version that this release speaks. The first change of a format after a
+release raises it by one."""
 EXPORT_ONLY: Final = 1
 """The version of Torpor 0.2.0, whose replicas store rows instead of pages. No later release reads
 them, so no sequence of upgrades leads away from this version."""
@@ -30,11 +32,13 @@ class Since:
 
 
 class Versions(NamedTuple):
-    """What a node announces. Every release must read it, so it never changes.
+    """The versions that a node announces. Every release must be able to read this class, so it
+    never changes.
 
-    It runs ``release``, which speaks the protocol versions ``oldest`` to ``newest``. It writes the
-    formats of ``active``. Its data directory refuses any release that cannot read ``prepared``.
-    Both are 0 until a new node has learned them from its cluster.
+    The node runs ``release``, which speaks the protocol versions ``oldest`` to ``newest``. It
+    writes the formats of ``active``. Its data directory refuses any release that cannot read
+    ``prepared``. Both ``active`` and ``prepared`` are 0 until a new node has learned them from its
+    cluster.
     """
 
     release: str = ""
@@ -50,23 +54,24 @@ class Versions(NamedTuple):
 
 
 UNKNOWN: Final = Versions()
-"""Of a node that has announced nothing, or has just begun."""
+"""The versions of a node that has announced nothing, or has just begun."""
 
 
 @frozen
 class ClusterVersion:
-    """The row of a store that has these numbers. It never changes either."""
+    """The row in which a store keeps its prepared and active versions. Like :class:`Versions`, this
+    class never changes."""
 
     prepared: int
     active: int
     release: str
-    """The last one that ran on this store."""
+    """The last release that ran on this store."""
 
 
 def mismatch(node: Versions, cluster: Versions) -> str:
-    """Why ``node`` cannot be in a cluster with a node that announces ``cluster``, in one line, or
-    "" if it can. A member may stay while nobody uses what it cannot read. A new node must also read
-    what the cluster is about to use."""
+    """Return one line that says why ``node`` cannot be in a cluster with a node that announces
+    ``cluster``, or "" if it can. A member may stay while nobody uses what it cannot read. A new
+    node must also be able to read what the cluster is about to use."""
     if not cluster.active:
         return ""
     needed = cluster.active if node.active else cluster.prepared
@@ -78,7 +83,8 @@ def mismatch(node: Versions, cluster: Versions) -> str:
 
 
 def directory_mismatch(node: Versions, stored: ClusterVersion) -> str:
-    """The same for a data directory whose store has this row."""
+    """Return why ``node`` cannot use a data directory whose store has the row ``stored``, or "" if
+    it can."""
     if node.newest < stored.prepared:
         return _too_old(node, "this data directory", stored.prepared, stored.release)
     if stored.active < node.oldest:
