@@ -24,20 +24,22 @@ from protocol.wire.rows import Unstarted
 
 
 def invited(turn: Turn, record: Record) -> bool:
-    """Whether the record names this very store among its generation's first members. The store is
-    then older than the generation, so it would remember a bootstrap."""
+    """Return whether the record names this very store among its generation's first members. If so,
+    the store is older than the generation, and would remember a bootstrap."""
     own = record.member(turn.me)
     return own is not None and own.store == turn.state.store and _has_first_members(record)
 
 
 def _has_first_members(record: Record) -> bool:
-    """A later list may name a member again that has run, and has deleted its replica since."""
+    """Return whether the record still has its generation's first list of members. A later list may
+    again name a member that has run, and has deleted its replica since."""
     return record.stamp == Stamp(record.generation.number, 0, 0)
 
 
 def allow(turn: Turn, replica: Replica) -> None:
-    """The caller knows that this member has never run its record's generation. It may bootstrap it,
-    unless the members have changed since: then it does not know the first voters, and joins."""
+    """Permit this member to bootstrap its record's generation. The caller must know that the member
+    has never run that generation. No permission is given if the members have changed since the
+    generation began, because the member then does not know the first voters, and has to join."""
     record = replica.record
     if not (_has_first_members(record) and record.counts(turn.me)):
         forbid(turn, replica)
@@ -48,36 +50,41 @@ def allow(turn: Turn, replica: Replica) -> None:
 
 
 def forbid(turn: Turn, replica: Replica) -> None:
-    """This member must never bootstrap its record's generation, or not again."""
+    """Withdraw this member's permission to bootstrap its record's generation."""
     if replica.process.unstarted is not None:
         replica.process.unstarted = None
         turn.erase(f"unstarted/{replica.incarnation}")
         turn.cancel("origin", replica.incarnation)
-        turn.promised = True  # so that peers notice a store that gets the row back (P62)
+        # This counts as a promise, so that peers notice a restored store that has the row again
+        # (P62).
+        turn.promised = True
 
 
 def on_written(turn: Turn, replica: Replica) -> None:
-    """The directory is durable. The record may have a later generation by now."""
+    """Withdraw the permission now that the Raft directory is durable. A permission for a later
+    generation is kept, since the record may have one by now."""
     row = replica.process.unstarted
     if row is not None and row.generation == replica.process.runs_in:
         forbid(turn, replica)
 
 
 def follow(turn: Turn, replica: Replica) -> None:
-    """The others have replaced this member meanwhile, and name it again as one that joins."""
+    """Withdraw the permission to bootstrap if the other members have replaced this one meanwhile.
+    The record then omits this member, or names it again as one that joins."""
     own = replica.record.member(turn.me)
     if own is None or own.join or not own.raft:
         forbid(turn, replica)
 
 
 def on_origin_missing(turn: Turn, replica: Replica) -> None:
-    """If the others serve, their histories may have moved past the origin. Then it joins them."""
+    """Give up the bootstrap if the origin is repeatedly missing while the other members serve.
+    Their histories may have moved past the origin, so this member joins them instead."""
     served = replica.record.phase == "active" and len(replica.record.joined) > 2
     if served and replica.process.failures + 1 >= limits.DAMAGED:
         forbid(turn, replica)
 
 
 def pending(replica: Replica) -> bool:
-    """Whether this member has not bootstrapped its record's generation, and still may."""
+    """Return whether this member has not bootstrapped its record's generation, and still may."""
     row = replica.process.unstarted
     return row is not None and row.generation == replica.record.generation.number

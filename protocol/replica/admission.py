@@ -1,14 +1,16 @@
 """Admission control: limits concurrent starts, and evicts idle databases to make room.
 
-A start is CPU-heavy. Hundreds at once would delay each other and the nodes' messages, so nothing
-could hibernate, and the load would never end. So only ``starts`` run at a time. Those that a client
-has requested go first, beginning with the application that has the fewest queued.
+A start is CPU-heavy. Hundreds of starts at once would delay each other and the nodes' messages, so
+nothing could hibernate, and the load would never end. So only ``Config.starts`` of them run at a
+time. Starts that a client has requested go first, beginning with the application that has the
+fewest queued.
 
-A node runs at most ``max_databases`` rqlited. To make room, it requests the sleep of the database
-that has been idle longest. The members vote as usual, so one in use anywhere stays awake.
+A node runs at most ``max_databases`` rqlited processes. To make room, it requests the sleep of the
+database that has been idle longest. The members vote as usual, so a database that is in use on any
+node stays awake.
 
 Even an unused rqlited costs CPU. So on a node that misses its deadlines, databases may sleep after
-a quarter of their timeout. If it lags constantly, it evicts for each start."""
+a quarter of their timeout. A node that lags constantly evicts a database for each start."""
 
 from __future__ import annotations
 
@@ -46,13 +48,14 @@ def note_lateness(state: NodeState, now: int) -> None:
 
 
 def strained(state: NodeState) -> bool:
-    """Whether so many databases run that this node is late all the time."""
+    """Return whether so many databases run that this node is late all the time."""
     return state.lag >= limits.LAG and running(state) > state.config.starts * limits.LIGHT
 
 
 def overloaded(state: NodeState, app: str = "") -> bool:
-    """Whether this node lags so much that with more databases no sleep could be agreed.
-    False for ``app`` if most awake databases belong to another application."""
+    """Return whether this node lags so much that, with more databases, no sleep could be agreed. If
+    ``app`` is given, the result is False when most awake databases belong to one other
+    application."""
     if not state.overloaded or not strained(state):
         return False
     apps = Counter(state.replicas[incarnation].record.creation.app for incarnation in state.awake)
@@ -61,15 +64,15 @@ def overloaded(state: NodeState, app: str = "") -> bool:
 
 
 def has_slack(turn: Turn) -> bool:
-    """Whether a background start would delay no start that a client waits for."""
+    """Return whether a background start would delay no start that a client waits for."""
     state = turn.state
     under_way = len(state.starting) + sum(map(_waits, _awake(turn)))
     return 2 * under_way < state.config.starts and not strained(state)
 
 
 def idle_timeout(turn: Turn, replica: Replica) -> int:
-    """How long a database must be unused before it may sleep (µs). That grows with the cost of
-    its last wake, unless an operator has set its timeout."""
+    """Return how long a database must be unused before it may sleep (µs). The time grows with the
+    cost of the database's last wake, unless an operator has set its timeout."""
     late = turn.state.late_at and turn.now < turn.state.late_at + limits.LATE_FOR
     timeout = replica.sleeps_after(turn.state.config)
     if replica.record.preference.sleep_after < 0:
@@ -79,27 +82,29 @@ def idle_timeout(turn: Turn, replica: Replica) -> int:
 
 
 def note_restored(turn: Turn, replica: Replica) -> None:
-    """Its rqlited has restored the database. The time since the spawn includes no wait for a slot
-    or for other members. On a strained node it measures the load, and is ignored: keeping databases
-    awake for longer would add to that load."""
+    """Note how long rqlited took to restore the database. The time is measured from the spawn, so
+    it includes no wait for a slot or for other members. On a strained node it would only measure
+    the load, and is ignored, because keeping databases awake for longer would add to that load."""
     if not strained(turn.state):
         replica.process.restore_time = turn.now - replica.process.spawned_at
 
 
 def _wake_cost(replica: Replica) -> int:
-    """The time of its last restore (µs), as far as its size can explain that. So a small database
-    never stays awake for longer, whatever has delayed its start."""
+    """Return the time of the replica's last restore (µs), as far as its size can explain that time.
+    So a small database never stays awake for longer, whatever has delayed its start."""
     return min(replica.process.restore_time, replica.process.size // limits.SLOWEST_COPY)
 
 
 def start_error(
     turn: Turn, app: str = "", *, remote: bool = False, claimed: int = 0
 ) -> tuple[Shortage, str] | None:
-    """Why no further database (of ``app``, if given) can be woken or created here now, or None.
+    """Return why no further database (of ``app``, if given) can be woken or created here now, or
+    None.
 
-    ``remote``: the request is another node's. It cannot watch for a slot, so the local queue would
-    take them all. It may therefore count on that of a database that has only just started.
-    ``claimed``: so many further slots count as taken."""
+    ``remote`` means that the request comes from another node. That node cannot watch for a free
+    slot, so the local queue would take all slots. A remote request may therefore count on the slot
+    of a database that has only just started. ``claimed`` is a number of further slots that count as
+    taken."""
     state = turn.state
     if overloaded(state, app):
         return "busy", f"the CPU is too slow for more than {running(state)} awake databases"
@@ -123,8 +128,9 @@ def start_error(
 
 
 def request_error(turn: Turn, app: str, requests: Sequence[int]) -> tuple[Shortage, str] | None:
-    """Why these requests get no slot now, or None. New ones do not overtake the queue of their
-    application, or they would take every slot between two polls."""
+    """Return why these requests get no slot now, or None. New requests do not overtake the queue of
+    their application, because they would otherwise take every slot that becomes free between two
+    polls."""
     if shortage := start_error(turn, app):
         return shortage
     waits = turn.state.room_waits
@@ -139,19 +145,20 @@ def all_in_use(state: NodeState) -> str:
 
 
 def lacks_slot(state: NodeState, replica: Replica) -> bool:
-    """Whether its start was admitted, and found no slot after all: the databases that seemed idle
-    here are in use on other nodes."""
+    """Return whether the replica's start was admitted, and has found no slot after all. That
+    happens if the databases that seemed idle here are in use on other nodes."""
     return replica.process.queued is not None and running(state) >= state.config.max_databases
 
 
 def _share(state: NodeState, app: str) -> int:
-    """How many of its databases may run. A tenth is reserved for other applications'."""
+    """Return how many databases of this application may run. Up to a tenth of the slots is reserved
+    for the databases of other applications."""
     limit = state.config.max_databases
     return limit - min(limit // limits.KEPT_PART, len(state.replicas) - state.of_app[app])
 
 
 def has_its_share(state: NodeState, app: str) -> bool:
-    """Whether no further database of this application may start."""
+    """Return whether no further database of this application may start."""
     share = _share(state, app)
     return running(state) >= share and (
         len(
@@ -165,19 +172,19 @@ def has_its_share(state: NodeState, app: str) -> bool:
 
 
 def _of(app: str, databases: list[Replica]) -> list[Replica]:
-    """Those of this application; without one, all."""
+    """Return the replicas that belong to this application, or all of them if ``app`` is empty."""
     return [replica for replica in databases if app in ("", replica.record.creation.app)]
 
 
 def _waits(replica: Replica) -> bool:
-    """Whether its start waits for admission."""
+    """Return whether the replica's start waits for admission."""
     return replica.process.queued is not None
 
 
 def placement_error(
     turn: Turn, app: str = "", *, remote: bool = False
 ) -> tuple[Shortage, str] | None:
-    """Why this node does not become a member of one more database, or None."""
+    """Return why this node cannot become a member of one more database, or None."""
     if turn.state.decommissioning:
         return "max-databases", "an operator takes this node out of service"
     return start_error(turn, app, remote=remote)
@@ -227,25 +234,26 @@ def _begin(turn: Turn, evict: bool) -> None:
 
 
 def _urgent(turn: Turn, replica: Replica) -> bool:
-    """Whether a start goes first, and may evict an idle database. One that no client has requested
-    does so after a delay: until it runs, its database cannot hibernate on the other members, so
-    starving it would fill them up."""
+    """Return whether a start goes first, and may evict an idle database. A start that no client has
+    requested becomes urgent after a delay. Until it runs, its database cannot hibernate on the
+    other members, so starving it would fill up their nodes."""
     return replica.process.requested or turn.now >= replica.process.woken_at + limits.START_SHARE
 
 
 def running(state: NodeState) -> int:
-    """How many databases are awake, and do not wait for their start."""
+    """Return how many databases are awake, and do not wait for their start."""
     return len(state.awake) - len(state.queued_starts)
 
 
 def on_started(turn: Turn, incarnation: str) -> None:
-    """Release the slot of a slow start: it may wait for members that are queued on their nodes."""
+    """Release the slot of a slow start, because that start may be waiting for members that are
+    queued on their own nodes."""
     turn.state.starting.discard(incarnation)
 
 
 def on_poll(turn: Turn, _key: str) -> None:
-    """Only causes a step, so that :func:`admit` runs again: an evicted database may have been
-    used."""
+    """Do nothing. The timer only causes a step, so that :func:`admit` runs again, since a database
+    that was chosen for eviction may have been used meanwhile."""
 
 
 # --- room -----------------------------------------------------------------------------------------
@@ -256,7 +264,7 @@ def _awake(turn: Turn) -> list[Replica]:
 
 
 def _leaving(turn: Turn) -> list[Replica]:
-    """The databases that are about to give up their place."""
+    """Return the databases that are about to give up their place."""
     return [
         replica
         for replica in _awake(turn)
@@ -266,7 +274,7 @@ def _leaving(turn: Turn) -> list[Replica]:
 
 
 def _idle(turn: Turn) -> list[Replica]:
-    """The databases that could sleep now, least recently used first."""
+    """Return the databases that could sleep now, least recently used first."""
     idle = [
         replica
         for replica in _awake(turn)
@@ -283,7 +291,7 @@ def _idle(turn: Turn) -> list[Replica]:
 
 
 def _yielding(turn: Turn, young_too: bool) -> list[Replica]:
-    """The databases whose slots a new one can count on."""
+    """Return the databases whose slots a new one can count on."""
     found = {replica.incarnation: replica for replica in (*_leaving(turn), *_idle(turn))}
     for other in _awake(turn) if young_too else ():
         young = turn.now < other.process.woken_at + limits.YOUNG and other.process.queued is None
@@ -312,11 +320,11 @@ def _make_room(turn: Turn, needed: int, app: str = "") -> None:
 
 
 def _preempt(turn: Turn, queued: list[Replica]) -> None:
-    """Break a deadlock between full nodes. Two wakes at once can get the last slots in
-    different orders. Then one database serves without this node, and cannot hibernate until it has
-    run here. The other has this node's slot, and gets no quorum until the first has hibernated. So
-    the second one yields, and is queued again. A start that has timed out before may be replaying a
-    long log, and is left alone."""
+    """Break a deadlock between full nodes. Two concurrent wakes can get the last slots of the nodes
+    in different orders. One database then serves without this node, and cannot hibernate until it
+    has run here. The other database has this node's slot, and gets no quorum until the first has
+    hibernated. So the second database yields, and is queued again. A start that has timed out
+    before may be replaying a long log, and is left alone."""
     if strained(turn.state) or not any(replica.record.phase == "active" for replica in queued):
         return
     waking = [replica for replica in _awake(turn) if replica.starting and not replica.needs_copy]
@@ -334,7 +342,7 @@ def _preempt(turn: Turn, queued: list[Replica]) -> None:
 
 
 def on_order(turn: Turn, order: PutToSleep) -> None:
-    """An operator wants databases to sleep. Send the request to their members."""
+    """Send an operator's request to sleep to the members of the databases concerned."""
     records = turn.state.records
     wanted = [order.incarnation] if order.incarnation else sorted(records)
     awake = [key for key in wanted if key in records and records[key].phase == "active"]
@@ -347,7 +355,8 @@ def on_order(turn: Turn, order: PutToSleep) -> None:
 
 
 def on_preference(turn: Turn, order: SetPreference) -> None:
-    """An operator sets this database's hibernation timeout or its number of replicas."""
+    """Set a database's hibernation timeout and its number of replicas, as an operator has
+    ordered."""
     record = turn.state.records.get(order.incarnation)
     if record is None:
         turn.answer(order.request, "not-a-member", "this database was dropped meanwhile")
@@ -375,7 +384,8 @@ def on_preference(turn: Turn, order: SetPreference) -> None:
 
 
 def on_sleep_request(turn: Turn, _sender: Peer, message: SleepRequest) -> None:
-    """An eviction or an operator's command: it is idle once unused for ``message.idle`` µs."""
+    """Handle a request to sleep early, which comes from an eviction or an operator. The database
+    counts as idle once it has been unused for ``message.idle`` µs."""
     replica = turn.state.replicas.get(message.incarnation)
     if replica is None or (message.idle and not replica.sleeps_after(turn.state.config)):
         return

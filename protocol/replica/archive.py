@@ -36,8 +36,8 @@ _NOTHING: Final = Position(0, 0)
 
 
 def resume(turn: Turn, receipts: list[UploadReceipt]) -> None:
-    """Compare each replica that has no complete receipt for this bucket. It runs at a boot, before
-    any replica starts."""
+    """Begin a comparison with the bucket for each replica that has no complete receipt for this
+    bucket. This runs at boot, before any replica starts."""
     state = turn.state
     for receipt in receipts:
         if receipt.incarnation in state.replicas and receipt.bucket == state.config.bucket:
@@ -51,7 +51,8 @@ def resume(turn: Turn, receipts: list[UploadReceipt]) -> None:
 
 
 def on_process_started(turn: Turn, replica: Replica) -> None:
-    """The log may grow from now on, so what was read of its end no longer counts."""
+    """Withdraw the complete receipt. The log may grow from now on, so what was read of its end no
+    longer counts."""
     _store(turn, replica, complete=False)
     if (work := turn.state.uploads.get(replica.incarnation)) is not None:
         work.end, work.request, work.unsettled = None, 0, False
@@ -59,14 +60,15 @@ def on_process_started(turn: Turn, replica: Replica) -> None:
 
 
 def on_process_ended(turn: Turn, replica: Replica) -> None:
-    """The process is gone, for whatever reason."""
+    """Compare the log with the bucket after the process has ended, for whatever reason."""
     if turn.state.config.bucket:
         _compare(turn, replica)
 
 
 def on_stopped(turn: Turn, replica: Replica, clean: bool) -> None:
-    """The process has exited for a sleep. What it has applied is committed (H1). Only a ``clean``
-    stop leaves a snapshot that equals the other members', and so may be a checkpoint (P38)."""
+    """Archive the log after the process has exited for a sleep. What the process has applied is
+    committed (H1). Only a ``clean`` stop leaves a snapshot that equals those of the other members,
+    and so may be a checkpoint (P38)."""
     note_use(turn, replica.incarnation)
     if (work := turn.state.uploads.get(replica.incarnation)) is not None:
         work.backoff = 0
@@ -76,7 +78,8 @@ def on_stopped(turn: Turn, replica: Replica, clean: bool) -> None:
 
 
 def begin(turn: Turn, replica: Replica) -> None:
-    """Link the record's generation into the history. It may never run, so upload the link now."""
+    """Link the record's generation into the history. The generation may never run, so the link is
+    uploaded now."""
     generation = replica.record.generation
     turn.act(BeginGeneration(replica.internal, replica.incarnation, generation))
     restart_clock(turn, replica.incarnation)
@@ -91,7 +94,7 @@ def upload_origin(turn: Turn, replica: Replica) -> None:
 
 
 def forget(turn: Turn, incarnation: str) -> None:
-    """The replica is removed."""
+    """Forget the uploads, the receipt and the eviction time of a replica that is removed."""
     _finish(turn, incarnation)
     if turn.state.receipts.pop(incarnation, None) is not None:
         turn.erase(f"uploaded/{incarnation}")
@@ -118,7 +121,8 @@ def _store(turn: Turn, replica: Replica, through: Position = _NOTHING, *, comple
 
 
 def _compare(turn: Turn, replica: Replica) -> UploadRound:
-    """Begin to compare, or begin again with a new reading of the log."""
+    """Begin to compare the replica's log with the bucket, or begin again with a new reading of the
+    log."""
     _store(turn, replica, complete=False)
     work = turn.state.uploads.setdefault(replica.incarnation, UploadRound(_NOTHING))
     work.end, work.request, work.unsettled = None, 0, False
@@ -144,9 +148,11 @@ def retry(turn: Turn, replica: Replica) -> None:
 def on_timer(turn: Turn, replica: Replica) -> None:
     work, generation = turn.state.uploads[replica.incarnation], replica.record.generation
     if replica.membership.lost in ("missing", "stale"):
-        retry(turn, replica)  # it has no log, or one that may hold a second past (P71)
+        # The replica has no log, or a log that may hold a second past (P71).
+        retry(turn, replica)
     elif bootstrap.pending(replica) and generation.origin.history:
-        work.through = work.end = generation.start  # it has no log yet, only the origin
+        # The replica has no log yet, only the origin.
+        work.through = work.end = generation.start
         _upload(turn, replica)
     elif work.end is not None:
         _upload(turn, replica)
@@ -164,8 +170,9 @@ def _archive(turn: Turn, replica: Replica, through: Position, checkpoint: bool =
 
 
 def on_archived(turn: Turn, archived: Archived) -> None:
-    """Also arrives for the segments that the node makes by itself, as at a snapshot. After an
-    error, the log still has the entries (H2), and the next attempt archives them."""
+    """Handle the outcome of archiving. This input also arrives for the segments that the node makes
+    by itself, such as at a snapshot. After an error, the log still has the entries (H2), and the
+    next attempt archives them."""
     replica = turn.state.replicas.get(archived.incarnation)
     if replica is None:
         return
@@ -194,14 +201,15 @@ def on_archived(turn: Turn, archived: Archived) -> None:
 
 
 def _verifies(turn: Turn, replica: Replica, work: UploadRound) -> bool:
-    """Whether an eviction depends on this upload, so that no other member's can replace it."""
+    """Return whether an eviction depends on this upload, so that no other member's upload can
+    replace it."""
     generation = replica.record.generation
     evicts = generation.evicted or replica.incarnation in turn.state.evicting
     return evicts and work.through == generation.start
 
 
 def _is_covered(turn: Turn, replica: Replica) -> bool:
-    """Whether the receipt reaches all that this member has, so that it need not upload."""
+    """Return whether the receipt reaches all that this member has, so that it need not upload."""
     work = turn.state.uploads[replica.incarnation]
     if work.end is None or work.running or _verifies(turn, replica, work):
         return False
@@ -268,13 +276,14 @@ def _finish(turn: Turn, incarnation: str) -> None:
 
 
 def note_use(turn: Turn, incarnation: str) -> None:
-    """A client has used the database, perhaps only its sealed copy."""
+    """Note that a client has used the database, even if only its sealed copy. That postpones the
+    eviction."""
     turn.state.evicting.discard(incarnation)
     restart_clock(turn, incarnation)
 
 
 def stop_clock(turn: Turn, incarnation: str) -> None:
-    """This node has no files of the database any more."""
+    """Take a database out of the eviction queue, because this node no longer has files of it."""
     turn.state.evict_at.pop(incarnation, None)
     turn.state.evicting.discard(incarnation)
 

@@ -47,7 +47,8 @@ def on_leader(turn: Turn, changed: LeaderChanged) -> None:
     ):
         return
     started, leader = not election.raft_running, changed.leader.partition(".")[0]
-    if started:  # Raft begins to run as soon as the snapshot is restored
+    if started:
+        # Raft begins to run as soon as the snapshot is restored.
         admission.note_restored(turn, replica)
     if leader:
         leads = leader == turn.me
@@ -55,7 +56,9 @@ def on_leader(turn: Turn, changed: LeaderChanged) -> None:
         turn.cancel("election", replica.incarnation)
         turn.cancel("transfer", replica.incarnation)
         _schedule_transfer(turn, replica)
-    elif not election.joins:  # one that joins has a leader, and only does not know it yet
+    elif not election.joins:
+        # A member that joins is left out here, because it has a leader, and only does not know it
+        # yet.
         election.raft_running, election.leader, election.leads = True, "", False
         if started and election.candidate:
             turn.send(
@@ -63,12 +66,14 @@ def on_leader(turn: Turn, changed: LeaderChanged) -> None:
             )
         elif started:
             _request_votes(turn, replica, election)
-        elif not election.candidate:  # an election may be under way
+        elif not election.candidate:
+            # An election may be under way, so wait before a pre-vote.
             turn.after("election", replica.incarnation, limits.PRE_VOTE_WINDOW)
 
 
 def on_suspected(turn: Turn, suspected: LeaderSuspected) -> None:
-    """On an overloaded node all queries are slow, and the checks would only add to its load."""
+    """Hold a pre-vote because a query suspects the leader. A strained node does not, because all
+    its queries are slow, and the checks would only add to its load."""
     replica = turn.state.replicas.get(suspected.incarnation)
     if replica is None or (election := _running(replica)) is None or admission.strained(turn.state):
         return
@@ -80,14 +85,15 @@ def on_timeout(turn: Turn, replica: Replica) -> None:
     election = replica.process.election
     assert election is not None
     election.candidate = ""
-    if election.leader:  # a campaign would have ended that, so none has begun
+    if election.leader:
+        # A campaign would have cleared the leader, so none has begun.
         election.campaigned = False
     if _running(replica) and not election.leader and election.rounds < limits.PRE_VOTE_ROUNDS:
         _request_votes(turn, replica, election)
 
 
 def _running(replica: Replica) -> Election | None:
-    """The state of the election, if this member could vote now."""
+    """Return the state of the election if this member could vote now, or else None."""
     election = replica.process.election
     runs = (
         replica.process.state in ("starting", "ready", "snapshotting")
@@ -104,7 +110,7 @@ def _request_votes(turn: Turn, replica: Replica, election: Election) -> None:
         election.rounds += 1
     waits = maintenance.yields(turn) and len(replica.record.joined) > 1 and election.rounds < 3
     if waits or health.dispensable(turn, replica.record):
-        # It should lead only if no other member can (R68, P78).
+        # This member should lead only if no other member can (R68, P78).
         if not election.leader:
             _step_aside(turn, replica)
         turn.after("election", replica.incarnation, limits.PRE_VOTE_WINDOW)
@@ -117,8 +123,9 @@ def _request_votes(turn: Turn, replica: Replica, election: Election) -> None:
 
 
 def _step_aside(turn: Turn, replica: Replica) -> None:
-    """The others may still follow this member's previous run. Unless they learn that it has ended,
-    none would campaign, and this member would be elected again."""
+    """Notify the other members that this one does not lead. They may still follow its previous run.
+    Unless they learn that the run has ended, none of them would campaign, and this member would be
+    elected again."""
     for member in replica.record.joined:
         if member.peer != turn.me:
             turn.send(member.peer, PreVoteResponse(replica.incarnation, 0, True))
@@ -135,7 +142,8 @@ def on_request(turn: Turn, sender: Peer, request: PreVoteRequest) -> None:
         return
     if election.candidate == turn.me and not election.campaigned:
         if turn.me < sender:
-            # The sender yields. It may have missed this request, before it was woken.
+            # The sender has to yield. Send it this member's request again, since it may have missed
+            # the request before it was woken.
             turn.send(sender, PreVoteRequest(replica.incarnation, election.token, election.leader))
             return
     elif election.candidate and (election.candidate != sender or election.token == request.token):
@@ -154,8 +162,11 @@ def on_request(turn: Turn, sender: Peer, request: PreVoteRequest) -> None:
 
 
 def _on_early_request(turn: Turn, replica: Replica, sender: Peer, request: PreVoteRequest) -> None:
-    """This member's rqlited is not up. If it is starting, it responds as soon as it is."""
-    if request.leader == turn.me:  # it has ended, so the others need not wait for their checks
+    """Handle a pre-vote while this member's rqlited is not up. If rqlited is starting, the member
+    responds as soon as it is up."""
+    if request.leader == turn.me:
+        # The suspected leader is this member, whose run has ended. So the others need not wait for
+        # their checks.
         turn.send(sender, PreVoteResponse(request.incarnation, request.token, votes=False))
     election = replica.process.election
     if (
@@ -185,7 +196,8 @@ def on_response(turn: Turn, sender: Peer, response: PreVoteResponse) -> None:
     if replica is None or (election := _running(replica)) is None or election.campaigned:
         return
     if not _is_current(turn, election, response):
-        if sender == election.leader and not election.candidate:  # its leader has stepped down
+        if sender == election.leader and not election.candidate:
+            # This member's leader has stepped down.
             _request_votes(turn, replica, election)
         return
     election.responses[sender] = response
@@ -213,8 +225,9 @@ def _has_majority(turn: Turn, replica: Replica, election: Election) -> bool:
 def _campaign(
     turn: Turn, replica: Replica, election: Election, because: str, rule: str = ""
 ) -> None:
-    """The round keeps its deadline. So if this member loses, its round ends before those of its
-    supporters, and it is free to respond when one of them runs."""
+    """Make this member's rqlited campaign. The round keeps its deadline. So if this member loses,
+    its round ends before those of its supporters, and it is free to respond when one of them
+    becomes a candidate."""
     election.campaigned, election.joins = True, False
     turn.decide("election started", replica, because, rule)
     deadline = turn.now + limits.PRE_VOTE_WINDOW
@@ -225,15 +238,17 @@ def _campaign(
 
 
 def on_heartbeat(turn: Turn) -> None:
-    """A leader's node may have become unhealthy, or a majority may be healthy again."""
+    """Schedule the leadership transfers that are due. With any heartbeat, a leader's node may have
+    become unhealthy, or a majority may be healthy again."""
     if turn.state.unhealthy:
         for incarnation in sorted(turn.state.awake):
             _schedule_transfer(turn, turn.state.replicas[incarnation])
 
 
 def _successors(turn: Turn, replica: Replica) -> list[Peer]:
-    """The members that may take over from an unhealthy leader, in the order in which they try.
-    Empty if the leader should stay. A hash spreads a node's databases over the other nodes."""
+    """Return the members that may take over from an unhealthy leader, in the order in which they
+    try. The list is empty if the leader should stay. A hash spreads a node's databases over the
+    other nodes."""
     election, record = _running(replica), replica.record
     if election is None or not health.condition(turn, election.leader):
         return []
@@ -250,8 +265,8 @@ def _schedule_transfer(turn: Turn, replica: Replica) -> None:
 
 
 def on_transfer(turn: Turn, replica: Replica) -> None:
-    """It is this member's turn to take over. One that does not serve misses its turn: it may lack
-    entries, and would depose the leader only to lose the election."""
+    """Campaign, because it is this member's turn to take over. A member that does not serve misses
+    its turn, since it may lack entries, and would depose the leader only to lose the election."""
     successors, election = _successors(turn, replica), replica.process.election
     if election is None or turn.me not in successors:
         return

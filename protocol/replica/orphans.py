@@ -1,7 +1,7 @@
 """Decides what happens to data on this node that belongs to none of its replicas (R51).
 
-It is left when the store is lost or restored, or the power fails just before it is given up.
-The data directory is scanned after each start, and every hour.
+Such data is left behind when the store is lost or restored, or when the power fails just before the
+data is given up. The data directory is scanned after each start, and every hour.
 
     the database was dropped      its data is given up
     it has other members now      the same, while most of them are live
@@ -67,7 +67,7 @@ def _is_incarnation(text: str) -> bool:
 
 
 def _useless(turn: Turn, incarnation: str) -> str:
-    """Why nobody needs this data any more. Empty: somebody may need it."""
+    """Return why nobody needs this data any more, or an empty string if somebody may need it."""
     record = turn.state.records.get(incarnation)
     if record is None:
         return "it was dropped" if directory.dropped(turn.state, incarnation) else ""
@@ -77,21 +77,23 @@ def _useless(turn: Turn, incarnation: str) -> str:
 
 
 def on_dropped(turn: Turn, incarnation: str) -> None:
-    """``torpor undrop`` finds the copy only once it is given up."""
+    """Give up the orphaned data of a dropped database at once, because ``torpor undrop`` finds the
+    data only after it is given up."""
     state = turn.state
     if incarnation in state.records and incarnation not in state.replicas and not state.syncing:
         remove(turn, incarnation)
 
 
 def remove(turn: Turn, incarnation: str) -> None:
-    """Give it up, if it is there."""
+    """Give up the orphaned data of this incarnation, if there is any."""
     orphan = turn.state.orphans.pop(incarnation, None)
     if orphan is not None:
         turn.act(RemoveReplica(orphan.internal, incarnation))
 
 
 def unknown(state: NodeState) -> list[str]:
-    """The incarnations with data here of which this node knows neither a record nor a drop."""
+    """Return the incarnations with data here of which this node knows neither a record nor a
+    drop."""
     return [
         incarnation
         for incarnation in state.orphans

@@ -18,12 +18,14 @@ from protocol.wire.messages import LookupMiss, LookupRequest, RecordUpdate
 
 
 def on_describe(turn: Turn, query: DescribeDatabase) -> None:
-    """A syncing node may have missed a revocation or a drop, so it describes nothing (P24)."""
+    """Describe a database to a gateway worker. A syncing node may have missed a revocation or a
+    drop, so it describes nothing (P24)."""
     state = turn.state
     try:
         internal = DatabaseName.internal_of(query.app, query.name)
         dropped = query.incarnation != "" and directory.dropped(state, query.incarnation)
-    except ValueError as error:  # also InvalidName
+    except ValueError as error:
+        # InvalidName is a ValueError too.
         turn.answer(query.request, "bad-request", f"no name and id of a database: {error}")
         return
     if dropped:
@@ -47,14 +49,16 @@ def may_be_behind(state: NodeState) -> bool:
 
 
 def begin(turn: Turn, query: DatabaseRequest | DescribeDatabase, internal: str) -> None:
-    """A client that creates nothing has named a database that this node does not know."""
+    """Begin a lookup at the other nodes. A client that creates nothing has named a database that
+    this node does not know."""
     state = turn.state
     if sum(inquiry.app == query.app for inquiry in state.inquiries.values()) >= limits.INQUIRIES:
         turn.answer(
             query.request, "busy", f"{limits.INQUIRIES} unknown names are looked up already"
         )
         return
-    token = f"{state.process}/{query.request}"  # no response to an earlier lookup matches it
+    # The token is unique, so that no response to an earlier lookup matches it.
+    token = f"{state.process}/{query.request}"
     deadline = turn.now + limits.REQUEST_DEADLINE
     describes = isinstance(query, DescribeDatabase)
     state.inquiries[token] = Inquiry(
@@ -64,8 +68,8 @@ def begin(turn: Turn, query: DatabaseRequest | DescribeDatabase, internal: str) 
 
 
 def on_timer(turn: Turn, token: str) -> None:
-    """Repeat the request, or give up. A syncing node may not know yet how many nodes exist
-    (P61)."""
+    """Repeat the lookup's request, or give up. A syncing node only waits, because it may not know
+    yet how many nodes exist (P61)."""
     state, inquiry = turn.state, turn.state.inquiries[token]
     few = len(epochs.live(turn, state.known)) < majority(len(state.known))
     if turn.now >= inquiry.deadline or (few and not state.syncing):
@@ -93,7 +97,9 @@ def on_request(turn: Turn, sender: Peer, message: LookupRequest) -> None:
 
 
 def on_miss(turn: Turn, sender: Peer, message: LookupMiss) -> None:
-    """A stored creation of which no node at all has a record has never begun."""
+    """Count a node that has no record of the name. The name has no database once a majority is sure
+    of that, or all nodes have responded. The latter is enough because a stored creation of which no
+    node has a record has never begun."""
     inquiry, known = turn.state.inquiries.get(message.token), turn.state.known
     if inquiry is None:
         return
@@ -105,7 +111,8 @@ def on_miss(turn: Turn, sender: Peer, message: LookupMiss) -> None:
 
 
 def found(turn: Turn, internal: str) -> list[int]:
-    """A record of this name has arrived. The caller must retry the returned requests."""
+    """End the lookups of a name whose record has arrived. The caller must retry the returned
+    requests."""
     tokens = [
         token for token, inquiry in turn.state.inquiries.items() if inquiry.internal == internal
     ]

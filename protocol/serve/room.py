@@ -18,18 +18,20 @@ from protocol.turn import Turn
 
 
 def full(waiting: Sequence[str], app: str, most: int) -> bool:
-    """Whether a queue has no place for ``app``. ``waiting`` has the application of each entry.
-    Another ``most`` places are reserved for applications that have none."""
+    """Return whether a queue has no place for ``app``. ``waiting`` lists the application of each
+    entry. The queue has ``most`` places, and as many again for applications that have no entry
+    yet."""
     return len(waiting) >= most * (1 if app in waiting or not app else 2)
 
 
 def wait(
     turn: Turn, app: str, name: str, requests: Sequence[int], detail: str, *, back_off: bool = False
 ) -> None:
-    """Queue requests that found no slot, or reject them. One that has waited before keeps its place
-    and its deadline. ``detail``: the cause, for the client. ``back_off``: only an attempt shows
-    whether other nodes have room. The pause has jitter, because two creations can each take the
-    last slot of one node, and both fail."""
+    """Queue requests that have found no slot, or reject them. A request that has waited before
+    keeps its place and its deadline. ``detail`` is the cause, as the client sees it. ``back_off``
+    adds a pause before the retry, for cases in which only an attempt shows whether other nodes have
+    room. The pause has jitter, because two creations can each take the last slot of one node, and
+    both fail."""
     state, waits = turn.state, turn.state.room_waits
     pause = 0
     if back_off:
@@ -58,8 +60,8 @@ def take_waiters(turn: Turn, replica: Replica, detail: str) -> None:
 
 
 def expired(turn: Turn, wait: RoomWait) -> bool:
-    """Whether a request that gets no slot now is rejected. Waiting is useless if databases that
-    never hibernate have all slots (R4)."""
+    """Return whether a request that gets no slot now is rejected. Waiting is useless if databases
+    that never hibernate have all slots (R4)."""
     state = turn.state
     if turn.now >= wait.deadline:
         return True
@@ -68,7 +70,7 @@ def expired(turn: Turn, wait: RoomWait) -> bool:
 
 
 def queue(state: NodeState) -> list[tuple[int, RoomWait]]:
-    """The queued requests in order of arrival, beginning with the application that has the
+    """Return the queued requests in order of arrival, beginning with the application that has the
     fewest."""
     queued = [(request, wait) for request, wait in state.room_waits.items() if wait.queued]
     of_app = Counter(wait.app for _, wait in queued)

@@ -18,7 +18,8 @@ from protocol.wire.records import Record
 
 
 def route(turn: Turn, record: Record, request: int) -> None:
-    """A client of this node needs a database that other nodes serve."""
+    """Route a client of this node to a database that other nodes serve. The client waits if the
+    database sleeps, or none of its members is reachable."""
     internal = record.creation.internal
     if request in turn.state.forwarded:
         others = ", ".join(peer for peer in record.peers if peer != turn.me)
@@ -43,16 +44,16 @@ def route(turn: Turn, record: Record, request: int) -> None:
 
 
 def serves(turn: Turn, record: Record) -> bool:
-    """Whether the database is awake, and another member's gateway is reachable. A serving member
-    knows that it is awake before the record says so."""
+    """Return whether the database is awake, and another member's gateway is reachable. A serving
+    member knows that the database is awake before the record says so."""
     replica = turn.state.replicas.get(record.incarnation)
     awake = record.phase == "active" or (replica is not None and replica.serving)
     return awake and bool(gateways(turn, record))
 
 
 def gateways(turn: Turn, record: Record) -> tuple[Hop, ...]:
-    """The gateways of the live members, by the number of missed heartbeats. Each node breaks ties
-    differently, so that the load spreads over the members."""
+    """Return the gateways of the other live members, those with the fewest missed heartbeats first.
+    Each node breaks ties differently, so that the load spreads over the members."""
     interval = turn.state.config.health_interval
     ranked: dict[tuple[int, str], Hop] = {}
     for peer in record.peers:
@@ -65,7 +66,8 @@ def gateways(turn: Turn, record: Record) -> tuple[Hop, ...]:
 
 
 def _members(turn: Turn, record: Record) -> str:
-    """The members and the state of their gateways, which an operator needs to know first (R61)."""
+    """Describe the members and the state of their gateways, which an operator needs to know first
+    (R61)."""
     members: list[str] = []
     for peer in record.peers:
         view = turn.state.peers.get(peer)
@@ -82,7 +84,7 @@ def _members(turn: Turn, record: Record) -> str:
     return ", ".join(members) or "none yet, because the cluster is still being restored"
 
 
-# Waiting until a member is awake and reachable.
+# The functions below wait until a member is awake and reachable.
 
 
 def _seek(turn: Turn, record: Record, request: int) -> None:
@@ -111,8 +113,9 @@ def _seek_on(turn: Turn, record: Record, seeking: Seeking) -> None:
 
 
 def on_seek(turn: Turn, incarnation: str) -> None:
-    """The intent or its result may be lost: repeat it. At the deadline, reject the clients, unless
-    the members are full: then they wait on."""
+    """Repeat the wake intent, because the intent or its result may have been lost. At the deadline
+    the clients are rejected, unless the members' nodes are full, in which case the clients wait for
+    a slot."""
     seeking, record = turn.state.seeking[incarnation], turn.state.records[incarnation]
     if turn.now < seeking.deadline:
         _seek_on(turn, record, seeking)
@@ -135,7 +138,8 @@ def on_seek(turn: Turn, incarnation: str) -> None:
 
 
 def on_live(turn: Turn, peer: Peer) -> None:
-    """A heartbeat of a member arrived. Clients may have waited for that."""
+    """Route the clients that were waiting for a member to be reachable, now that its heartbeat has
+    arrived."""
     for incarnation in [
         sought for sought in turn.state.seeking if peer in turn.state.records[sought].peers
     ]:
@@ -146,7 +150,8 @@ def on_live(turn: Turn, peer: Peer) -> None:
 
 
 def on_record(turn: Turn, record: Record) -> list[int]:
-    """Returns the requests that waited for a wake and must be retried; none while it sleeps on."""
+    """Return the requests that waited for a wake and must now be retried. There are none while the
+    database is still asleep."""
     seeking = turn.state.seeking.get(record.incarnation)
     if seeking is None:
         return []
@@ -156,7 +161,7 @@ def on_record(turn: Turn, record: Record) -> list[int]:
         replica is None or replica.membership.lost or replica.discard
     ):
         if record.version.epoch > seeking.epoch:
-            # It woke and sleeps again: the intent must name the new sleep (P40).
+            # The database has woken and sleeps again, so the intent must name the new sleep (P40).
             _seek_on(turn, record, seeking)
         return []
     return end_wait(turn, record.incarnation)

@@ -1,7 +1,8 @@
 """Permits gateway workers to read a hibernating database's file, without a wake.
 
-Only a sealed copy is read, and a start first revokes every reader (P34). Its reported age is
-correct, or nothing is read. A node without one names the members, and wakes nothing.
+Only a sealed copy is read, and a start first revokes every reader (P34). The copy is read only if
+its age can be reported correctly. A node without a copy names the members instead, and wakes
+nothing.
 
     clean stop → sealed by the record → a worker's request → permit
     start requested → permits revoked → acknowledged → Start
@@ -34,8 +35,8 @@ from protocol.wire.records import Record, Seal
 
 
 def keep(turn: Turn, replica: Replica, clean: bool) -> None:
-    """The process that voted has exited. Note its epoch and index, to compare them with the
-    seal."""
+    """Keep the copy that a clean stop has left, after the process that voted has exited. The copy's
+    epoch and index are noted, so that they can be compared with the seal."""
     if clean:
         replica.gate.readers.keep(
             replica.stopping, replica.sleep.snapshot_index, replica.sleep.voted_at
@@ -45,7 +46,7 @@ def keep(turn: Turn, replica: Replica, clean: bool) -> None:
 
 
 def find(turn: Turn, read: ReadSealed) -> Replica | None:
-    """The local replica of the requested database, if there is one."""
+    """Return the local replica of the requested database, if there is one."""
     record = _named(turn, read)
     replica = turn.state.replicas.get(record.incarnation) if record is not None else None
     if replica is not None:
@@ -69,7 +70,8 @@ def recover(turn: Turn, replica: Replica) -> None:
 
 
 def on_read(turn: Turn, read: ReadSealed) -> None:
-    """A worker's client accepts stale rows. The worker always gets an immediate response."""
+    """Respond to a worker whose client accepts stale rows. The worker always gets an immediate
+    response."""
     if read.worker not in turn.state.workers:
         return
     replica = find(turn, read)
@@ -83,8 +85,8 @@ def on_read(turn: Turn, read: ReadSealed) -> None:
 
 
 def permit(turn: Turn, replica: Replica, worker: int, *, proven: bool = False) -> None:
-    """Let this worker read the copy. ``proven``: it was current at the time of the request
-    (P35)."""
+    """Let this worker read the copy. ``proven`` means that the copy was current at the time of the
+    request (P35)."""
     if worker not in turn.state.workers:
         return
     readers, creation = replica.gate.readers, replica.record.creation
@@ -95,7 +97,8 @@ def permit(turn: Turn, replica: Replica, worker: int, *, proven: bool = False) -
 
 
 def _named(turn: Turn, read: ReadSealed) -> Record | None:
-    """The database of that name, but never a quarantined one (P15)."""
+    """Return the record of the database with the requested name, or None. It is never a quarantined
+    one (P15)."""
     try:
         return directory.chosen(turn.state, DatabaseName.internal_of(read.app, read.name))
     except InvalidName:
@@ -103,45 +106,48 @@ def _named(turn: Turn, read: ReadSealed) -> Record | None:
 
 
 def _elsewhere(turn: Turn, record: Record | None, replica: Replica | None) -> tuple[Hop, ...]:
-    """The members to try if this node has no data. Each knows the age of its own copy, and may wake
-    the database if that is too old. A member with data but no sealed copy wakes it as usual."""
+    """Return the members to try if this node has no data. Each member knows the age of its own
+    copy, and may wake the database if the copy is too old. A member that has data but no sealed
+    copy gets no hops, and wakes the database as usual."""
     if record is None or record.seal is None or not (replica is None or replica.membership.lost):
         return ()
     return routing.gateways(turn, record)
 
 
 def held(replica: Replica) -> Seal:
-    """The seal that describes the local copy."""
+    """Return the seal that describes the local copy."""
     return replica.gate.readers.pristine or Seal(
         replica.gate.readers.epoch, replica.gate.readers.index
     )
 
 
 def readable(replica: Replica) -> bool:
-    """Whether the copy matches the seal (P34), during the sleep or the first start after it."""
+    """Return whether the copy matches the seal (P34), during the sleep or the first start after
+    it."""
     if replica.starting:
         return first_start(replica) and started(replica)
     return replica.record.seal == Seal(replica.gate.readers.epoch, replica.gate.readers.index)
 
 
 def is_pristine(replica: Replica) -> bool:
-    """Whether its record's sleep has sealed its files, and no run has been ready or ended since."""
+    """Return whether the sleep in the record has sealed the replica's files, and no run has been
+    ready or has ended since."""
     seal = replica.record.seal
     return seal is not None and seal == replica.gate.readers.pristine
 
 
 def first_start(replica: Replica) -> bool:
-    """Whether it wakes from a pristine copy."""
+    """Return whether the replica is waking from a pristine copy."""
     return replica.starting and is_pristine(replica)
 
 
 def started(replica: Replica) -> bool:
-    """Whether the runtime has got the order to start, and no order to stop."""
+    """Return whether the runtime has received the order to start, and no order to stop."""
     return replica.process.state == "starting" and replica.process.queued is None
 
 
 def unstarted(replica: Replica) -> bool:
-    """Whether a start waits for readers or for admission."""
+    """Return whether a start waits for readers or for admission."""
     return replica.process.queued is not None
 
 
@@ -150,14 +156,14 @@ def _about_to_start(replica: Replica) -> bool:
 
 
 def revoke(turn: Turn, replica: Replica) -> None:
-    """From now on nobody reads the copy, and it no longer matches a seal."""
+    """End all reading of the copy for good. From now on the copy no longer matches a seal."""
     replica.gate.readers.pristine = None
     suspend(turn, replica)
 
 
 def suspend(turn: Turn, replica: Replica) -> None:
     """End all readers, because a start will delete the file. If it is the first start since the
-    seal, they may return once it has begun."""
+    seal, the readers may return once that start has begun."""
     retry = is_pristine(replica)
     end_current(turn, replica, retry=retry)
     readers, creation = replica.gate.readers, replica.record.creation
@@ -167,12 +173,13 @@ def suspend(turn: Turn, replica: Replica) -> None:
 
 
 def revoked(replica: Replica) -> bool:
-    """Whether no worker can have a reader."""
+    """Return whether no worker can have a reader."""
     return not replica.gate.readers.workers
 
 
 def end_current(turn: Turn, replica: Replica, *, retry: bool = False) -> None:
-    """Abandon the proof. Its clients take the normal path and wake it, or with ``retry`` retry."""
+    """Abandon the proof that the copy is current. Its clients take the normal path, which wakes the
+    database. With ``retry``, they repeat their read instead."""
     work, replica.gate.current = replica.gate.current, None
     if work is not None:
         turn.cancel("current", replica.incarnation)
@@ -182,7 +189,8 @@ def end_current(turn: Turn, replica: Replica, *, retry: bool = False) -> None:
 
 
 def on_ack(turn: Turn, ack: SealedAck) -> None:
-    """A worker has closed the sealed copy. A start may have been waiting for that (P34)."""
+    """Note that a worker has closed the sealed copy. A start may have been waiting for that
+    (P34)."""
     replica = turn.state.replicas.get(ack.incarnation)
     if replica is not None:
         replica.gate.readers.acknowledge(ack.worker, ack.generation, ack.in_flight)
