@@ -34,8 +34,9 @@ from protocol.wire.rows import RolledBack
 
 
 def on_rollback(turn: Turn, unaware: Collection[Peer], witness: Peer | None = None) -> None:
-    """This store was rolled back, so its replicas may be as old. ``witness`` has noticed it. The
-    peers in ``unaware`` have been in contact with this process, and have not."""
+    """Handle the replicas of a store that was rolled back, since they may be as old as the store.
+    ``witness`` is the peer that has noticed the rollback. The peers in ``unaware`` have been in
+    contact with this process, and have not noticed it."""
     for replica in tuple(turn.state.replicas.values()):
         record = replica.record
         if record.only(turn.me):
@@ -45,7 +46,8 @@ def on_rollback(turn: Turn, unaware: Collection[Peer], witness: Peer | None = No
         if len(record.joined) < 3 or not record.counts(turn.me):
             continue
         if replica.membership.lost == "missing" and not replica.membership.joining:
-            continue  # it has no log, and waits for a copy already
+            # The replica has no log, and is already waiting for a copy.
+            continue
         leader = _leader(turn, replica)
         heard = {peer for peer in (turn.me, leader, *unaware) if peer != witness}
         followed = (leader or replica.process.ready_at) and leader != witness
@@ -63,8 +65,9 @@ def on_rollback(turn: Turn, unaware: Collection[Peer], witness: Peer | None = No
 
 
 def _leader(turn: Turn, replica: Replica) -> Peer:
-    """The member that this one follows, or that may have its vote by now. Such a candidate can win
-    after this member has stopped, and its term then outranks the log of the third."""
+    """Return the member that this one follows, or the candidate that may have its vote by now. Such
+    a candidate can win after this member has stopped, and its term then outranks the log of the
+    third member."""
     election = replica.process.election
     if election is None or not election.raft_running:
         return ""
@@ -94,7 +97,8 @@ def _stop_using(turn: Turn, replica: Replica) -> None:
 
 
 def notify_suspects(turn: Turn, _key: str = "") -> None:
-    """Repeat the order until the record shows that each suspect was rebuilt or replaced."""
+    """Send each suspect the order to keep its past aside. The order is repeated until the record
+    shows that the suspect was rebuilt or replaced."""
     for incarnation in sorted(turn.state.troubled):
         replica = turn.state.replicas[incarnation]
         row = replica.membership.rolled_back
@@ -118,7 +122,8 @@ def keep_tail(turn: Turn, replica: Replica) -> None:
 
 
 def keep_tails(turn: Turn) -> None:
-    """With each heartbeat: keep the tail of each replica that has just been cut off."""
+    """Keep the tail of each replica that has just been cut off from its quorum. This runs with each
+    heartbeat."""
     state, silent = turn.state, rollback.silent(turn)
     for incarnation in sorted(state.awake) if silent or state.cut_off else ():
         replica = state.replicas[incarnation]
@@ -131,8 +136,9 @@ def keep_tails(turn: Turn) -> None:
 
 
 def on_order(turn: Turn, sender: Peer, order: KeepAsideOrder) -> None:
-    """This member is a suspect. Its log cannot be compared by term and index, as both pasts may
-    have used the same ones. A repeated order finds it lost, or under another join stamp."""
+    """Keep this member's past aside and have the member rebuilt, because it is a suspect. Its log
+    cannot be compared by term and index, since both pasts may have used the same ones. A repeated
+    order has no effect, because the member is then lost, or has another join stamp."""
     replica = turn.state.replicas.get(order.incarnation)
     own = replica.record.member(turn.me) if replica is not None else None
     if replica is None or own is None or not replica.record.counts(sender):

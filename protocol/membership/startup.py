@@ -1,10 +1,9 @@
 """The deadline of a start, and what follows a failed one, at a wake or after a crash.
 
-rqlited copies the whole database from its snapshot at each start. If the deadline ended that, the
-next start would repeat the same work. So it counts from the last progress of any member: one
-that has finished still needs the others for a quorum. A start that hangs reports none.
-The same holds for a new replica, which has to receive the whole database first: every timeout of
-its copy, here and on the leader's node, counts from its last progress.
+rqlited copies the whole database from its snapshot at each start. If the deadline interrupted that
+copy, the next start would repeat the same work. So the deadline counts from the last progress of
+any member, since a member that has finished still needs the others for a quorum. A start that hangs
+reports no progress.
 """
 
 from __future__ import annotations
@@ -25,16 +24,17 @@ from protocol.wire.messages import (
 )
 
 PERMANENT = ("binary_missing", "data_missing", "data_foreign", "origin_missing")
-"""Causes of failure that another try within the wake's deadline will not fix."""
+"""The causes of failure that another try within the wake's deadline will not fix."""
 
 
 LATE = "not awake after"
-"""How the error of a start that took too long begins."""
+"""The words that begin the error of a start that took too long."""
 
 
 def on_deadline(turn: Turn, replica: Replica) -> None:
-    """A start is overdue. A wake ends in ``active`` or in an error that names the cause. A
-    crashed database is restarted indefinitely, but its waiting clients get their error now."""
+    """Handle a start that is overdue. A wake ends in ``active``, or in an error that names the
+    cause. A crashed database is restarted indefinitely, but its waiting clients get their error
+    now."""
     if replica.requests_copy:
         _keep_requesting(turn, replica)
         return
@@ -43,7 +43,8 @@ def on_deadline(turn: Turn, replica: Replica) -> None:
             room.take_waiters(turn, replica, admission.all_in_use(turn.state))
         set_error(turn, replica, "busy", f"{len(turn.state.queued_starts)} {admission.CROWDED}")
         if replica.record.phase == "active":
-            # It keeps its place in the queue: the others cannot hibernate it until it runs.
+            # The start keeps its place in the queue, because the other members cannot hibernate the
+            # database until it has run here.
             reject_waiters(turn, replica)
             turn.after("wake", replica.incarnation, turn.state.config.wake_deadline)
             return
@@ -66,14 +67,14 @@ def _keep_requesting(turn: Turn, replica: Replica) -> None:
 
 
 def _nobody_woke(turn: Turn, replica: Replica) -> bool:
-    """Whether the database still sleeps, and this member can do nothing about that."""
+    """Return whether the database still sleeps, and this member can do nothing about that."""
     return replica.record.phase == "hibernating" and not join.may_start(turn, replica)
 
 
 def _still_due(turn: Turn, replica: Replica) -> bool:
-    """Whether an overdue start gets more time. rqlited replays its log before it responds, and slow
-    statements take as long at every start. So each timeout doubles the next one, or no start would
-    ever finish. Waiting clients get an error at each deadline."""
+    """Return whether an overdue start gets more time. rqlited replays its log before it responds,
+    and slow statements take equally long at every start. So each timeout doubles the next one, or
+    no start would ever finish. Waiting clients get an error at each deadline."""
     replica.process.overdue += 1
     if replica.process.state != "starting":
         return False
@@ -102,12 +103,15 @@ def give_up(turn: Turn, replica: Replica) -> None:
         if replica.process.state == "none" and not turn.state.timers.is_set(
             "backoff", replica.incarnation
         ):
-            # Its start was still queued, so no exit will come.
+            # The start was still queued, so no exit will come.
             process.retry_later(turn, replica)
 
 
 def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, stopped: bool) -> None:
-    """A start has failed. Retry with backoff until the deadline, unless the cause is permanent.
+    """Handle a start that has failed. Retry with a backoff until the deadline, unless the cause is
+    permanent. ``stopped`` means that this node has ended a hung start. That does not raise the
+    backoff, because two members that need each other's votes could then alternate for ever, one
+    pausing whenever the other runs.
 
     ``stopped``: this node ended a hung start. That causes no backoff, or two members that need each
     other's votes could alternate for ever, one pausing whenever the other runs."""
@@ -131,7 +135,8 @@ def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, stopped: bool) 
         give_up(turn, replica)
         return
     if exited.cause in PERMANENT and replica.process.created_at:
-        reject_waiters(turn, replica)  # the database stays, and its next start may succeed
+        # The database stays, and its next start may succeed.
+        reject_waiters(turn, replica)
     process.retry_later(turn, replica)
 
 

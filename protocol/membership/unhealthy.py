@@ -1,7 +1,8 @@
 """What a node does with its own replicas while it is unhealthy, and so that it does not become so.
 
-It deletes nothing, and keeps trying to start them: the verdict may be wrong, or the others may need
-their votes. Only a list of members that omits it ends a replica (P53)."""
+The node deletes nothing, and keeps trying to start its replicas, because its verdict may be wrong,
+or the other members may need their votes. A replica ends only when a list of members omits it
+(P53)."""
 
 from __future__ import annotations
 
@@ -17,14 +18,16 @@ from protocol.wire.records import Record
 
 
 def stand_back(turn: Turn, replica: Replica) -> None:
-    """A client needs this replica. If its start is likely to fail, the others serve the client."""
+    """Let the other members serve a client that needs this replica, if this node is unhealthy and
+    the replica's start is likely to fail."""
     idle = not (replica.serving or replica.membership.lost or replica.waiters)
     if idle and health.dispensable(turn, replica.record):
         join.set_lost(turn, replica, "unhealthy")
 
 
 def poll(turn: Turn) -> None:
-    """With each heartbeat, and so right after a change of this node's health."""
+    """Adjust the local replicas to this node's health. This runs with each heartbeat, and so also
+    right after the health has changed."""
     state, condition = turn.state, health.condition(turn, turn.me)
     _release_space(turn)
     for replica in [state.replicas[key] for key in sorted(state.incomplete)]:
@@ -40,14 +43,16 @@ def poll(turn: Turn) -> None:
 
 
 def _copy_cannot_finish(turn: Turn, replica: Replica) -> bool:
-    """If a copy went on, it would fill the disk, and all replicas here would have to stop (P37)."""
+    """Return whether a running copy should be paused on a disk that is short of space. If the copy
+    went on, it would fill the disk, and all replicas here would have to stop (P37)."""
     runs = replica.membership.joining != 0 and replica.process.state in ("starting", "ready")
     return runs and health.dispensable(turn, replica.record)
 
 
 def _restart_if_cut_off(turn: Turn, replica: Replica) -> None:
-    """A replica that was serving when the Raft port closed falls ever further behind, and
-    delays each sleep. After a restart it serves only if a strong read passes."""
+    """Restart a replica that was serving when the Raft port closed. Such a replica falls ever
+    further behind, and delays each sleep. After the restart it serves only if a strong read
+    succeeds."""
     earlier = replica.process.ready_at < turn.state.unhealthy[turn.me].changed_at
     if earlier and replica.steady and health.dispensable(turn, replica.record):
         turn.decide("replica restarted", replica, "it may be cut off from its group")
@@ -56,8 +61,9 @@ def _restart_if_cut_off(turn: Turn, replica: Replica) -> None:
 
 
 def promise_space(turn: Turn, record: Record, size: int) -> bool:
-    """Keep ``size`` bytes for a replica of this database, if they are free. Leaders choose at the
-    same time, and would otherwise all count on the same space."""
+    """Reserve ``size`` bytes for a replica of this database, and return whether they were free.
+    Several leaders choose nodes at the same time, and would otherwise all count on the same
+    space."""
     _release_space(turn)
     if max(1, size) > turn.state.spare(record.incarnation):
         return False
@@ -67,7 +73,8 @@ def promise_space(turn: Turn, record: Record, size: int) -> bool:
 
 
 def _release_space(turn: Turn) -> None:
-    """An offer holds until another node is chosen, or the copy here is complete."""
+    """Release the disk space of offers that have ended. An offer holds until it expires or another
+    node is chosen. If this node is chosen, it holds until the copy is complete."""
     state = turn.state
     for incarnation, offer in tuple(state.offered.items()):
         record, replica = state.records.get(incarnation), state.replicas.get(incarnation)

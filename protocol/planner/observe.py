@@ -32,7 +32,7 @@ def _group(turn: Turn, record: Record, dead: tuple[Peer, ...]) -> Group:
 
 
 def awake(turn: Turn, replica: Replica) -> Group:
-    """What the Raft leader's node knows."""
+    """Describe an awake database's group, as the Raft leader's node knows it."""
     record, own, change = replica.record, replica.membership, replica.membership.change
     group = evolve(
         _group(turn, record, lost(turn, replica)),
@@ -53,15 +53,17 @@ def awake(turn: Turn, replica: Replica) -> Group:
 
 
 def _ranks(turn: Turn, record: Record) -> dict[Peer, tuple[int, ...]]:
-    """Within a zone this node leaves last, since it may be the leader."""
+    """Rank the members of a database that has too many, to choose which one leaves. Within a zone
+    this node leaves last, since it may be the leader."""
     joined = [member.peer for member in record.joined] if len(record.joined) > record.wanted else []
     ranks = {peer: placement.rank(turn.state, peer, joined) for peer in joined}
     return {peer: (rank.same_zone, peer != turn.me, *rank) for peer, rank in ranks.items()}
 
 
 def _ranked(turn: Turn, group: Group, offers: dict[Peer, ReplacementOffer]) -> tuple[Member, ...]:
-    """A hash breaks ties, so that leaders that choose at the same time spread their replicas. A
-    candidate has no Raft port: it names one in its join request."""
+    """Return candidates for the nodes that have offered room, the best one first. A hash breaks
+    ties, so that leaders that choose at the same time spread their replicas. A candidate has no
+    Raft port yet, and names one in its join request."""
     record, leaving = group.record, {*group.dead, *group.decommissioning}
     stay = [
         member.peer for member in (*record.joined, *group.candidates) if member.peer not in leaving
@@ -73,8 +75,8 @@ def _ranked(turn: Turn, group: Group, offers: dict[Peer, ReplacementOffer]) -> t
 
 
 def _expected(turn: Turn, replica: Replica, candidate: Peer) -> bool:
-    """Whether a candidate may still request to join. It does not while its node copies many other
-    databases."""
+    """Return whether a candidate may still request to join. It gets some time, because it sends no
+    request while its node copies many other databases."""
     times = replica.membership.requested_at
     if candidate not in times or not liveness.is_live(turn, candidate):
         times[candidate] = turn.now
@@ -83,19 +85,21 @@ def _expected(turn: Turn, replica: Replica, candidate: Peer) -> bool:
 
 
 def _roomless(turn: Turn, replica: Replica) -> bool:
-    """Whether no node had room a short time ago, and the same nodes are available."""
+    """Return whether no node had room a short time ago, and the same nodes are available."""
     backoff = replica.membership.offers
     same = turn.now < backoff.until and backoff.live == outsiders(turn, replica.record)
     return same and not _newly_back(turn, replica)
 
 
 def _newly_back(turn: Turn, replica: Replica) -> bool:
-    """Its clients fail until it is admitted again, so it does not wait for the backoff."""
+    """Return whether a lost member has come back since the last search for room. Such a member does
+    not wait for the backoff, because its clients fail until it is admitted again."""
     return any(member.peer not in replica.membership.returned for member in returned(turn, replica))
 
 
 def returned(turn: Turn, replica: Replica) -> list[Member]:
-    """Lost members that came back after their vote was removed, and before a list omitted them."""
+    """Return the lost members that came back after their vote was removed, but before a list of
+    members omitted them."""
     back = {*health.healthy(turn, lost(turn, replica))} - replica.membership.absent
     return [
         member for member in replica.record.joined if member.peer in back & {*voteless(replica)}
@@ -116,8 +120,8 @@ def note_silence(turn: Turn) -> None:
 
 
 def is_dead(turn: Turn, peer: Peer) -> bool:
-    """Whether the node is retired, or has been down for ``replace_after``. One that was stopped on
-    purpose gets the time that it has announced (R68)."""
+    """Return whether the node is retired, or has been down for ``replace_after``. A node that was
+    stopped on purpose gets the time that it has announced (R68)."""
     state = turn.state
     if peer in state.retired:
         return True
@@ -127,34 +131,37 @@ def is_dead(turn: Turn, peer: Peer) -> bool:
 
 
 def leaves(turn: Turn, peer: Peer) -> bool:
-    """Whether the node will not be a member of any database for long."""
+    """Return whether the node is dead or being decommissioned, and so will not be a member of any
+    database for long."""
     return is_dead(turn, peer) or maintenance.is_decommissioning(turn, peer)
 
 
 def available(turn: Turn) -> tuple[Peer, ...]:
-    """The live nodes, without those that are syncing and so promise nothing (P61)."""
+    """Return the live nodes, without those that are syncing and so promise nothing (P61)."""
     live, peers = epochs.live(turn, turn.state.known), turn.state.peers
     return tuple(peer for peer in live if peer == turn.me or not peers[peer].syncing)
 
 
 def outsiders(turn: Turn, record: Record) -> tuple[Peer, ...]:
-    """The nodes that could become members."""
+    """Return the nodes that could become members."""
     return tuple(peer for peer in hosts(turn) if peer not in record.peers)
 
 
 def hosts(turn: Turn) -> tuple[Peer, ...]:
-    """The nodes on which an existing database may get a replica."""
+    """Return the nodes on which an existing database may get a replica."""
     able = [peer for peer in available(turn) if health.takes_copies(turn, peer)]
     return tuple(peer for peer in able if not maintenance.is_decommissioning(turn, peer))
 
 
 def backs_off(turn: Turn, backoff: Backoff) -> bool:
-    """Whether this has failed a short time ago, with the same nodes available."""
+    """Return whether the backoff still applies. It ends early if the available nodes have
+    changed."""
     return turn.now < backoff.until and backoff.live == available(turn)
 
 
 def next_backoff(turn: Turn, before: Backoff, least: int) -> Backoff:
-    """It doubles, unless other nodes are available since, or all was well for long."""
+    """Return the backoff after a further failure. The pause doubles, but begins again at ``least``
+    (µs) if the available nodes have changed, or nothing has failed for a long time."""
     live = available(turn)
     again = before.live == live and turn.now < before.until + limits.REPAIR_REPEAT_MAX
     pause = min(2 * before.pause, limits.REPAIR_REPEAT_MAX) if again else least
@@ -176,8 +183,9 @@ def settled(turn: Turn, record: Record) -> bool:
 
 
 def lost(turn: Turn, replica: Replica) -> tuple[Peer, ...]:
-    """The members to replace. Only the Raft leader's node knows who has a vote. Unhealthy ones come
-    last, since they may still run, and be needed for the replacement of the others."""
+    """Return the members that are to be replaced. Only the Raft leader's node knows who has a vote.
+    Unhealthy members come last, since they may still run, and be needed for the replacement of the
+    others."""
     record, waiting, waited = replica.record, voteless(replica), _waited(turn, replica)
     others = [member.peer for member in record.joined if member.peer != turn.me]
     gone = [
@@ -193,7 +201,8 @@ def lost(turn: Turn, replica: Replica) -> tuple[Peer, ...]:
 
 
 def dead_for_most(turn: Turn, record: Record, peer: Peer) -> bool:
-    """Heartbeats say whom their sender reaches, so one broken link replaces nobody (P50)."""
+    """Return whether ``peer`` is dead for this node, and a quorum of the members cannot reach it.
+    Heartbeats report whom their sender reaches, so one broken link causes no replacement (P50)."""
     if not is_dead(turn, peer):
         return False
     others = [other for other in epochs.live(turn, record.peers) if other != turn.me]
@@ -206,8 +215,8 @@ def dead_for_most(turn: Turn, record: Record, peer: Peer) -> bool:
 
 
 def _waited(turn: Turn, replica: Replica) -> int:
-    """For how long a member has had no vote. Only the leader's node counts, because another one
-    may never see that it is over."""
+    """Return for how long a member has had no vote (µs). Only the leader's node measures this time,
+    because another node may never see that it is over."""
     _note_votes(replica)
     if not voteless(replica) or not replica.process.leader:
         return 0
@@ -216,12 +225,13 @@ def _waited(turn: Turn, replica: Replica) -> int:
 
 
 def _vote_timeout(replica: Replica, peer: Peer) -> int:
-    """A member without data gets longer, since its node may have many databases to copy first."""
+    """Return how long a member may be without a vote (µs). A member without data gets longer, since
+    its node may have many databases to copy first."""
     return limits.COPY_WINDOW if peer in replica.membership.absent else 2 * limits.JOIN_LEASE
 
 
 def short(turn: Turn, replica: Replica) -> bool:
-    """Whether the database lacks a replica, and one is joining or could be made."""
+    """Return whether the database lacks a replica, and one is joining or could be made."""
     record = replica.record
     if _joining(turn, replica):
         return True
@@ -233,15 +243,15 @@ def short(turn: Turn, replica: Replica) -> bool:
 
 
 def copy_due(turn: Turn, replica: Replica) -> bool:
-    """Whether an unused database stays awake for a repair. On a busy machine that may take longer
-    than its idle time, and would then begin again and again. The time is limited, because
-    the repair may be impossible."""
+    """Return whether an unused database stays awake for a repair. On a busy machine the repair may
+    take longer than the database's idle time, and would then begin again and again. The extra time
+    is limited, because the repair may be impossible."""
     return outvoted(turn, replica) or (holds_for_copy(turn, replica) and short(turn, replica))
 
 
 def holds_for_copy(turn: Turn, replica: Replica) -> bool:
-    """Whether the database has woken, or a member has made progress, a short time ago. A sleep
-    would discard a snapshot that is half received."""
+    """Return whether the database has woken, or a member has made progress, a short time ago. The
+    database then stays awake, because a sleep would discard a snapshot that is half received."""
     since = max(replica.process.woken_at, replica.membership.progressed_at)
     return turn.now < since + limits.COPY_HOLD
 
@@ -252,8 +262,9 @@ def _joining(turn: Turn, replica: Replica) -> bool:
 
 
 def outvoted(turn: Turn, replica: Replica) -> bool:
-    """Whether a member is back after its vote was removed, and is not admitted again yet. If the
-    database hibernated, all would count that replica, which is of no use in a quorum."""
+    """Return whether a member is back after its vote was removed, and has not been admitted again
+    yet. If the database hibernated now, all nodes would count that replica, although it is of no
+    use in a quorum."""
     return replica.process.leader and any(
         _waited(turn, replica) < _vote_timeout(replica, peer) + limits.COPY_HOLD
         for peer in voteless(replica)
@@ -262,15 +273,18 @@ def outvoted(turn: Turn, replica: Replica) -> bool:
 
 
 def moved(turn: Turn, record: Record) -> list[Peer]:
-    """The live members whose Raft address is not the one in the record (P79). Nobody connects to an
-    only member, until the database grows."""
+    """Return the live members whose Raft address is not the one in the record (P79). The member of
+    a database with one replica is left out, because nobody connects to it until the database
+    grows."""
     state, found = turn.state, list[Peer]()
     for member in record.joined if max(record.wanted, len(record.members)) > 1 else ():
         view = state.peers.get(member.peer)
         if member.peer == turn.me:
             present = state.config.host, state.config.raft
         elif view is None or view.syncing or not liveness.is_live(turn, member.peer):
-            continue  # a second process under its peer id is syncing until it stops (P63)
+            # Syncing peers are skipped, because a second process under a peer's id is syncing until
+            # it stops (P63).
+            continue
         else:
             present = view.host, view.raft
         if present not in (("", 0), (member.host, member.raft)):
@@ -279,14 +293,15 @@ def moved(turn: Turn, record: Record) -> list[Peer]:
 
 
 def stranded(turn: Turn, record: Record) -> bool:
-    """Whether its Raft group cannot make the change that is due, so that only a reconfiguration
-    helps, even if it is awake."""
+    """Return whether the database's Raft group cannot make the change that is due. Only a
+    reconfiguration helps then, even if the database is awake."""
     return bool(moved(turn, record)) or cannot_run(turn, record)
 
 
 def cannot_run(turn: Turn, record: Record) -> bool:
-    """Whether members are to be replaced because they cannot take part in Raft, and the others are
-    no quorum. A member that is only short of disk may still serve reads, so it is left running."""
+    """Return whether members are to be replaced because they cannot take part in Raft, and the
+    others are no quorum. A member that is only short of disk may still serve reads, so it is left
+    running."""
     useless = [
         peer
         for peer in record.peers
@@ -301,7 +316,8 @@ def cannot_run(turn: Turn, record: Record) -> bool:
 
 
 def _note_votes(replica: Replica) -> None:
-    """The next member without a vote gets a timeout of its own."""
+    """Reset the timeout once all members have a vote, so that the next member without a vote gets a
+    timeout of its own."""
     if replica.membership.partial_since and not voteless(replica):
         replica.membership.partial_since = 0
 
@@ -312,7 +328,7 @@ def note_absent(turn: Turn, replica: Replica, peer: Peer) -> None:
 
 
 def note_progress(turn: Turn, replica: Replica, peer: Peer) -> None:
-    """A member or a candidate is at work on its copy, so it keeps its place."""
+    """Note that a member or a candidate is at work on its copy, so that it keeps its place."""
     own = replica.membership
     own.progressed_at = turn.now
     if peer in own.requested_at:

@@ -34,8 +34,8 @@ Request = PrefetchRequest | FenceRequest | AcceptRequest
 
 
 def _current(turn: Turn, sender: Peer, message: Request) -> Record | None:
-    """This node's record, if the request is about its generation. A sender that is behind gets the
-    record (P4)."""
+    """Return this node's record if the request is about its generation, or else None. A sender that
+    is behind gets the record (P4)."""
     sent = message.record
     record = turn.state.records.get(sent.incarnation)
     if turn.state.syncing:
@@ -47,7 +47,7 @@ def _current(turn: Turn, sender: Peer, message: Request) -> Record | None:
 
 
 def _is_new(turn: Turn, sender: Peer, message: Request) -> bool:
-    """Whether a task has to begin for this request."""
+    """Return whether a task has to begin for this request."""
     if _current(turn, sender, message) is None:
         return False
     incarnation = message.record.incarnation
@@ -59,14 +59,15 @@ def _is_new(turn: Turn, sender: Peer, message: Request) -> bool:
 
 
 def on_coordinator(turn: Turn, incarnation: str) -> None:
-    """A coordinator is at work, so this member does not take over."""
+    """Note that a coordinator is at work, so that this member does not take over."""
     replica = turn.state.replicas.get(incarnation)
     if replica is not None and replica.record.fenced:
         fence.await_coordinator(turn, replica)
 
 
 def _acceptor(turn: Turn, incarnation: str) -> Replica | None:
-    """This node's replica, unless it may have forgotten what it has promised or accepted (P62)."""
+    """Return this node's replica, or None if it may have forgotten what it has promised or accepted
+    (P62)."""
     replica = turn.state.replicas.get(incarnation)
     if replica is None or replica.discard or not rollback.may_promise(turn, incarnation):
         return None
@@ -74,11 +75,13 @@ def _acceptor(turn: Turn, incarnation: str) -> Replica | None:
 
 
 def _has_log(turn: Turn, replica: Replica | None) -> bool:
-    """Whether this member's log has every entry that it ever acknowledged under its node id."""
+    """Return whether this member's log has every entry that it ever acknowledged under its node
+    id."""
     own = replica.record.member(turn.me) if replica is not None else None
     if replica is None or own is None or not own.raft or replica.fence.unreadable:
         return False
-    if replica.incarnation in turn.state.vanished:  # or it would prevent a recovery
+    if replica.incarnation in turn.state.vanished:
+        # If a replica whose data has vanished still counted, it would prevent a recovery.
         return False
     joins = replica.membership.lost == "missing" and 0 < replica.membership.joining == own.join
     return joins or replica.membership.lost in ("", "unhealthy")
@@ -128,8 +131,9 @@ def _prefetched(turn: Turn, request: int, error: str) -> None:
 
 
 def on_fence(turn: Turn, sender: Peer, message: FenceRequest) -> None:
-    """The request's record has fenced the replica. Its log is read once its process has exited:
-    until then it may acknowledge further entries."""
+    """Respond to a fence with the end of this member's log. The request's record has already fenced
+    the replica. The log is read only once rqlited has exited, because until then it may acknowledge
+    further entries."""
     if not _is_new(turn, sender, message):
         return
     task = Task(message.record.incarnation, sender, message)
@@ -183,7 +187,8 @@ def on_log_end(turn: Turn, read: LogEndRead) -> None:
 
 
 def _promise(turn: Turn, acceptor: Replica | None, task: Task) -> bool:
-    """False if this member has promised the task's epoch to another node, or a later one."""
+    """Promise the task's epoch to its coordinator. Returns False if this member has promised that
+    epoch to another node, or has promised a later epoch."""
     assert isinstance(task.message, FenceRequest | AcceptRequest)
     epoch = task.message.epoch
     return (
@@ -206,7 +211,8 @@ def on_accept(turn: Turn, sender: Peer, message: AcceptRequest) -> None:
 
 
 def _needs_files(successor: Record) -> bool:
-    """A node accepts only what it could publish alone: the others may be gone by then (H6)."""
+    """Return whether a node must fetch the successor's files before it accepts. A node accepts only
+    what it could publish alone, because the other nodes may be dead by then (H6)."""
     return not successor.generation.evicted
 
 
@@ -243,12 +249,14 @@ def on_fetched(turn: Turn, fetched: Fetched) -> None:
         _accept(turn, fetched.request, fetched.error)
     elif _current(turn, task.coordinator, task.message) is not None:
         _read_after_exit(turn, fetched.request, task)
-    else:  # the process may be the next generation's by now, and no fence waits for its exit
+    else:
+        # The process may be the next generation's by now, and no fence waits for its exit.
         del turn.state.tasks[fetched.request]
 
 
 def _link(turn: Turn, task: Task, error: str) -> None:
-    """After a failure, the member fetches again before its first start."""
+    """Link the fetched generation into the history. If the fetch has failed, the member fetches
+    again before its first start."""
     replica = turn.state.replicas.get(task.incarnation)
     if replica is None or replica.discard or replica.record.generation.number != task.number:
         return

@@ -32,8 +32,9 @@ def on_restore(turn: Turn, order: Restore) -> None:
 
 
 def on_recover(turn: Turn, order: Recover) -> None:
-    """A record from the bucket is merged like a late message, so a drop stays in force. But it
-    must not take the name from a database that is in use (P15)."""
+    """Begin an operator's recovery. A record from the bucket is merged like a late message, so a
+    drop stays in force. But that record must not take the name from a database that is in use
+    (P15)."""
     state, record = turn.state, order.record
     if record is not None and record.incarnation not in state.records:
         if state.living(record.creation.internal):
@@ -77,9 +78,9 @@ def _objection(turn: Turn, record: Record, goal: Goal) -> tuple[Problem, str] | 
 
 
 def recoverer(state: NodeState, record: Record) -> Peer:
-    """The only node that may recover the database, so that two operators cannot begin two
-    successors. It changes only when a node is retired, or joins (P68). Nodes do join while a
-    cluster is restored, so there it is the founder."""
+    """Return the only node that may recover the database, so that two operators cannot begin two
+    successors. The choice changes only when a node is retired, or joins (P68). Nodes do join while
+    a cluster is restored, so in that case the founder is chosen."""
     if not record.members and record.version.writer not in state.retired:
         return record.version.writer
     return min({member.peer for member in record.joined} - state.retired or state.known)
@@ -94,7 +95,8 @@ def _result(receipt: Receipt, goal: Goal) -> str:
 
 
 def _send_request(turn: Turn, record: Record, name: str, restoring: Restoring) -> None:
-    """A member may be down without anybody knowing yet, so move on if one does not respond."""
+    """Send the order to a possible coordinator. A member may be down without anybody knowing it
+    yet, so move on to the next member if one does not respond."""
     joined = tuple(member.peer for member in record.joined)
     members = epochs.candidates(turn, joined) or joined
     members = (recoverer(turn.state, record),) if restoring.goal.recovers else members
@@ -105,8 +107,9 @@ def _send_request(turn: Turn, record: Record, name: str, restoring: Restoring) -
 
 
 def on_check(turn: Turn, sender: Peer, message: RestoreCheck) -> None:
-    """Confirm only while the coordinator's lease ends before the operator gets a timeout. A fetch
-    takes as long as it takes, so a coordinator at work extends the deadline."""
+    """Confirm to a coordinator that the operator is still waiting, but only if the coordinator's
+    lease ends before the operator gets a timeout. A fetch can take any time, so a coordinator that
+    is at work extends the deadline."""
     restoring = turn.state.restoring.get(f"{message.incarnation}/{message.key}")
     if restoring is None or restoring.failure is not None:
         return
@@ -138,8 +141,9 @@ def on_timer(turn: Turn, name: str) -> None:
 
 
 def on_failed(turn: Turn, _sender: Peer, message: RestoreFailed) -> None:
-    """Another coordinator may have a lease, or this one may still receive one. So answer only when
-    all have expired, and say that nothing was changed only if no other node had one."""
+    """Note that a coordinator has failed. Another coordinator may have a lease, or this one may
+    still receive one. So the operator is answered only when all leases have expired, and the answer
+    says that nothing was changed only if no other node had a lease."""
     name = f"{message.incarnation}/{message.key}"
     restoring = turn.state.restoring.get(name)
     if restoring is not None and restoring.failure is None:

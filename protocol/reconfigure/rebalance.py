@@ -43,7 +43,8 @@ def poll(turn: Turn) -> bool:
 
 
 def _degraded(turn: Turn) -> bool:
-    """Whether a node is down, syncing, unhealthy or being decommissioned, or a repair is due."""
+    """Return whether a node is down, syncing, unhealthy or being decommissioned, or a repair is
+    due."""
     state, asleep = turn.state, turn.state.catalog.groups("hibernating")
     return (
         observe.hosts(turn) != state.known
@@ -54,7 +55,8 @@ def _degraded(turn: Turn) -> bool:
 
 
 def _next_move(turn: Turn) -> Move | None:
-    """From the node with the most replicas to the one with the fewest, as far as zones allow."""
+    """Return the next move, or None. It goes from the node with the most replicas to the node with
+    the fewest, as far as the zones allow."""
     state, counts = turn.state, turn.state.catalog.per_node
     nodes = sorted(state.known, key=lambda peer: (counts[peer], peer))
     groups = sorted(state.catalog.groups("hibernating"), key=lambda group: group.key)
@@ -71,7 +73,8 @@ def _next_move(turn: Turn) -> Move | None:
 
 
 def _uneven(turn: Turn, source: Peer, target: Peer) -> bool:
-    """Counts alone would move replicas to a node that has few because they are large."""
+    """Return whether the two nodes differ enough for a move. Their loads must differ too, because
+    counts alone would move replicas to a node that has few only because they are large."""
     counts = turn.state.catalog.per_node
     loads = {peer: placement.rank(turn.state, peer, ()).load for peer in (source, target)}
     gap = min(counts[source] - counts[target], loads[source] - loads[target])

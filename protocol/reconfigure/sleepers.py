@@ -32,10 +32,12 @@ from protocol.wire.records import Record, enough
 def next_members(
     turn: Turn, record: Record, absent: Collection[Peer] = (), refused: Collection[Peer] = ()
 ) -> tuple[Peer, ...]:
-    """The members of the next generation, or none if nothing should or can be changed now.
+    """Return the members of the next generation, or an empty tuple if nothing should or can be
+    changed now.
 
-    ``absent``: members without a usable replica. ``refused``: nodes that could not take a copy.
-    At most one member leaves, and only for a replacement, unless there are too many."""
+    ``absent`` lists the members without a usable replica, and ``refused`` the nodes that could not
+    take a copy. At most one member leaves, and only for a replacement, unless there are too many
+    members."""
     members = _joined(record)
     live = epochs.live(turn, members)
     # An unhealthy member reports that it does not run. Its data may be intact, and needs no copy.
@@ -54,7 +56,8 @@ def next_members(
         )
 
     def rank(peer: Peer) -> tuple[placement.Rank, str]:
-        """A hash breaks ties, so that coordinators that choose at once spread their replicas."""
+        """Rank a node for this database. A hash breaks ties, so that coordinators that choose at
+        the same time spread their replicas."""
         place = placement.rank(turn.state, peer, members)
         return place, derived(record.incarnation.encode(), peer)
 
@@ -64,7 +67,8 @@ def next_members(
     replaced = any(urgency(leaver)) and bool(free)
     if leaver not in live:
         leaves = replaced or len(members) > record.wanted
-    else:  # it has a good copy, so it stays while that is needed
+    else:
+        # The leaver has a good copy, so it stays while that copy is needed.
         spare = len(members) + (len(free) if replaced else 0) > record.wanted
         leaves = spare and len(live) == len(members)
     if leaves:
@@ -90,11 +94,13 @@ def poll(turn: Turn) -> bool:
 
 
 def _candidates(turn: Turn) -> Iterator[str]:
-    """All databases with the same members are judged at once, so that thousands of healthy ones
-    cost no more than one. Those with a member that is absent are among the troubled."""
+    """Yield the databases that need a repair, the most urgent first. All databases with the same
+    members are judged at once, so that thousands of healthy ones cost no more than one. Databases
+    with an absent member are found in ``state.troubled``."""
     state = turn.state
     sets: list[tuple[int, Iterable[str]]] = []
-    for incarnation in sorted(state.awake):  # their clients wait
+    # Awake databases come first, because their clients are waiting.
+    for incarnation in sorted(state.awake):
         replica = state.replicas[incarnation]
         if observe.stranded(turn, replica.record) and _goal(turn, replica):
             sets.append((0, (incarnation,)))
@@ -117,7 +123,8 @@ def _joined(record: Record) -> list[Peer]:
 
 
 def due(turn: Turn, replica: Replica) -> bool:
-    """Whether it hibernates or is stranded, its data is here, and no change or backoff runs."""
+    """Return whether the database's members may be changed now. The database must hibernate or be
+    stranded, its data must be here, and no other change or backoff may be running."""
     state = turn.state
     return (
         (_sleeps(replica) or observe.stranded(turn, replica.record))
@@ -140,8 +147,8 @@ def _goal(turn: Turn, replica: Replica) -> tuple[Peer, ...]:
 
 
 def advance(turn: Turn, _key: str = "") -> None:
-    """Note which reconfigurations have ended, and begin the next. Clients go first, but a busy node
-    still repairs one at a time, as it may stay busy."""
+    """Note which reconfigurations have ended, and begin the next ones. Clients have priority, but a
+    busy node still repairs one database at a time, because it may stay busy."""
     state = turn.state
     for incarnation, work in sorted(state.repairs.items()):
         if state.reconfigurations.get(incarnation) is not work:
@@ -165,7 +172,8 @@ def begin(turn: Turn, replica: Replica, members: tuple[Peer, ...], event: str) -
 
 
 def _on_end(turn: Turn, work: ReconfigurationRound) -> None:
-    """If it has failed, try again without the nodes that refused, or else after a backoff."""
+    """Handle the end of a repair. If it has failed, try again without the nodes that refused, or
+    else after a backoff."""
     replica = turn.state.replicas.get(work.record.incarnation)
     if replica is None or replica.record.generation != work.record.generation:
         return
@@ -176,7 +184,8 @@ def _on_end(turn: Turn, work: ReconfigurationRound) -> None:
         if isinstance(response, PrefetchResponse) and response.error
     }
     if refused:
-        turn.state.rebalancing = Backoff()  # or it would offer them every database in turn
+        # Pause the rebalancing, which would otherwise offer these nodes every database in turn.
+        turn.state.rebalancing = Backoff()
     if refused >= {*epochs.live(turn, _joined(work.record))}:
         _wake(turn, replica)
     elif refused - own.refused:
@@ -189,8 +198,9 @@ def _on_end(turn: Turn, work: ReconfigurationRound) -> None:
 
 
 def _wake(turn: Turn, replica: Replica) -> None:
-    """No member's history reaches the sleep: their disks were full, or all died before they had
-    archived it. Only the Raft directories have the data, so it is repaired by joining."""
+    """Wake a database whose sleep is not reached by any member's history. That happens if the
+    members' disks were full, or all members died before they had archived the log. Only the Raft
+    directories have the data then, so the database is repaired by a join."""
     if _sleeps(replica) and admission.has_slack(turn) and admission.start_error(turn) is None:
         turn.decide("woken for a repair", replica, "no member's history is complete")
         turn.broadcast(WakeIntent(replica.incarnation, replica.sleep_epoch))
@@ -200,9 +210,10 @@ def _wake(turn: Turn, replica: Replica) -> None:
 
 
 def _report_missing(turn: Turn) -> bool:
-    """Notify the other members of the hibernating databases whose data this node lacks: it lost its
-    disk or a directory, or its copy was not complete. A report may be lost, or its receiver
-    restart, so it is repeated with a backoff. Returns whether more are due."""
+    """Notify the other members of the hibernating databases whose data this node lacks, because it
+    has lost its disk or a directory, or its copy was not complete. A report may be lost, or its
+    receiver may restart, so reports are repeated with a backoff. Returns whether more reports are
+    due."""
     state, reports = turn.state, 0
     for incarnation in sorted(state.incomplete | state.vanished):
         state.unreplicated.setdefault(incarnation, Backoff())
@@ -228,5 +239,5 @@ def _missing(turn: Turn, record: Record) -> bool:
     replica = turn.state.replicas.get(record.incarnation)
     if replica is None or record.incarnation in turn.state.vanished:
         return True
-    # What has made its copies diverge twice is probably still there.
+    # A replica that has diverged twice is not reported, because the cause is probably still there.
     return replica.needs_copy and _sleeps(replica) and replica.membership.copies_set_aside < 2

@@ -1,4 +1,5 @@
-"""Chooses the generation that follows a fenced one. Pure functions of the members' responses."""
+"""Chooses the generation that follows a fenced one. The functions here are pure, and work on the
+members' responses."""
 
 from __future__ import annotations
 
@@ -25,29 +26,31 @@ from protocol.wire.records import (
 
 
 def newest(responses: Collection[FenceResponse]) -> LogEnd | None:
-    """The end of the most up-to-date log. Among a majority, that log has every committed entry
-    (Raft, section 5.4.1)."""
+    """Return the end of the most up-to-date log. Among a majority, that log has every committed
+    entry (Raft, section 5.4.1)."""
     return max((response.end for response in responses if response.end is not None), default=None)
 
 
 def accepted(responses: Collection[FenceResponse]) -> Record | None:
-    """The successor that was accepted in the highest epoch. It may be published already, so no
-    other one may be proposed (Paxos, phase 2a)."""
+    """Return the successor that was accepted in the highest epoch, or None. That successor may be
+    published already, so no other one may be proposed (Paxos, phase 2a)."""
     rows = [response.accepted for response in responses if response.accepted is not None]
     return max(rows, key=lambda row: row.epoch).successor if rows else None
 
 
 def dormant(record: Record, end: LogEnd | None) -> bool:
-    """Whether a majority's newest log shows that no leader was elected since a sealed sleep, or
-    ever. A leader commits an entry before it serves or changes the voters."""
+    """Return whether a majority's newest log shows that no leader was elected since a sealed sleep,
+    or ever. The log shows that because a leader commits an entry before it serves or changes the
+    voters."""
     return end is not None and (
         not end.term or (record.seal is not None and end.index <= record.seal.applied)
     )
 
 
 def stop_it(record: Record, peers: Collection[Peer], retired: Collection[Peer], idle: bool) -> bool:
-    """Whether these members intersect every Raft quorum. With five members a majority may not,
-    because some may have lost their vote, unless the database is ``idle``."""
+    """Return whether these members intersect every Raft quorum. With five members a majority may
+    not do so, because some members may have lost their vote. If the database is ``idle``, any
+    majority is enough."""
     return enough(peers, record) and (
         idle or drop_quorum.none_could_serve(record, {*peers, *retired})
     )
@@ -60,7 +63,7 @@ def choose(
     responses: Collection[FenceResponse],
     version: Version,
 ) -> Record:
-    """The first record of the next generation. ``responses`` are those of a majority."""
+    """Return the first record of the next generation. ``responses`` must be those of a majority."""
     earlier, end = accepted(responses), newest(responses)
     if earlier is not None:
         return earlier
@@ -74,13 +77,13 @@ def choose(
 
 
 def overtaken(expected: Position | None, end: Position) -> bool:
-    """Whether a conditional restore would overwrite an entry that its requester has not seen. Only
-    after the fence can no further one commit, so this is decided here."""
+    """Return whether a conditional restore would overwrite an entry that its requester has not
+    seen. This is decided here, because further entries can commit until the fence."""
     return expected is not None and end > expected
 
 
 def stays_in_bucket(record: Record, goal: Goal) -> bool:
-    """Whether the successor is evicted, provided that no member has bootstrapped (H7)."""
+    """Return whether the successor is evicted, provided that no member has bootstrapped (H7)."""
     return goal.origin is None and (goal.evict or record.generation.evicted)
 
 
@@ -91,8 +94,9 @@ def recover(
     responses: Collection[FenceResponse],
     version: Version,
 ) -> Record | None:
-    """The same from the newest copy that is left, or None if there is none. The lost majority may
-    have published further generations, so their numbers are skipped (P68)."""
+    """Return the first record of a generation that begins with the newest copy that is left, or
+    None if there is no copy. The lost majority may have published further generations, so their
+    numbers are skipped (P68)."""
     earlier, end, bucket = accepted(responses), newest(responses), goal.bucket
     number = max(record.generation.number, bucket.generation if bucket else 0) + limits.RECOVERY_GAP
     if earlier is not None and (bucket is None or bucket.generation < earlier.generation.number):
@@ -110,9 +114,9 @@ def recover(
 
 
 def unplaced(record: Record, generation: Generation, founder: Peer, replicas: int) -> Record:
-    """The record with which a restored cluster begins: it has no members, until ``founder``
-    recovers it from the start of ``generation``. ``replicas``: the new cluster's replication
-    factor, which applies unless an operator has chosen a number for this database."""
+    """Return the record with which a database of a restored cluster begins. It has no members until
+    ``founder`` recovers it from the start of ``generation``. ``replicas`` is the new cluster's
+    replication factor, which applies unless an operator has chosen a number for this database."""
     preference = record.preference
     if not preference.replicas and replicas != record.wanted:
         preference = preference._replace(change=preference.change + 1, replicas=replicas)
@@ -128,8 +132,9 @@ def _after(record: Record, end: LogEnd, origin: Origin | None, number: int) -> G
 
 
 def _without_offer(member: Member, offers: Mapping[Peer, Member]) -> Member:
-    """A member that has made no offer keeps its address, unless another one has it now and would be
-    counted twice. Then it gets a name that never resolves (RFC 2606), until it returns (P79)."""
+    """Return the entry of a member that has made no offer. The member keeps its address, unless
+    another member has that address now and would be counted twice. In that case it gets a host name
+    that never resolves (RFC 2606), until it returns (P79)."""
     taken = any(offer.address == member.address for offer in offers.values())
     return Member(member.peer, f"{member.peer}.invalid" if taken else member.host, member.raft)
 
