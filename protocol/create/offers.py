@@ -1,8 +1,9 @@
-"""Every node's side of a creation: it responds, and gets a replica if it is chosen.
+"""Every node's part in a creation: the node responds to the coordinator, and gets a replica if it
+is chosen.
 
-A denial (P10) and a stored creation (P11) are durable before the response is sent. An offer
-is leased until the record comes, a failure or a timeout. A late offer does not count in a
-later attempt, offers count against ``max_databases``, and an existing database gets none."""
+A denial (P10) and a stored creation (P11) are durable before the response is sent. An offer holds a
+slot of ``max_databases`` until the record arrives, the creation fails, or the lease times out. A
+late offer does not count in a later attempt, and no offer is made for a database that exists."""
 
 from __future__ import annotations
 
@@ -37,8 +38,9 @@ from protocol.wire.rows import EpochPromise, NamePromise
 
 
 def on_request(turn: Turn, sender: Peer, message: CreateRequest) -> None:
-    """Respond to the coordinator: known, denied (with offer or error), unsure or superseded
-    (P10)."""
+    """Respond to the coordinator with one of four stances (P10). The name is *known*; or it is
+    *denied*, with an offer or an error; or this node is *unsure* because it is syncing; or the
+    attempt is *superseded* by a higher one."""
     state = turn.state
     internal = DatabaseName.internal_of(message.app, message.name)
     answer = CreateResponse(
@@ -73,7 +75,8 @@ def on_request(turn: Turn, sender: Peer, message: CreateRequest) -> None:
     creation, stored = (held.creation, held.stored) if held is not None else (None, None)
     answer = evolve(answer, stance="denied", creation=creation, stored=stored)
     if lease := state.leases.get(internal):
-        if lease.attempt == message.attempt:  # the request was repeated
+        if lease.attempt == message.attempt:
+            # The request was repeated, so it gets the same offer.
             turn.send(to, evolve(lease.answer, creation=creation, stored=stored))
             return
         _end_lease(turn, lease, "a newer attempt has begun")
@@ -97,13 +100,15 @@ def on_request(turn: Turn, sender: Peer, message: CreateRequest) -> None:
 
 
 def own_entry(turn: Turn) -> Member:
-    """The entry with which this node offers to be among the first members of a generation."""
+    """Return the entry with which this node offers to be among the first members of a
+    generation."""
     config = turn.state.config
     return Member(turn.me, config.host, config.raft, store=turn.state.store)
 
 
 def on_outcome_timer(turn: Turn, internal: str) -> None:
-    """The record may have been lost, and anti-entropy would bring it only much later."""
+    """Query the coordinator for the outcome of the creation. The record may have been lost, and
+    anti-entropy would bring it only much later."""
     coordinator = turn.state.leases[internal].attempt.coordinator
     turn.after("outcome", internal, limits.CREATION_REPEAT)
     if coordinator != turn.me:
@@ -164,7 +169,7 @@ def on_store(turn: Turn, sender: Peer, message: StoreCreation) -> None:
 
 
 def _store(turn: Turn, creation: Creation, attempt: Attempt) -> bool:
-    """Store a creation durably (P11). False: a higher attempt, or another creation, has the
+    """Store a creation durably (P11). Returns False if a higher attempt or another creation has the
     name."""
     held = turn.state.names.get(creation.internal)
     if held is not None and held.attempt > attempt:
@@ -177,10 +182,12 @@ def _store(turn: Turn, creation: Creation, attempt: Attempt) -> bool:
 
 
 def on_record(turn: Turn, record: Record) -> None:
-    """The name exists, and has no replica here. A chosen member gets one. Other offers end."""
+    """Handle the record of a database that has no replica here. If this node was chosen as a
+    member, it gets a replica. Otherwise, its offer is released."""
     state, own = turn.state, record.member(turn.me)
     chosen = record.generation.number == 1 and not record.fenced and bootstrap.invited(turn, record)
-    # Until it has synced, this store may be one that was put back, and has bootstrapped before.
+    # Until this node has synced, its store may be one that was restored from a backup, and has
+    # bootstrapped the database before.
     chosen = chosen and not state.syncing and record.phase != "quarantined"
     kept = None
     if lease := state.leases.get(record.creation.internal):
@@ -227,7 +234,8 @@ def on_failed(turn: Turn, _sender: Peer, message: CreateFailed) -> None:
 
 
 def on_dropped(turn: Turn, _sender: Peer, message: Dropped) -> None:
-    """This incarnation was dropped. From now on it is seen but absent (P20)."""
+    """Drop an incarnation and its local replica. From now on the incarnation counts as seen but
+    absent (P20)."""
     directory.drop(turn, message.incarnation)
     replica = turn.state.replicas.get(message.incarnation)
     if replica is not None:

@@ -16,8 +16,9 @@ from protocol.turn import Turn
 
 
 def on_drop(turn: Turn, order: DropDatabase) -> None:
-    """Members without a replica lose their say only in a quarantine, where nobody would rebuild
-    them."""
+    """Pass an operator's drop on, unless the request is too old. The order's ``without_data`` is
+    kept only for a quarantined database, whose members without a replica nobody would rebuild. In
+    any other drop those members still count."""
     record = turn.state.records.get(order.incarnation)
     if order.sent and turn.now - order.sent > limits.DROP_STALE:
         turn.answer(order.request, "busy", "it is not dropped: the request arrived too late")
@@ -35,8 +36,8 @@ def on_retire(turn: Turn, order: Retire) -> None:
 
 
 def _objection(turn: Turn, order: Retire) -> str:
-    """A node that runs and has replicas was most likely named by mistake. It may have the
-    only log with the last writes."""
+    """Return why the node should not be retired, or an empty string. A node that runs and has
+    replicas was most likely named by mistake, and it may have the only log with the last writes."""
     peer, count = order.peer, turn.state.catalog.per_node[order.peer]
     if order.force and count and not order.responds:
         return "it does not say which writes it has. Try again; if it is dead, leave out --force"

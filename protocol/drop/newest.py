@@ -13,7 +13,7 @@ K = TypeVar("K")
 
 
 def newest(ends: Mapping[K, Sequence[int]]) -> list[K]:
-    """The replicas with the most up-to-date log (Raft, section 5.4.1), in the given order.
+    """Return the replicas with the most up-to-date log (Raft, section 5.4.1), in the given order.
 
     ``ends`` has the (term, index) of each replica's last entry, or (0, 0) if it has no log. Such a
     replica is never the newest, so the result is empty if none has a log.

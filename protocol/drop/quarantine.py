@@ -19,7 +19,8 @@ from protocol.turn import Turn
 
 def enter(turn: Turn, replica: Replica) -> list[int]:
     """Stop all work on this replica, once. Returns the requests that waited for it."""
-    waiters, replica.waiters = replica.waiters, []  # they are sent to the winner
+    # The waiting requests will be sent to the database that wins the name.
+    waiters, replica.waiters = replica.waiters, []
     if not fire(turn, replica, "conflict"):
         replica.waiters = waiters
         return []
@@ -34,7 +35,8 @@ def enter(turn: Turn, replica: Replica) -> list[int]:
     chosen = directory.chosen(turn.state, replica.internal)
     here = turn.state.replicas.get(chosen.incarnation) if chosen is not None else None
     if here is not None and here.gate.open:
-        gates.open(turn, here)  # a worker uses the gate of a name that opened last
+        # Open the winner's gate again, because a worker uses the gate that opened last for a name.
+        gates.open(turn, here)
     turn.decide("quarantined", replica, replica.error, "P15", incarnation=replica.incarnation)
     return waiters
 

@@ -35,7 +35,8 @@ from protocol.wire.records import enough
 
 
 def on_read(turn: Turn, read: ReadSealed) -> None:
-    """A worker's client wants the newest rows. The worker always gets a prompt response."""
+    """Handle a worker's request to read the sealed copy. If its client wants the newest rows, a
+    round first proves that the copy is current. The worker always gets a prompt response."""
     replica = sealed.find(turn, read)
     if replica is not None:
         archive.note_use(turn, replica.incarnation)
@@ -79,8 +80,9 @@ def on_restore_checked(turn: Turn, checked: RestoreChecked) -> None:
 
 
 def _witness(turn: Turn, message: CurrentRequest) -> Replica | None:
-    """This replica, if its response may count. It may not if it could have forgotten a promise
-    (P61, P62), or knows newer members, and so may not be part of every majority."""
+    """Return this node's replica if its response may count, or else None. The response does not
+    count if the node could have forgotten a promise (P61, P62), or if it knows newer members, and
+    so may not be part of every majority."""
     replica = turn.state.replicas.get(message.incarnation)
     counts = (
         replica is not None
@@ -93,7 +95,8 @@ def _witness(turn: Turn, message: CurrentRequest) -> Replica | None:
 
 
 def _sleeps_on(replica: Replica | None, epoch: int) -> bool:
-    """Whether this member sleeps under the seal of that epoch, and has promised nothing since."""
+    """Return whether this member sleeps under the seal of that epoch, and has promised nothing
+    since."""
     return (
         replica is not None
         and replica.state == "hibernating"
@@ -119,8 +122,8 @@ def on_response(turn: Turn, sender: Peer, message: CurrentResponse) -> None:
 
 
 def on_timer(turn: Turn, replica: Replica) -> None:
-    """Too few members have responded. The clients take the normal path, which wakes the
-    database."""
+    """End a round in which too few members have responded. Its clients take the normal path, which
+    wakes the database."""
     sealed.end_current(turn, replica)
 
 
@@ -135,8 +138,9 @@ def _prove(turn: Turn, replica: Replica, work: CurrentRound) -> None:
 
 
 def on_visited(turn: Turn, visited: SealedReadServed) -> None:
-    """A write usually follows a read, so wake the database, but after a delay: the wake would
-    interrupt the reads, and a client that loads one page is done in a moment."""
+    """Schedule a wake after a read of the sealed copy, because a write usually follows a read. The
+    wake is delayed because it would interrupt the reads, and a client that loads one page is done
+    in a moment."""
     replica, after = turn.state.replicas.get(visited.incarnation), turn.state.config.wake_behind
     if replica is not None and after and replica.state == "hibernating":
         if not turn.state.timers.is_set("behind", replica.incarnation):
@@ -144,7 +148,8 @@ def on_visited(turn: Turn, visited: SealedReadServed) -> None:
 
 
 def on_behind(turn: Turn, replica: Replica) -> None:
-    """No client waits for this wake, so skip it if it would delay another start."""
+    """Wake the database in the background after a read. No client waits for this wake, so it is
+    skipped if it would delay another start."""
     if not admission.has_slack(turn):
         return
     turn.decide("woken behind a read", replica, "its clients have come back", "R39")

@@ -25,7 +25,8 @@ from protocol.wire.messages import Goal
 
 
 def on_timer(turn: Turn, _key: str) -> None:
-    """Take one replica from the queue at a time, since after a boot all are due at once."""
+    """Consider the next replica that is due for eviction. Only one is taken from the queue at a
+    time, because after a boot all are due at once."""
     queue = turn.state.evict_at
     first = next(iter(queue), None)
     if first is not None and queue[first] <= turn.now:
@@ -50,7 +51,8 @@ def _consider(turn: Turn, replica: Replica) -> None:
 
 
 def _at_rest(turn: Turn, replica: Replica) -> bool:
-    """Whether it sleeps, and neither a start nor a reconfiguration needs this member's files."""
+    """Return whether the replica sleeps, and neither a start nor a reconfiguration needs its
+    files."""
     return (
         replica.state == replica.record.phase == "hibernating"
         and not (replica.awake or replica.ended or replica.membership.lost != "")
@@ -59,7 +61,7 @@ def _at_rest(turn: Turn, replica: Replica) -> bool:
 
 
 def _unused(turn: Turn, replica: Replica) -> bool:
-    """Whether the origin is all that this member has of the generation."""
+    """Return whether the origin is all that this member has of the generation."""
     return _at_rest(turn, replica) and bootstrap.pending(replica)
 
 

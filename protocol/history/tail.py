@@ -26,7 +26,8 @@ def on_timer(turn: Turn, replica: Replica) -> None:
 
 def _settle(turn: Turn, replica: Replica) -> None:
     if not _can_wake(turn, replica):
-        archive.retry(turn, replica)  # meanwhile, other members may upload these writes
+        # Meanwhile, other members may upload these writes.
+        archive.retry(turn, replica)
     elif not admission.has_slack(turn) or admission.start_error(turn):
         turn.after("upload", replica.incarnation, limits.UPLOAD_BACKOFF)
     else:
