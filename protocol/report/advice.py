@@ -29,13 +29,15 @@ from protocol.wire.records import Record, enough
 from protocol.wire.versions import mismatch
 
 Severity = Literal["critical", "warning", "info"]
-"""Something is unavailable or lost; redundancy or capacity is reduced; nothing is at risk."""
+"""``critical`` means that something is unavailable or lost, ``warning`` that redundancy or capacity
+is reduced, and ``info`` that nothing is at risk."""
 
 
 @frozen
 class Finding:
     """One problem. ``kind`` names it for programs. ``summary`` is a sentence without its full stop,
-    and ``detail`` the sentences that follow. ``age``: for how long it has held (µs), if known."""
+    and ``detail`` holds the sentences that follow. ``age`` is how long the problem has lasted (µs),
+    if that is known."""
 
     severity: Severity
     kind: str
@@ -52,13 +54,14 @@ class Finding:
 _KINDS: Final = (
     *("replicas-lost", "version-mismatch", "node-down", "node-unhealthy"),
     *("under-replicated", "unresponsive"),
-    "",  # all others
+    "",  # This entry stands for all other kinds.
     "shared-zone",
 )
 
 
 def worst_first(findings: Iterable[Finding]) -> list[Finding]:
-    """By severity. Within one, what has failed comes first, and a mere risk last."""
+    """Sort findings by severity. Within one severity, what has failed comes first, and a mere risk
+    comes last."""
 
     def rank(finding: Finding) -> tuple[int, int]:
         kind = finding.kind if finding.kind in _KINDS else ""
@@ -68,7 +71,7 @@ def worst_first(findings: Iterable[Finding]) -> list[Finding]:
 
 
 def roughly(span: int) -> str:
-    """A duration in microseconds, rounded for people."""
+    """Format a duration in microseconds as a rounded text for people."""
     seconds = max(1, round(span / limits.SECOND))
     if seconds < 120:
         return f"{seconds} s"
@@ -92,7 +95,7 @@ def _have(count: int) -> str:
 
 
 def of_node(turn: Turn) -> list[Finding]:
-    """All that this node knows to be wrong, worst first."""
+    """Return all that this node knows to be wrong, worst first."""
     state = turn.state
     down = [
         peer for peer in state.known if not is_live(turn, peer) or maintenance.expected(turn, peer)
@@ -106,7 +109,8 @@ def of_node(turn: Turn) -> list[Finding]:
 
 
 def _lost(state: NodeState) -> Iterator[Finding]:
-    """Databases that only a recovery can bring back. A restored cluster runs it by itself."""
+    """Report the databases that only a recovery can bring back. A restored cluster runs that
+    recovery by itself."""
     lost = [group for group in state.catalog.groups() if quorum_lost(state, group.example)]
     if count := size_of(group for group in lost if not group.example.members):
         summary = f"The cluster is being restored: {_have(count)} no replicas yet"
@@ -126,7 +130,8 @@ def _lost(state: NodeState) -> Iterator[Finding]:
 
 
 def _replication(turn: Turn, down: list[Peer]) -> Iterator[Finding]:
-    """Each node that is down, with the databases that miss it; then the others that are short."""
+    """Report each node that is down, with the databases that have a replica there. Then report the
+    other databases that have too few replicas."""
     state = turn.state
     groups = state.catalog.groups("active", "hibernating")
     groups = [group for group in groups if not quorum_lost(state, group.example)]
@@ -161,7 +166,8 @@ def _up(state: NodeState, down: list[Peer], record: Record) -> list[Peer]:
 def _shortfall(
     turn: Turn, down: list[Peer], groups: list[Group], peer: Peer
 ) -> tuple[Severity, str]:
-    """How many replicas these databases have, and what happens next (R44)."""
+    """Return a severity, and a text that says how many replicas these databases have and what
+    happens next (R44)."""
     counts = Counter[tuple[bool, int, int]]()
     for group in groups:
         up = _up(turn.state, down, group.example)
@@ -203,7 +209,8 @@ _REMEDIES: Final = {
 
 
 def _unhealthy(turn: Turn) -> Iterator[Finding]:
-    """Each node that is up but cannot host replicas, and what happens to those it has (P78)."""
+    """Report each node that is up but cannot host replicas, and what happens to the replicas that
+    it has (P78)."""
     state = turn.state
     for peer in state.known:
         if (condition := health.condition(turn, peer)) is None:
@@ -252,7 +259,7 @@ def _replacement(turn: Turn, peer: Peer, groups: list[Group]) -> str:
 
 
 def _blocked(turn: Turn) -> Iterator[Finding]:
-    """Links that Raft cannot use, although neither of their nodes is to blame alone."""
+    """Report the links that Raft cannot use, although neither of their nodes is to blame alone."""
     nodes = health.healthy(turn, turn.state.known)
     for peer in nodes:
         if others := ", ".join(other for other in nodes if other in health.blocked(turn, peer)):
@@ -296,7 +303,8 @@ def _membership(turn: Turn, down: list[Peer]) -> Iterator[Finding]:
 
 
 def _syncing(turn: Turn, down: list[Peer]) -> Iterator[Finding]:
-    """This node is syncing, or so many others that the rest is no majority."""
+    """Report if this node is syncing, or if so many other nodes are syncing that the rest is no
+    majority."""
     state = turn.state
     live = [peer for peer in state.known if peer not in down and peer != turn.me]
     others = [peer for peer in live if state.peers[peer].syncing]
@@ -324,7 +332,7 @@ def _syncing(turn: Turn, down: list[Peer]) -> Iterator[Finding]:
 
 
 def _versions(turn: Turn) -> Iterator[Finding]:
-    """Nodes whose release does not fit, and what an upgrade waits for (P75)."""
+    """Report the nodes whose release does not fit, and what an upgrade waits for (P75)."""
     state, own = turn.state, turn.state.versions
     for peer, refused in state.refused.items():
         recent = turn.now - refused.at < limits.MISMATCH_SHOWN
@@ -352,7 +360,8 @@ def _versions(turn: Turn) -> Iterator[Finding]:
 
 
 def _zones(turn: Turn) -> Iterator[Finding]:
-    """A member that is leaving does not count, since its successor may be in the same zone."""
+    """Report the databases that have several replicas in one zone. A member that is leaving does
+    not count, since its successor may be in the same zone."""
     state = turn.state
     staying = {peer for peer in state.known if not observe.leaves(turn, peer)}
     shared: list[tuple[Group, list[str]]] = []
@@ -373,7 +382,7 @@ def _zones(turn: Turn) -> Iterator[Finding]:
 
 
 def quarantined(record: Record) -> Finding:
-    """The database that lost its name to another one (P15)."""
+    """Return the finding for a database that has lost its name to another one (P15)."""
     name, incarnation = _name(record), record.incarnation
     detail = (
         f"Nobody serves, changes or deletes it. Its data is in <data_dir>/"
@@ -390,12 +399,14 @@ def quarantined(record: Record) -> Finding:
 
 
 def local(state: NodeState, now: int) -> list[Finding]:
-    """What is wrong with this node's own replicas and capacity."""
+    """Return what is wrong with this node's own replicas and capacity."""
     turn = Turn(state, now)
-    keys = state.awake | state.troubled | state.vanished  # all others hibernate, and are healthy
+    # All other replicas hibernate, and are healthy.
+    keys = state.awake | state.troubled | state.vanished
     replicas = sorted((state.replicas[key] for key in keys), key=lambda replica: replica.internal)
     found = [*_incomplete(turn), *_lost_promises(turn), *_capacity(turn, replicas)]
-    for check in (_outnumbered, _damaged):  # one example shows the way out
+    # One example of each kind is enough to show the remedy.
+    for check in (_outnumbered, _damaged):
         found += [finding for replica in replicas if (finding := check(turn, replica))][:1]
     found += [_diverged(replica) for replica in replicas if replica.sleep.conflict]
     return [*found, *_put_back(state), *_errors(replicas), *_orphaned(state)]
@@ -413,7 +424,7 @@ def _put_back(state: NodeState) -> Iterator[Finding]:
 
 
 def lacking(state: NodeState) -> set[str]:
-    """The databases of which this node is a member without a complete replica."""
+    """Return the databases of which this node is a member without a complete replica."""
     return state.incomplete | state.vanished | state.unreplicated.keys()
 
 
@@ -439,15 +450,16 @@ def _incomplete(turn: Turn) -> Iterator[Finding]:
         if group.example.only(turn.me) and not state.syncing
         for key in sorted(group.records.keys() - state.replicas.keys())
     ]
-    if alone:  # no other member could rebuild it
+    if alone:
+        # No other member could rebuild these databases.
         summary = f"This node has lost its store, and is the only member of {len(alone)} databases"
         then = f"They are unavailable until: torpor recover {_name(alone[0])}"
         yield Finding("critical", "store-lost", summary, then, databases=len(alone))
 
 
 def _lost_promises(turn: Turn) -> Iterator[Finding]:
-    """Databases for which this node will never learn what it had promised (P62). A live
-    member that could report it does so at once."""
+    """Report the databases for which this node will never learn what it had promised (P62). A live
+    member that could report the promises would have done so at once."""
     state, stuck, fellows = turn.state, list[Record](), set[Peer]()
     for incarnation, reported in sorted(state.forgotten.items()):
         replica = state.replicas.get(incarnation)
@@ -481,7 +493,8 @@ def _capacity(turn: Turn, replicas: list[Replica]) -> Iterator[Finding]:
         yield Finding("info", "max-databases", summary, "Idle databases hibernate early.")
     live = epochs.live(turn, state.known)
     nodes = {peer for peer in live if not maintenance.is_decommissioning(turn, peer)}
-    rejected = [  # by all nodes, so not once another one has joined
+    # All nodes have rejected these replicas. That no longer holds once another node has joined.
+    rejected = [
         replica
         for replica in replicas
         if turn.now < (offers := replica.membership.offers).until
@@ -512,7 +525,7 @@ def _capacity(turn: Turn, replicas: list[Replica]) -> Iterator[Finding]:
 
 
 def _outnumbered(turn: Turn, replica: Replica) -> Finding | None:
-    """Most members have reported that they have no replica."""
+    """Report a database for which most members have said that they have no replica."""
     since, record = turn.now - 2 * limits.REBUILD_REPEAT_MAX, replica.record
     requesting = {peer for peer, at in replica.membership.requested_at.items() if at > since}
     without = tuple((replica.membership.absent | requesting) - {turn.me})
@@ -526,7 +539,8 @@ def _outnumbered(turn: Turn, replica: Replica) -> Finding | None:
 
 
 def _damaged(turn: Turn, replica: Replica) -> Finding | None:
-    """With one or two members no replica is given up automatically: no quorum is left."""
+    """Report a damaged or missing replica of a database with one or two members. Such a replica is
+    not given up automatically, because no quorum would be left."""
     record, name = replica.record, _name(replica.record)
     crashes = (
         "crashed: " in replica.error and replica.process.failures > 1 and len(record.joined) <= 2
@@ -558,7 +572,7 @@ def _diverged(replica: Replica) -> Finding:
 
 
 def _moved(turn: Turn) -> Iterator[Finding]:
-    """Databases whose records still have a member's earlier address (P79)."""
+    """Report the databases whose records still have a member's earlier address (P79)."""
     for peer in turn.state.known:
         groups = turn.state.catalog.groups("active", "hibernating")
         if count := size_of(
@@ -570,9 +584,10 @@ def _moved(turn: Turn) -> Iterator[Finding]:
 
 
 def error_of(replica: Replica) -> str:
-    """The replica's last error, if it still describes the present. A hibernating replica does not
-    try again by itself, so only a failure of its own rqlited stays until its next wake. Other
-    causes, such as load or a node that is down, have findings of their own while they last."""
+    """Return the replica's last error, if it still describes the present. A hibernating replica
+    does not try again by itself, so only a failure of its own rqlited is shown until its next wake.
+    Other causes, such as load or a node that is down, have findings of their own while they
+    last."""
     transient = replica.problem != "instance-failed" and not replica.membership.lost
     return "" if replica.state == "hibernating" and transient else replica.error
 
@@ -588,7 +603,8 @@ def _errors(replicas: list[Replica]) -> Iterator[Finding]:
 
 
 def _orphaned(state: NodeState) -> Iterator[Finding]:
-    """Data of a database that no node knows. Only a person can say if it is needed."""
+    """Report the data of databases that no node knows. Only a person can decide whether it is
+    needed."""
     if unknown := [] if state.syncing else orphans.unknown(state):
         incarnation = min(unknown)
         internal = state.orphans[incarnation].internal

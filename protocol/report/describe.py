@@ -29,17 +29,17 @@ GUIDE_NAMES = {
     "DATABASE_WAKEUP_REQUEST": "WakeIntent",
     "NODE_REPLACEMENT_NEEDED": "ReplacementNeeded",
 }
-"""The names of messages in the requirements (R40, R43, R44) → their classes."""
+"""The class for each name that the requirements give to a message (R40, R43, R44)."""
 
 
 def _about(function: Any) -> str:
-    """The first paragraph of its docstring, or its name when it has none."""
+    """Return the first paragraph of a function's docstring, or its name if it has no docstring."""
     text = inspect.getdoc(function)
     return " ".join(text.split("\n\n")[0].split()) if text else function.__name__.replace("_", " ")
 
 
 def _wrapped(text: str, indent: str = "") -> str:
-    """Lines of at most 100 columns."""
+    """Wrap a text into lines of at most 100 columns."""
     return textwrap.fill(
         text, 100, subsequent_indent=indent, break_long_words=False, break_on_hyphens=False
     )
@@ -65,7 +65,8 @@ def _chart(chart: Chart) -> Iterator[str]:
 
 
 def lifecycle() -> str:
-    """The page of the state machines: their diagrams, and the lifecycle's guards and actions."""
+    """Return the page of the state machines: their diagrams, and the lifecycle's guards and
+    actions."""
     rows = [
         transition
         for transition in LIFECYCLE.transitions
@@ -97,7 +98,8 @@ def lifecycle() -> str:
 
 
 def messages() -> str:
-    """``specs/reference/messages.md``: every message with its fields, in wire order."""
+    """Return the text of ``specs/reference/messages.md``, which lists every message with its fields
+    in wire order."""
     lines = [
         f"<!-- {NOTICE} -->",
         "# Messages",
@@ -140,7 +142,8 @@ def _spelled(hint: Any) -> str:
 
 
 def _rule(name: str) -> str:
-    """A CDDL rule name: ``SleepVote`` → ``sleep-vote``."""
+    """Turn a class name into a CDDL rule name. For example, ``SleepVote`` becomes
+    ``sleep-vote``."""
     return "".join(f"-{letter.lower()}" if letter.isupper() else letter for letter in name).lstrip(
         "-"
     )
@@ -183,7 +186,8 @@ def _cddl_rules() -> Iterator[str]:
 
 
 def cddl() -> str:
-    """``specs/reference/messages.cddl``: the wire format, for checking other implementations."""
+    """Return the text of ``specs/reference/messages.cddl``, which defines the wire format so that
+    other implementations can be checked."""
     return "\n".join(
         [
             f"; {NOTICE}",

@@ -23,11 +23,12 @@ from protocol.wire.records import ApiKey, Member, Record, Scope, Seal, enough
 
 @frozen
 class PeerStatus:
-    """One known node. ``last_seen``: µs since its last heartbeat, or None if this process has had
-    none. ``databases``: of how many it is a member. ``maintenance``: µs left of its planned
-    stop. ``version`` and ``protocols``: its release, and the oldest and newest protocol version
-    that it speaks; empty if unknown. ``unhealthy``: the kind of condition that keeps it from
-    hosting replicas, or empty."""
+    """The status of one known node. ``last_seen`` is the time since its last heartbeat (µs), or
+    None if this process has had none. ``databases`` is the number of databases of which it is a
+    member. ``maintenance`` is the time left of its planned stop (µs). ``version`` is its release,
+    and ``protocols`` the oldest and the newest protocol version that it speaks; both are empty if
+    unknown. ``unhealthy`` is the kind of condition that keeps it from hosting replicas, or
+    empty."""
 
     peer: Peer
     me: bool
@@ -47,9 +48,10 @@ class PeerStatus:
 
 @frozen
 class NodeView:
-    """One node. ``awake``: the databases that count against ``max_databases``. ``lacking``:
-    its missing or incomplete replicas. ``advice``: what is wrong, and what to do (R61).
-    ``protocol``: the active protocol version, or 0 if it has not learned it yet."""
+    """The status of this node. ``awake`` is the number of databases that count against
+    ``max_databases``, and ``lacking`` the number of its missing or incomplete replicas. ``advice``
+    says what is wrong, and what to do (R61). ``protocol`` is the active protocol version, or 0 if
+    the node has not learned it yet."""
 
     peer: Peer
     cluster: str
@@ -98,7 +100,8 @@ class DatabaseView:
 
 @frozen
 class KeyView:
-    """One API key. ``expires``: Unix seconds, 0 for never. ``store``: where it was created."""
+    """One API key. ``expires`` is in Unix seconds, and 0 means never. ``store`` is the store of the
+    node that created the key."""
 
     id: str
     name: str
@@ -111,8 +114,8 @@ class KeyView:
 
 
 def keys(state: NodeState) -> tuple[KeyView, ...]:
-    """All API keys of the directory, sorted by application, name and id. Keys in a node's settings
-    are not among them: they belong to that node alone."""
+    """Return all API keys of the directory, sorted by application, name and id. Keys in a node's
+    settings are not among them, because they belong to that node alone."""
     views = [_key(key) for key in state.keys.values()]
     return tuple(sorted(views, key=lambda view: (view.app, view.name, view.id)))
 
@@ -171,8 +174,8 @@ def _peer(turn: Turn, peer: Peer, databases: int) -> PeerStatus:
 
 
 def scarce(state: NodeState, now: int) -> frozenset[str]:
-    """The databases without a live quorum. Replicas set aside may be all that is left of them,
-    so it is not deleted yet."""
+    """Return the incarnations of the databases without a live quorum. Replicas that were set aside
+    may be all that is left of these databases, so such replicas are not deleted yet."""
     turn = Turn(state, now)
     without = (
         group.records
@@ -183,7 +186,8 @@ def scarce(state: NodeState, now: int) -> frozenset[str]:
 
 
 def replicated_elsewhere(state: NodeState, now: int, incarnation: str) -> bool:
-    """Whether other nodes have all the replicas that this database should have, and are healthy."""
+    """Return whether other nodes have all the replicas that this database should have, and are
+    healthy."""
     record = state.records.get(incarnation)
     if record is None or state.config.peer in record.peers or record.phase == "quarantined":
         return False
@@ -194,14 +198,15 @@ def replicated_elsewhere(state: NodeState, now: int, incarnation: str) -> bool:
 
 
 def replicas(state: NodeState) -> tuple[DatabaseView, ...]:
-    """The databases with a replica on this node, sorted by internal name."""
+    """Return the databases with a replica on this node, sorted by internal name."""
     views = [_database(replica.record, replica) for replica in state.replicas.values()]
     return tuple(sorted(views, key=lambda view: view.internal))
 
 
 def page(state: NodeState, prefix: str, cursor: str, limit: int) -> tuple[list[Record], str]:
-    """The records of the first ``limit`` names ``app/name`` that begin with ``prefix`` and come
-    after ``cursor``, in that order. Also returns the next page's cursor, or "" after the last."""
+    """Return the records of the first ``limit`` names ``app/name`` that begin with ``prefix`` and
+    come after ``cursor``, in that order. Also returns the next page's cursor, or "" after the
+    last."""
     labels, more = state.catalog.names.page(prefix, cursor, limit)
     records: list[Record] = []
     for label in labels:
@@ -213,14 +218,14 @@ def page(state: NodeState, prefix: str, cursor: str, limit: int) -> tuple[list[R
 def names(
     state: NodeState, app: str, prefix: str = "", cursor: str = "", limit: int = limits.BOUNDLESS
 ) -> tuple[tuple[str, ...], str]:
-    """A :func:`page` of one application's names, without ``app/`` (R35)."""
+    """Return a :func:`page` of one application's names, without ``app/`` (R35)."""
     records, after = page(state, f"{app}/{prefix}", f"{app}/{cursor}", limit)
     created = dict.fromkeys(record.creation.name for record in records)
     return tuple(created), after.removeprefix(f"{app}/")
 
 
 def directory(state: NodeState, records: Iterable[Record]) -> tuple[DatabaseView, ...]:
-    """The databases of these records, sorted by name."""
+    """Return the databases of these records, sorted by name."""
     views = [_database(record, state.replicas.get(record.incarnation)) for record in records]
     return tuple(sorted(views, key=lambda view: (f"{view.app}/{view.name}", view.incarnation)))
 
