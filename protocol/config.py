@@ -12,8 +12,9 @@ from protocol.wire.versions import NEWEST, OLDEST
 
 @frozen
 class Config:
-    """Fixed for the life of a process. Times are in µs. Raises ValueError if ``replication_factor``
-    is out of range, or ``known`` omits ``peer``."""
+    """The engine's settings, which are fixed for the life of a process. Times are in µs. The
+    constructor raises ValueError if ``replication_factor`` is out of range, or ``known`` omits
+    ``peer``."""
 
     peer: Peer
     """This node's own id."""
@@ -29,25 +30,29 @@ class Config:
     """The time between two heartbeats (R45)."""
     replication_factor: int = 3
     hibernation_timeout: int = 60 * limits.SECOND
-    """0 means that databases never sleep (R4)."""
+    """The idle time after which a database hibernates. 0 means that databases never sleep (R4)."""
     max_databases: int = 100
     starts: int = 4
     """How many databases may start concurrently."""
     replace_after: int = 0
-    """A member is replaced once its node has been down this long (R44). 0: only when retired."""
+    """A member is replaced once its node has been down this long (R44). If this is 0, a member is
+    replaced only when its node is retired."""
     rebalance_after: int = 0
-    """Replicas move to emptier nodes once the cluster has been healthy this long. 0: never."""
+    """Replicas move to emptier nodes once the cluster has been healthy this long. If this is 0,
+    they never do."""
     maintenance: int = 0
     """How long the others wait for this node after a planned stop (R68)."""
     wake_behind: int = 0
-    """The delay from a read of the sealed copy to a background wake. 0: no wake (R39)."""
+    """The delay from a read of the sealed copy to a background wake. If this is 0, a read causes no
+    wake (R39)."""
     stop_timeout: int = 5 * limits.SECOND
     """The time from SIGTERM to SIGKILL."""
     wake_deadline: int = limits.WAKE_DEADLINE
     leader_lease: int = 400 * limits.MILLISECOND
     """A Raft leader steps down when it has not reached a majority for this long."""
     addresses: tuple[str, ...] = ()
-    """How others reach this node. Its heartbeats carry this, ``gateway`` and ``fingerprint``."""
+    """The addresses at which other nodes reach this one. Its heartbeats carry them, together with
+    ``gateway`` and ``fingerprint``."""
     gateway: str = ""
     fingerprint: bytes = b""
     zone: str = ""
@@ -55,16 +60,19 @@ class Config:
     room_deadline: int = limits.ROOM_DEADLINE
     """How long a request waits for a slot of ``max_databases``."""
     bucket: str = ""
-    """Names the bucket to which histories are uploaded. Empty: there is none."""
+    """The name of the bucket to which histories are uploaded. It is empty if there is no bucket."""
     evict_after: int = 0
-    """How long a database sleeps before only the bucket keeps its files (H7). 0: for ever."""
+    """How long a database sleeps before only the bucket keeps its files (H7). If this is 0,
+    databases are never evicted."""
     release: str = ""
-    """The version of Torpor, for people."""
+    """The version of Torpor, as it is shown to people."""
     protocols: tuple[int, int] = (OLDEST, NEWEST)
-    """The oldest and newest protocol version that it speaks. Only the simulator sets others."""
+    """The oldest and the newest protocol version that this node speaks. Only the simulator sets
+    other values than the default."""
 
     def sleeps_after(self, record: Record) -> int:
-        """The idle time of this database before it hibernates (µs); 0 means never."""
+        """Return the idle time of this database before it hibernates (µs). 0 means that it never
+        hibernates."""
         wanted = record.preference.sleep_after
         return self.hibernation_timeout if wanted < 0 else wanted
 

@@ -56,18 +56,20 @@ class DatabaseName:
 
     @property
     def internal(self) -> str:
-        """Unique for each pair. It is also the name of the data directory (R50)."""
+        """The internal name, which is unique for each pair of application and name. It is also the
+        name of the data directory (R50)."""
         return f"{self.app.replace('_', '__')}_{self.name}"
 
     @staticmethod
     @lru_cache(maxsize=limits.NAMES_CACHED)
     def internal_of(app: str, name: str) -> str:
-        """:attr:`internal`, cached. Raises :class:`InvalidName`."""
+        """Return :attr:`internal` for this pair, from a cache. Raises :class:`InvalidName`."""
         return DatabaseName(app, name).internal
 
     @classmethod
     def of_internal(cls, internal: str) -> DatabaseName:
-        """The inverse of :attr:`internal`. Raises :class:`InvalidName`."""
+        """Parse an internal name. This is the inverse of :attr:`internal`. Raises
+        :class:`InvalidName`."""
         match = _INTERNAL.fullmatch(internal)
         if match is None:
             raise InvalidName(f"{internal[:64]!r} is no internal database name")
@@ -82,25 +84,27 @@ class Dot(NamedTuple):
 
 
 def incarnation_id(dot: Dot, nonce: str) -> str:
-    """The text of an incarnation, ``<store>-<n>-<nonce>`` (P14). Two nonces on one dot mean two
-    incarnations."""
+    """Return the id of an incarnation, ``<store>-<n>-<nonce>`` (P14). Two ids with the same dot and
+    different nonces are different incarnations."""
     return f"{dot.store}-{dot.n}-{nonce}"
 
 
 def dot_of(incarnation: str) -> Dot:
-    """The dot in an incarnation's text. Raises ValueError when the text is no incarnation."""
+    """Return the dot in an incarnation's id. Raises ValueError if the text is not such an id."""
     store, n, _nonce = incarnation.split("-")
     return Dot(store, int(n))
 
 
 def node_id(peer: Peer, incarnation: str, generation: int, join: int) -> str:
-    """A member's Raft server id. A member that lost its data gets a new ``join`` stamp, so it never
-    returns with its old vote (P54). The id omits the address: a new one is not a new identity."""
+    """Return a member's Raft server id. A member that has lost its data gets a new ``join`` stamp,
+    so it never returns with its old vote (P54). The id omits the address, because a member that
+    gets a new address keeps its identity."""
     return f"{peer}.{incarnation}.{generation}.{join}"
 
 
 def derived(seed: bytes, *parts: object, size: int = 8) -> str:
-    """``size`` bytes in hex, derived from input entropy: the engine has no random source."""
+    """Derive ``size`` bytes from ``seed`` and ``parts``, and return them in hex. The seed is
+    entropy from an input, because the engine has no random source."""
     text = "\x1f".join(str(part) for part in parts).encode()
     return hashlib.blake2b(text, key=seed[:64], digest_size=size).hexdigest()
 

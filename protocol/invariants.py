@@ -15,7 +15,7 @@ from protocol.state.replica import Replica
 
 
 def violations(state: NodeState) -> Iterator[str]:
-    """One sentence for each violation, with the number of the invariant."""
+    """Yield one sentence for each violation, with the number of the invariant."""
     for replica in state.replicas.values():
         for invariant in _of_replica(state, replica):
             yield f"{replica.internal} ({replica.state}): {invariant}"
@@ -48,7 +48,8 @@ def violations(state: NodeState) -> Iterator[str]:
 
 
 def of_database(state: NodeState, incarnation: str) -> Iterator[str]:
-    """The same for one database. The simulator checks it after each step that concerns it."""
+    """Yield the violations of one database. The simulator checks a database after each step that
+    concerns it."""
     replica = state.replicas.get(incarnation)
     if replica is not None:
         for invariant in _of_replica(state, replica):
@@ -56,8 +57,8 @@ def of_database(state: NodeState, incarnation: str) -> Iterator[str]:
 
 
 def _reads_retained_copy(replica: Replica) -> bool:
-    """Whether its readers were admitted after the start began, so that they do not read the file
-    that rqlited has open. They are closed once it is ready."""
+    """Return whether the replica's readers were admitted after the start began, so that they do not
+    read the file that rqlited has open. Such readers are closed once rqlited is ready."""
     if replica.gate.readers.closing:
         return replica.process.state != "starting"
     return replica.process.state in ("starting", "stopping")

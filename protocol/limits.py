@@ -11,13 +11,15 @@ from typing import Final
 MILLISECOND: Final = 1_000
 SECOND: Final = 1_000_000
 
-# Sizes.
+# These constants limit sizes and counts.
 NAME_LENGTH: Final = 63
-"""Characters in an application's or a database's name. Keeps paths below NAME_MAX (255)."""
+"""The maximum number of characters in an application's or a database's name. It keeps the
+components of paths below NAME_MAX (255)."""
 NAMES_CACHED: Final = 10_000
-"""Internal names that are cached instead of validated again."""
+"""How many internal names are cached, so that they need not be validated again."""
 MEMBERS: Final = 9
-"""Members in the record of one database. More voters would only slow Raft down."""
+"""The maximum number of members in the record of one database. More voters would only slow Raft
+down."""
 REPLICA_COUNTS: Final = (1, 3, 5)
 """The numbers of replicas that users can choose. The engine runs any number up to ``MEMBERS``: a
 resize passes through the even ones, and earlier versions offered them."""
@@ -28,34 +30,37 @@ WHY_REPLICA_COUNTS: Final = (
 MISMATCH_SHOWN: Final = 600 * SECOND
 """How long the status names a node that could not join because of its version (P75)."""
 KNOWN_NODES: Final = 250
-"""Nodes that one cluster counts."""
+"""The maximum number of nodes in one cluster."""
 RETIRED: Final = 250
-"""Nodes that operators may retire in a cluster's life. Every heartbeat names them all."""
+"""How many nodes operators may retire in a cluster's life. The number is limited because every
+heartbeat names them all."""
 KEYS: Final = 10_000
-"""API keys in a cluster's life. Revoked and expired ones are kept, so that none comes back.
-Partitioned nodes may together create a few more."""
+"""How many API keys may be created in a cluster's life. Revoked and expired keys are kept, so that
+none comes back. Partitioned nodes may together create a few more."""
 QUOTAS: Final = 30_000
-"""Limits of applications that a cluster may ever have. Like keys, none is forgotten."""
+"""How many limits of applications a cluster may ever have. Like keys, they are never forgotten."""
 KEY_NAME: Final = 63
-"""Characters in the name that an operator gives to a key."""
+"""The maximum number of characters in the name that an operator gives to a key."""
 BOOKMARKS: Final = 16
-"""Bookmarks of one database."""
+"""The maximum number of bookmarks of one database."""
 BOOKMARK_NAME: Final = 40
-"""Characters in the name of a bookmark."""
+"""The maximum number of characters in the name of a bookmark."""
 KEYS_PAGE: Final = 100
-"""Keys in one message, or sent to a gateway worker at once."""
+"""How many keys are sent in one message, or to a gateway worker at once."""
 PEER_BYTES: Final = 56
-"""A peer id on the wire: 52 characters and its length."""
+"""The size of a peer id on the wire, which has 52 characters and their length."""
 WAITERS: Final = 10_000
-"""Requests that may wait for one sleeping database. A worker sends one for all its queries."""
+"""How many requests may wait for one sleeping database. A worker sends one request for all its
+queries."""
 MESSAGE_BYTES: Final = 60_000
-"""The size of an encoded message: below 64 KiB, which gossip carries well."""
+"""The maximum size of an encoded message. It is below 64 KiB, which gossip carries well."""
 DETAIL: Final = 500
-"""Characters of a cause or reason that is sent or shown."""
+"""The maximum number of characters of a cause or reason that is sent or shown."""
 DECISIONS_KEPT: Final = 20
-"""The last decisions that are kept for each database, to answer *why*."""
+"""How many of the last decisions are kept for each database, so that an operator can see why they
+were made."""
 
-# Creation (R40: under 10 s).
+# These constants concern creation, which must take under 10 s (R40), and repairs.
 OFFER_WINDOW: Final = 2 * SECOND
 OFFER_GRACE: Final = 50 * MILLISECOND
 ABSENT_GRACE: Final = 500 * MILLISECOND
@@ -70,7 +75,8 @@ SLEEPER_REPAIRS: Final = 8
 """How many hibernating databases one node repairs concurrently."""
 REBALANCE_GAP: Final = 2
 REBALANCE_PERCENT: Final = 10
-"""Two nodes' replica counts may differ by so many, or by this share of the higher one."""
+"""The replica counts of two nodes may differ by ``REBALANCE_GAP``, or by this percentage of the
+higher count, before replicas are moved."""
 REPAIR_PACE: Final = 200 * MILLISECOND
 """The time between two removals of members from one awake database."""
 REPAIR_REPEAT: Final = 10 * SECOND
@@ -82,22 +88,24 @@ OFFERED_SPACE: Final = 12 * SECOND
 """How long a node keeps the disk space that it has offered for a replica, unless it is chosen."""
 STORE_CREATION_WINDOW: Final = 2 * SECOND
 CREATION_DEADLINE: Final = 9 * SECOND
-"""From the coordinator's first answer to the first record, without the time to fetch an origin."""
+"""The time allowed from the coordinator's first answer to the first record. It does not include the
+time to fetch an origin."""
 INQUIRIES: Final = 64
-"""Concurrent lookups of unknown names for one application (R23)."""
+"""How many lookups of unknown names may run concurrently for one application (R23)."""
 INQUIRY_AGAIN: Final = 500 * MILLISECOND
 """The interval at which an unanswered lookup is resent."""
 REVOCATIONS: Final = 64
-"""Concurrent revocations of tokens for one application (P24)."""
+"""How many revocations of tokens may run concurrently for one application (P24)."""
 REVOCATION_REPEAT: Final = 250 * MILLISECOND
 REVOCATION_WINDOW: Final = 3 * SECOND
 """How long each of a revocation's phases waits for responses."""
 REQUEST_DEADLINE: Final = 10 * SECOND
 """How long the clients of a creation wait."""
 OFFER_LEASE: Final = 15 * SECOND
-"""A reservation ends after this if no record has reached it."""
+"""The slot that an offer has reserved is released after this time, if no record has arrived."""
 CREATION_ATTEMPTS: Final = 3
-"""Attempts for an operator's creation, while higher attempts hold the name (P10)."""
+"""How many attempts are made for an operator's creation while higher attempts hold the name
+(P10)."""
 CREATION_RETRY: Final = 500 * MILLISECOND
 """The delay, after the others have responded, before syncing nodes get the request again (P10)."""
 REPROBE: Final = 50 * MILLISECOND
@@ -108,92 +116,98 @@ repeats its request to fetch the origin."""
 ORIGIN_DEADLINE: Final = 3600 * SECOND
 """How long the members of a new database may take to fetch its origin."""
 ORIGIN_RETRY: Final = 60 * SECOND
-"""A member that has failed to fetch the origin of its generation tries again after this."""
+"""A member that has failed to fetch the origin of its generation tries again after this time."""
 COORDINATOR_TIMEOUT: Final = 3 * SECOND
-"""A requester that has received no record by then tries the next coordinator."""
+"""A requester that has received no record within this time tries the next coordinator."""
 
-# Heartbeats and directories.
+# These constants concern heartbeats and the syncing of directories.
 HEALTH_MISSES: Final = 3
 """After this many missed heartbeats a node is down (R44, R45)."""
 PROBATION: Final = 6
-"""For so many heartbeats after its recovery, no replica moves to a node."""
+"""After a node has recovered, no replica moves to it for this many heartbeat intervals."""
 HEADROOM: Final = 10
-"""A node takes a copy only if one in so many of the bytes that it stores stays free for growth, on
-top of the reserve. Otherwise the replicas of one full disk would fill the next."""
+"""A node takes a copy only if its stored bytes, divided by this number, stay free for growth, on
+top of the reserve. Otherwise the replicas of one full disk would fill the next disk."""
 TRAIL: Final = 16
-"""Earlier processes that a store remembers. A peer that missed more compares only the counts."""
+"""How many earlier processes a store remembers. A peer that has missed more processes compares only
+the counts of promises."""
 LOST_PROMISES_BATCH: Final = 500
-"""Incarnations in one request for lost promises."""
+"""The maximum number of incarnations in one request for lost promises."""
 BUCKETS: Final = 256
-"""Leaves of the digest tree. They are compared only if the roots differ."""
+"""The number of leaves of the digest tree. The leaves are compared only if the roots differ."""
 SYNC_PAGE: Final = 500
-"""Records listed in one page of anti-entropy."""
+"""How many records are listed in one page of anti-entropy."""
 SYNC_BATCH: Final = 6
-"""Records in one request. The response fits one message, whatever their names and members."""
+"""How many records one request names. With this number the response fits into one message, whatever
+the records' names and members are."""
 NAMES_PAGE: Final = 10
-"""Promises of names in one message."""
+"""How many promises of names are sent in one message."""
 SYNC_ROUND: Final = 500
-"""Records, and promises of names, in one round of anti-entropy."""
+"""How many records, and how many promises of names, one round of anti-entropy covers."""
 SYNC_TIMEOUT: Final = 5 * SECOND
 
-# Epochs.
+# These constants concern epochs.
 PROMISE_WINDOW: Final = 2 * SECOND
 PROMISE_DOUBLES: Final = 2
-"""How often this time may double."""
+"""How often ``PROMISE_WINDOW`` may double."""
 
-# Elections.
+# These constants concern Raft's elections.
 PRE_VOTE_WINDOW: Final = 300 * MILLISECOND
-"""How long a member supports one candidate. The election itself has to fit in too."""
+"""How long a member supports one candidate. The election itself has to fit into this time too."""
 PRE_VOTE_ROUNDS: Final = 4
-"""Pre-votes by a member without a leader. By then Raft's timer has made it a candidate, and a
-candidate ignores ``TimeoutNow``."""
+"""How many pre-votes a member without a leader holds. After that many, Raft's timer has made the
+member a candidate, and a candidate ignores ``TimeoutNow``."""
 
-# Reads of sleeping databases.
+# This constant concerns reads of sleeping databases.
 CURRENT_TIMEOUT: Final = 500 * MILLISECOND
 """How long a current read waits for the members before it wakes the database (P35). They usually
 respond within 2 ms. If not, the nodes are busy, and a wake would take much longer."""
 
-# Sleep.
+# These constants concern hibernation, drops and reconfigurations.
 DRAIN_WINDOW: Final = 10 * SECOND
 VOTE_WINDOW: Final = DRAIN_WINDOW + 2 * SECOND
 SEAL_WINDOW: Final = 2 * SECOND
-"""For the leader's strong read, when it is requested late."""
+"""The time allowed for the leader's strong read, if it is requested late in the vote."""
 COMPARE_WINDOW: Final = 9 * SECOND
-"""For all members to compute their digests."""
+"""The time allowed for all members to compute their digests."""
 SNAPSHOT_WINDOW: Final = 10 * SECOND
 SLOWEST_COPY: Final = 20
-"""Bytes per µs, or MB/s. The time for a comparison and for a snapshot grows with the size of the
-database at this rate. It allows for a thorough comparison on a busy disk."""
+"""The slowest expected rate of copying, in bytes per µs (MB/s). The time allowed for a comparison
+and for a snapshot grows with the size of the database at this rate. The rate allows for a thorough
+comparison on a busy disk."""
 RESTORE_PER_TIMEOUT: Final = 1 * SECOND
 """A database stays awake for one hibernation timeout for each such time that its last start needed
 to restore it. With the default timeout, that is 60 times as long as the restore took."""
 MOST_TIMEOUTS: Final = 30
-"""The most timeouts that it stays awake."""
+"""The maximum number of hibernation timeouts for which an unused database stays awake."""
 PROBE_RETRY: Final = 1 * SECOND
 STOP_MARGIN: Final = 2 * SECOND
-"""Added to the stop timeout. A member that has not reported by then counts as not stopped."""
+"""This margin is added to the stop timeout. A member that has not reported by then counts as not
+stopped."""
 DROP_REPEAT: Final = 500 * MILLISECOND
 DROP_DEADLINE: Final = 10 * SECOND
 """How long an operator's drop is retried, every ``DROP_REPEAT``."""
 DROP_FRESH: Final = 3 * SECOND
 """A member begins a drop only if the operator was still waiting at most this long ago."""
 DROP_STALE: Final = 4 * SECOND
-"""An older request to drop is ignored: its sender may have given up."""
+"""A request to drop that is older than this is rejected, because its sender may have given up."""
 HISTORY_GRACE: Final = 3600 * SECOND
-"""For so long after an application's size limit has changed, histories are not bounded."""
+"""For this long after an application's size limit has changed, the limit does not apply to its
+histories."""
 DROP_TRIES: Final = 6
-"""Requests to one member before the next one is tried."""
+"""How many requests are sent to one member before the next member is tried."""
 RECONFIGURE_REPEAT: Final = 250 * MILLISECOND
 RECONFIGURE_WINDOW: Final = 5 * SECOND
-"""A stage of a reconfiguration fails if no member has reported for so long that it is at work."""
+"""A stage of a reconfiguration fails if this time passes without a member reporting that it is at
+work."""
 RECONFIGURE_RETRIES: Final = 2
-"""Further epochs that one coordinator tries."""
+"""How many further epochs one coordinator tries."""
 RESTORE_DEADLINE: Final = 20 * SECOND
 """How long an operator's restore or recovery is retried while no member works on it."""
 RESTORE_KEY: Final = 256
-"""Characters of a restore's idempotency key."""
+"""The maximum number of characters in a restore's idempotency key."""
 RECEIPTS: Final = 8
-"""A record remembers the keys of so many restores."""
+"""A record remembers the idempotency keys of this many restores."""
 RECOVERY_GAP: Final = 1000
 """A recovery raises the generation by this much, like etcd's ``--bump-revision`` (P68)."""
 LEASE: Final = 2 * SECOND
@@ -205,15 +219,18 @@ HURRY: Final = 500 * MILLISECOND
 """The time from SIGTERM to SIGKILL once a client waits for the next start."""
 
 DOUBT: Final = 5 * SECOND
-"""A member stopped for a sleep, but knows no record of it. This long after the stops should be over
-it queries the other members, and after as long again it starts."""
+"""The timeout of a member that has stopped for a sleep, but knows no record of it. This long after
+the stops should be over, the member queries the other members. After the same time again, it
+starts."""
 
-# Wake (R43: under 8 s).
+# These constants concern wakes, which must take under 8 s (R43), and the admission of starts.
 WAKE_DEADLINE: Final = 8 * SECOND
 HUNG: Final = 10
-"""How often the timeout of a hanging start may double: to over two hours by default."""
+"""How often the timeout of a hanging start may double. With the default settings, it can grow to
+over two hours."""
 QUORUM_POLL: Final = 2 * SECOND
-"""A waking member without a quorum then requests the others' status, because they may be asleep."""
+"""After this time, a waking member without a quorum requests the status of the other members,
+because they may be asleep."""
 WAKE_REPEAT: Final = 2 * SECOND
 """A non-member repeats its wake intent this often, so that a lost one does not cost the
 deadline."""
@@ -224,9 +241,10 @@ START_SHARE: Final = 2 * SECOND
 """How long a start holds its admission slot. It may need members whose starts are queued on other
 nodes, so it must not hold the slot until it is ready."""
 STARTS_WAITING: Final = 3
-"""Queued starts for each slot. More are rejected at once: they would outwait their clients."""
+"""How many starts may be queued for each slot. Further starts are rejected at once, because they
+would wait longer than their clients do."""
 CREATIONS_WAITING: Final = 8
-"""The same for new databases, for each one that is being created."""
+"""How many creations may be queued for each creation that may run at once."""
 KEPT_PART: Final = 10
 """One in this many slots for awake databases is reserved for other applications."""
 ROOM_POLL: Final = 250 * MILLISECOND
@@ -235,65 +253,72 @@ ROOM_DEADLINE: Final = 30 * SECOND - WAKE_DEADLINE
 """How long a request waits for a slot of ``max_databases``: its timeout, less the time for a wake.
 Otherwise a long queue would only wake databases whose clients have just left."""
 ROOM_WAITING: Final = 64
-"""Requests that may wait for such a slot. More are rejected at once."""
+"""How many requests may wait for a slot of ``max_databases``. Further requests are rejected at
+once."""
 LEAST_AWAKE: Final = 1 * SECOND
-"""A database is not put to sleep for another one if it was used in this time."""
+"""A database that was used within this time is not put to sleep to make room for another one."""
 WISH: Final = 3 * SECOND
 """How long a request to sleep early is valid. Then another database is chosen."""
 LATE: Final = 500 * MILLISECOND
 """A node that handles a deadline this late is short of CPU."""
 LATE_FOR: Final = 10 * SECOND
-"""How long it counts as overloaded after that."""
+"""How long a node counts as short of CPU after it was ``LATE``."""
 LAG: Final = 25 * MILLISECOND
 """A node that handles its deadlines this late on average is strained."""
 OVERLOADED: Final = 55 * MILLISECOND
-"""From this average on it begins nothing more, until it is no longer strained."""
+"""From this average delay on, a node is overloaded. It then admits no further wakes or creations
+until it is no longer strained."""
 LAG_OF: Final = 16
-"""That average is over about this many deadlines."""
+"""The average delay is taken over about this many deadlines."""
 LAG_COUNTED: Final = 150 * MILLISECOND
-"""No more of one delay counts for it, so one pause of the machine is no strain."""
+"""A single delay counts for at most this much in the average, so that one pause of the machine does
+not make the node strained."""
 LIGHT: Final = 3
-"""This many awake databases for each start slot are never the cause of strain."""
+"""A node that runs at most this many databases for each start slot never counts as strained."""
 CREATION_WAIT: Final = 6 * SECOND
-"""A creation that was queued this long is not begun: it would end after its clients have left."""
+"""A creation that was queued this long is not begun, because it would end after its clients have
+left."""
 RESTART_BACKOFF: Final = 200 * MILLISECOND
 RESTART_BACKOFF_MAX: Final = 10 * SECOND
 YOUNG: Final = 5 * SECOND
 """If an rqlited dies before this age, its start counts as failed for the backoff."""
 
-# Rebuilding a replica.
+# These constants concern the rebuilding of a replica, uploads and evictions.
 REBUILD_REPEAT: Final = 500 * MILLISECOND
 """The backoff between join requests. It doubles each time."""
 REBUILD_REPEAT_MAX: Final = 10 * SECOND
 REBUILD_WINDOW: Final = 10 * SECOND
-"""From join request to join order: an epoch, the members' responses and Raft's reconfiguration."""
+"""The time allowed from a join request to its join order. It covers an epoch, the members'
+responses and Raft's reconfiguration."""
 JOIN_LEASE: Final = 15 * SECOND
-"""A member joins within this time of its order, or gives up. Only then may the next one (P52)."""
+"""A member joins within this time of its order, or gives up. Only then may the next member join
+(P52)."""
 COPY_WINDOW: Final = 600 * SECOND
 """How long a new replica may make no progress. Then it starts again, from what it has received."""
 COPY_HOLD: Final = 30 * SECOND
-"""How long a database stays awake for a replica that is catching up, and after each progress of it.
-Otherwise one that is only used for moments would stay under-replicated."""
+"""How long a database stays awake for a replica that is catching up. The time begins again whenever
+the replica makes progress. Otherwise a database that is only used for moments would stay
+under-replicated."""
 SET_ASIDE_PAUSE: Final = 3600 * SECOND
 """The pause before a rebuild, after a replica has diverged twice in a row (P38). Otherwise a
 machine with bad memory would rebuild for ever."""
 BOUNDLESS: Final = 1 << 62
-"""Free bytes of a disk that has not been measured yet."""
+"""This number stands for the free bytes of a disk that has not been measured yet."""
 DAMAGED: Final = 5
 """After this many crashes in a row, the last one before it was ready, a replica counts as
 damaged."""
 REBUILD_TRIES: Final = 3
-"""Failed join requests before the member starts once more on damaged data."""
+"""After this many failed join requests, a member starts once more on its damaged data."""
 REBUILD_UNANSWERED: Final = 5
-"""Failed join requests before it starts alone on incomplete data. They take longer than
-``REBUILD_WINDOW``, or a slow leader's order would always come too late."""
+"""After this many failed join requests, a member starts alone on its incomplete data. The requests
+must take longer than ``REBUILD_WINDOW``, or a slow leader's order would always come too late."""
 REBUILDS: Final = 2
-"""Replicas that may catch up concurrently on one node."""
+"""How many replicas may catch up concurrently on one node."""
 UPLOAD_RANK_DELAY: Final = 10 * SECOND
 """How long a member waits for the upload of each live member that ranks before it."""
 UPLOAD_BACKOFF: Final = 1 * SECOND
 UPLOAD_BACKOFF_MAX: Final = 60 * SECOND
-"""The pause after a failed upload doubles from the first to the second."""
+"""The pause after a failed upload begins at ``UPLOAD_BACKOFF``, and doubles up to this maximum."""
 EVICT_PAUSE: Final = 100 * MILLISECOND
 """The minimum time between the beginnings of two evictions on one node."""
 

@@ -40,7 +40,7 @@ _EXPANDED: Final = 1 << 30
 
 
 class RecordingError(ValueError):
-    """Bytes that cannot be replayed; the text says why."""
+    """The bytes cannot be replayed. The error's text says why."""
 
 
 class EmptySegment(RecordingError):
@@ -52,11 +52,11 @@ class Header:
     """The start of a segment: which program recorded it, and when."""
 
     shape: bytes
-    """:data:`SHAPE` of the program that recorded."""
+    """The :data:`SHAPE` of the program that made the recording."""
     version: str
-    """The name of that program's version, for people."""
+    """The name of that program's version, as it is shown to people."""
     wall: int
-    """When it was recorded, in Unix µs. ``clock`` is the same moment on the inputs' clock."""
+    """When the segment began, in Unix µs. ``clock`` is the same moment on the inputs' clock."""
     clock: int
     follows: int
     """The number of the segment before this one, or 0 when a new process began."""
@@ -72,7 +72,8 @@ class Checkpoint:
 
 @frozen
 class Step:
-    """One step. ``effects``: see :func:`effects_as_bytes`. None: the step raised ``error``."""
+    """One recorded step. ``effects`` is the output of :func:`effects_as_bytes`, or None if the step
+    raised ``error``."""
 
     input: Input
     effects: bytes | None
@@ -87,7 +88,8 @@ _encode_effects: Final = cast("Encode", encoder(Effects))
 SHAPE: Final = hashlib.blake2b(
     "\n".join(spelled(kind) for kind in (Checkpoint, Step, Effects)).encode(), digest_size=8
 ).digest()
-"""A digest of every class and field that a recording may contain. Other shapes are unreadable."""
+"""A digest of every class and field that a recording may contain. A recording with another shape
+cannot be read."""
 
 
 def _decoded(kind: type, data: bytes, what: str) -> Any:
@@ -102,28 +104,30 @@ def _decoded(kind: type, data: bytes, what: str) -> Any:
 
 
 def checkpoint(node: Node) -> bytes:
-    """The engine's complete state. Equal histories give equal bytes."""
+    """Encode the engine's complete state. Equal histories give equal bytes."""
     return cbor2.dumps(_encode_checkpoint(Checkpoint(node.now, node.state)))
 
 
 def restored(data: bytes) -> Node:
-    """The engine of a :func:`checkpoint`, ready to continue. Raises :class:`RecordingError`."""
+    """Return the engine of a :func:`checkpoint`, ready to continue. Raises
+    :class:`RecordingError`."""
     found: Checkpoint = _decoded(Checkpoint, data, "the checkpoint")
     return Node.resumed(found.state, found.now)
 
 
 def effects_as_bytes(wanted: Effects) -> bytes:
-    """Equal effects give equal bytes. No effects at all give empty bytes."""
+    """Encode a step's effects. Equal effects give equal bytes, and a step without effects gives
+    empty bytes."""
     return b"" if wanted == NOTHING else cbor2.dumps(_encode_effects(wanted))
 
 
 def effects_of(data: bytes) -> Effects:
-    """The inverse of :func:`effects_as_bytes`. Raises :class:`RecordingError`."""
+    """Decode the output of :func:`effects_as_bytes`. Raises :class:`RecordingError`."""
     return _decoded(Effects, data, "effects") if data else NOTHING
 
 
 def error_as_text(error: Exception) -> str:
-    """How a step that raised is recorded."""
+    """Return the text that is recorded for a step that raised ``error``."""
     return f"{type(error).__name__}: {error}"[: limits.DETAIL]
 
 
@@ -131,14 +135,15 @@ def error_as_text(error: Exception) -> str:
 
 
 def packed(payload: bytes) -> bytes:
-    """A payload as it is stored: compressed if it is large, and not compressed yet."""
+    """Return a payload as it is stored. It is compressed if it is large, unless it is compressed
+    already."""
     if len(payload) <= _COMPRESS_ABOVE or payload.startswith(_ZLIB):
         return payload
     return zlib.compress(payload, 1)
 
 
 def step_as_bytes(given: Input, outcome: Effects | Exception) -> bytes:
-    """The payload of one step: its input, and its effects or what it raised."""
+    """Return the payload of one step: its input, and its effects or what it raised."""
     if isinstance(outcome, Exception):
         step = Step(given, None, error_as_text(outcome))
     else:
@@ -153,15 +158,16 @@ class Writer:
         self._chain = b""
 
     def begin(self, header: Header, state: bytes) -> bytes:
-        """The beginning of the segment. ``state`` is a :func:`checkpoint`."""
+        """Return the bytes that begin the segment. ``state`` is a :func:`checkpoint`."""
         return MAGIC + self.frame(cbor2.dumps(_encode_header(header))) + self.frame(state)
 
     def step(self, given: Input, outcome: Effects | Exception) -> bytes:
-        """One step: its input, and its effects or what it raised."""
+        """Return the frame of one step, which holds its input, and its effects or what it
+        raised."""
         return self.frame(step_as_bytes(given, outcome))
 
     def frame(self, payload: bytes) -> bytes:
-        """A frame with this payload, chained to all frames before it."""
+        """Return a frame with this payload, chained to all frames before it."""
         payload = packed(payload)
         length = len(payload)
         self._chain = _check(self._chain, payload)
@@ -182,7 +188,7 @@ def _check(chain: bytes, payload: bytes) -> bytes:
 
 @frozen
 class Segment:
-    """A validated segment. ``torn``: the bytes of a last frame that a crash cut off."""
+    """A validated segment. ``torn`` is the number of bytes of a last frame that a crash cut off."""
 
     header: Header
     state: bytes
@@ -193,7 +199,7 @@ class Segment:
         return len(self._steps)
 
     def steps(self) -> Iterator[Step]:
-        """Every step, in order. Raises :class:`RecordingError`."""
+        """Yield every step, in order. Raises :class:`RecordingError`."""
         for number, payload in enumerate(self._steps, 1):
             yield _decoded(Step, payload, f"step {number}")
 
@@ -219,7 +225,8 @@ def read(data: bytes) -> Segment:
 
 
 def _frames(data: bytes) -> tuple[list[bytes], int]:
-    """The complete payloads, and the number of bytes of a cut-off one after them."""
+    """Return the payloads of the complete frames, and the number of bytes of a cut-off frame after
+    them."""
     found: list[bytes] = []
     # After a power failure the file may have its full length, but zeros in place of its last bytes.
     written = len(data.rstrip(b"\0"))

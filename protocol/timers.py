@@ -17,7 +17,7 @@ Name = tuple[str, str]
 @define
 class Timers:
     _due: dict[Name, tuple[int, int]] = Factory(dict[Name, tuple[int, int]])
-    """When each expires, and the order in which it was set."""
+    """For each timer, when it expires and the order in which it was set."""
     _order: int = 0
     _heap: list[tuple[int, int, Name]] = field(init=False, eq=False, repr=False)
     """The same timers, soonest first. Entries of moved or cleared timers are removed lazily."""
@@ -38,7 +38,7 @@ class Timers:
         return (kind, key) in self._due
 
     def names(self) -> tuple[Name, ...]:
-        """All timers that are set."""
+        """Return all timers that are set."""
         return tuple(self._due)
 
     @property
@@ -53,7 +53,7 @@ class Timers:
         return None
 
     def expired(self, now: int) -> Name | None:
-        """Take the next timer that is due at ``now``, or None."""
+        """Remove and return the next timer that is due at ``now``, or return None."""
         heap, due = self._heap, self._due
         while heap and heap[0][0] <= now:
             at, order, name = heapq.heappop(heap)
