@@ -31,14 +31,14 @@ class Answers(ABC):
         self.stale = 0
         """How many reads were answered from sealed copies."""
         self.slowest_stale = 0
-        """The longest wait for such an answer, µs."""
+        """The longest wait for an answer from a sealed copy, in µs."""
         self.slowest = 0
-        """The longest wait for an answer, µs."""
+        """The longest wait for any answer, in µs."""
 
     @abstractmethod
     def acknowledge(self, value: int, now: int, source: Source = FIRST, begun: int = 0) -> None:
-        """A write that began at ``begun`` was acknowledged to its client: from now on the value has
-        to be there."""
+        """Record that a write which began at ``begun`` was acknowledged to its client. Every read
+        that begins after ``now`` has to show the value."""
 
     @abstractmethod
     def saw(
@@ -49,27 +49,29 @@ class Answers(ABC):
         ended: int | None = None,
         source: Source = FIRST,
     ) -> None:
-        """A read that began at ``begun`` saw the first ``count`` of ``rows``. ``ended``: when a
-        strong read ended; None for other reads."""
+        """Check a read that began at ``begun`` and saw the first ``count`` of ``rows``. For a
+        strong read, ``ended`` is the time at which it ended. For other reads it is None."""
 
     @abstractmethod
     def saw_sealed(self, rows: list[int], as_of: int, source: Source = FIRST) -> None:
-        """A read saw a sealed copy, which claims to have every write acknowledged before
-        ``as_of``."""
+        """Check a read of a sealed copy, which claims to have every write that was acknowledged
+        before ``as_of``."""
 
     @abstractmethod
     def saw_newest(self, count: int, begun: int, ended: int, source: Source = FIRST) -> None:
-        """A read that required current data saw ``count`` rows of a sealed copy."""
+        """Check a read that required current data, and saw ``count`` rows of a sealed copy
+        (P35)."""
 
-    # Operators.
+    # What operators report.
 
     @abstractmethod
     def dropping(self, incarnation: str) -> None:
-        """An operator has requested the drop of this incarnation."""
+        """Record that an operator has requested the drop of this incarnation."""
 
     @abstractmethod
     def dropped(self, incarnation: str, now: int, done: bool) -> None:
-        """The operator got the result of the drop: success if ``done``."""
+        """Record that the operator has received the result of the drop. ``done`` is true if the
+        drop succeeded."""
 
     @property
     @abstractmethod

@@ -24,7 +24,8 @@ _WAY_SPAN: Final = timings.TO_GATEWAY[1] - timings.TO_GATEWAY[0]
 
 
 class Client:
-    """``cluster``: the machines whose gateways the clients may try."""
+    """Sends queries to one database, and reports their answers to ``history``. ``cluster`` lists
+    the machines whose gateways the clients may try."""
 
     def __init__(
         self,
@@ -37,8 +38,8 @@ class Client:
     ) -> None:
         self.machine = machine
         self.gateway = machine
-        """The machine to which they send their queries. At first it is their own; when no gateway
-        listens there, it is the next one."""
+        """The machine to which the clients send their queries. At first it is their own machine.
+        When no gateway listens there, they move on to the next machine of the cluster."""
         self.database = (app, name)
         self.internal = DatabaseName(app, name).internal
         self.history = history
@@ -122,7 +123,8 @@ class Client:
         self.gateway = cluster[(cluster.index(self.gateway) + 1) % len(cluster)]
 
     def ended(self, query: Query, rows: list[int], count: int) -> None:
-        """A query has ended: compare its answer with all earlier answers."""
+        """Record the end of a query, and check its answer against all earlier answers. A query that
+        failed or was slow is also added to the story."""
         now = self._schedule.now
         verdict = query.verdict
         self._note(f"{query.number} ? {now} {verdict} {count}")

@@ -22,7 +22,8 @@ from sim.world.moments import Moments
 from sim.world.trace import Trace
 
 OnStep = Callable[[int, str, Input, Effects], None]
-"""Gets the time of the world, the peer id of a node, and one step of its engine."""
+"""A callback that gets the world's time, the peer id of a node, and the input and effects of one
+step of that node's engine."""
 
 
 @frozen
@@ -40,7 +41,8 @@ class StoryLine:
 
 
 class Environment:
-    """``keep_story`` is False in long benchmarks, to save memory."""
+    """The state that all machines of a world share. Long benchmarks set ``keep_story`` to False, to
+    save memory."""
 
     def __init__(
         self, seed: int, trace: Trace, keep_story: bool, paths: Counter[str] | None
@@ -53,7 +55,8 @@ class Environment:
         self.bucket = Bucket()
         self.story: list[StoryLine] = []
         self.on_decision: Callable[[str, Decision], None] | None = None
-        """When set, it is called with each decision and the name of the node that made it."""
+        """An optional callback, which gets the name of a node and each decision that the node
+        makes."""
         self.on_step: OnStep | None = None
         self.paths = paths
         """How often each rare path was taken (``sim.world.paths``), when a search counts them."""

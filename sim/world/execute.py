@@ -29,8 +29,8 @@ SNAPSHOT_TIMEOUT: Final = 10_000_000
 LOG_POLL: Final = 5_000_000
 """The interval at which the length of an awake database's log is checked, in µs."""
 LONG_LOG: Final = 20
-"""With so many new rows in its log, a database is due for a snapshot. The number is small, so that
-a scenario reaches it."""
+"""A database is due for a snapshot once its log has this many new rows. The number is small, so
+that a scenario reaches it."""
 LONGER: Final = 4
 """A replica that has skipped a statement delays its snapshot by this factor, because the snapshot
 makes the loss permanent."""
@@ -44,8 +44,8 @@ class Executor:
         self.workers: dict[int, Worker] = {}
         """The workers that have joined the node."""
         self.runs: dict[str, tuple[int, Rqlited]] = {}
-        """Incarnation → its current run. It stays here until the exit of its process was
-        observed."""
+        """Incarnation → the number of its current run, and the process. The entry stays until the
+        node has observed the exit of that process."""
         self.requests: dict[int, tuple[int, int]] = {}
         """Pending request → (its worker, or 0 for an operator; when it arrived)."""
         self._node = node
@@ -87,7 +87,8 @@ class Executor:
             self._schedule.after(timings.PROGRESS, self._progress, rqlited)
 
     def _bootstrap(self, start: Start) -> None:
-        """This runs inside the node, which may die before the engine learns of the directory."""
+        """Write the directory from which a member first starts. A bootstrap runs inside the node's
+        process, which may die before the engine learns of the directory."""
         if not self._node.alive or self._bootstraps.get(start.incarnation) is not start:
             return
         who = start.internal, start.incarnation, start.generation
@@ -203,7 +204,8 @@ class Executor:
     ) -> None:
         action, rqlited = probe
         if action.token not in self._probes:
-            return  # it has timed out, or was answered already
+            # The probe has timed out, or was answered already.
+            return
         self._probes.discard(action.token)
         who = (action.incarnation, action.run, action.token)
         if outcome == "ok" and rqlited is not None:
@@ -273,8 +275,8 @@ class Executor:
             self._feed(inputs.Snapshotted, action.incarnation, action.run, ok, applied, detail)
 
     def distrust(self, incarnation: str) -> None:
-        """A snapshot failed, or its outcome is unknown. So the next one copies the whole database
-        (P36)."""
+        """Make the next snapshot copy the whole database, because a snapshot has failed or its
+        outcome is unknown (P36)."""
         directory = self.machine.disk.directory(incarnation)
         if directory is not None:
             directory.whole = True
@@ -285,7 +287,8 @@ class Executor:
         if not (self._node.alive and rqlited.alive):
             return
         directory = rqlited.directory
-        # The log still has the skipped statements (P38).
+        # Wait longer if statements were skipped, because the log still has them, and a replay can
+        # repair the replica (P38).
         long = LONGER * LONG_LOG if directory.skipped else LONG_LOG
         if len(directory.values) - directory.snapshot >= long and not rqlited.stop_reason:
             rqlited.snapshot(
@@ -389,7 +392,7 @@ class Executor:
             )
 
     def halt(self, action: effects.Halt) -> None:
-        """End the process after this step, as SIGTERM would. Nothing starts it again."""
+        """End the node's process after this step, as SIGTERM would. The node is not restarted."""
         self.machine.world.note(self.machine.name, "", "node stops", action.reason)
         self._schedule.after(1, self.machine.halt_node, self._node)
 

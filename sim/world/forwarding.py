@@ -29,7 +29,8 @@ NOT_ENTERED: Final = ("not-a-member", "stopping")
 """A member's gateway answers with one of these problems when it cannot serve the database."""
 UNREACHABLE: Final = "no gateway of a member can be reached"
 NOT_LEADING: Final = "not-leading"
-"""Its response when the query has passed the gate, but this member cannot run it."""
+"""A member's gateway answers with this problem when the query has passed its gate, but the member
+cannot run it."""
 
 
 class ForwardedQuery(Query):
@@ -51,7 +52,8 @@ class ForwardedQuery(Query):
         self.forwarded = True
         self.stand_in, self.followers = original.stand_in, original.followers
         self.relays = original.relay
-        """This member is to forward it. ``relay`` stays unset, so the next one does not."""
+        """Whether this member is to forward the query to the leader. ``relay`` stays unset, so that
+        the next member does not forward it again."""
         assert not (original.forwarded and self.relays), "a query is relayed twice"
         self.original = original
         self.origin = origin
@@ -59,7 +61,8 @@ class ForwardedQuery(Query):
         self.others = others
 
     def end(self, verdict: Verdict, detail: str, rows: list[int], count: int) -> None:
-        """Send the answer back. When the link is cut, it never arrives."""
+        """Send the answer back to the gateway that forwarded the query. If the link is cut, the
+        answer never arrives."""
         assert self.verdict is None, f"forwarded query {self.number} ended twice"
         self.verdict = verdict
         self.origin.back(self, verdict, detail, rows, count)
@@ -83,32 +86,34 @@ class Hops:
         self._rng = machine.streams["hops"]
         self._known: dict[Database, Known] = {}
         self._members: dict[Database, Known] = {}
-        """The same for databases with a replica here, for queries that have passed the local
-        gate."""
+        """The cached routes to the other members of databases that have a replica here. They are
+        used for queries that have passed the local gate."""
         self._waiting: dict[Database, list[Query]] = {}
-        """Such queries, while the request for the members is pending."""
+        """The queries that have passed the local gate, and wait for the node to report the other
+        members."""
         self._leaders: dict[Database, str] = {}
         self._stand_ins: dict[Database, tuple[str, int]] = {}
-        """The follower that runs a database's queries, and until when."""
+        """Database → the follower that runs its queries in place of the leader, and until when."""
         self._relays: dict[Database, tuple[str, int]] = {}
-        """The follower that relays them, and until when."""
+        """Database → the follower that relays its queries to the leader, and until when."""
         self._avoided: dict[str, int] = {}
         """Peer → until when its gateway is tried last, because it failed or could not be connected
         to."""
         self._away: dict[Query, ForwardedQuery | None] = {}
-        """The queries that were forwarded. None: the connection is not made yet."""
+        """Each query that is being forwarded → its counterpart at the other gateway, or None while
+        the connection is not made yet."""
 
     @property
     def busy(self) -> bool:
         return bool(self._away)
 
     def learn(self, database: Database, hops: tuple[effects.Hop, ...]) -> None:
-        """The node has reported which members serve the database."""
+        """Cache the members that serve a database, as the node has reported them."""
         self._known[database] = Known(hops, self._schedule.now + timings.ROUTE_TTL)
 
     def take(self, query: Query) -> bool:
-        """Forward a query if its route is cached. Returns False if it must be requested from the
-        node."""
+        """Forward a query if its route is cached. Returns False if the route must be requested from
+        the node, or if the query has itself come from another gateway."""
         known = self._known.get(query.database)
         if known is None or known.until <= self._schedule.now or query.forwarded:
             return False
@@ -118,7 +123,7 @@ class Hops:
 
     def search(self, query: Query, follows: bool) -> None:
         """Find the leader for a query that has passed the local gate but cannot run here.
-        ``follows``: this member could stand in."""
+        ``follows`` is true if the local member is a follower that could stand in for the leader."""
         if query.stand_in:
             self._round_over(query)
             return
@@ -136,7 +141,8 @@ class Hops:
             query.searching_since = self._schedule.now
 
     def learn_members(self, database: Database, hops: tuple[effects.Hop, ...]) -> None:
-        """The node has reported the other live members."""
+        """Cache the other live members that the node has reported, and forward the queries that
+        have waited for them."""
         if hops:
             self._members[database] = Known(hops, self._schedule.now + timings.ROUTE_TTL)
         for query in self._waiting.pop(database):
@@ -175,7 +181,9 @@ class Hops:
             self._try(query, [peer])
 
     def _round_over(self, query: Query, because: str = UNREACHABLE) -> None:
-        """No member has run the query: try relays, choose a stand-in, or go round again."""
+        """Handle a round in which no member has run the query. The next step is to try the relays,
+        to choose a stand-in, or to begin another round. If none of these is left, the query
+        fails."""
         now, database = self._schedule.now, query.database
         self._members.pop(database, None)
         relayed, query.relay = query.relay, False
@@ -206,8 +214,8 @@ class Hops:
         return [peer for peer in query.followers if peer != self._machine.peer]
 
     def _try(self, query: Query, peers: list[str], because: str = UNREACHABLE) -> None:
-        """Connect to the first of these gateways. When that fails, nothing was sent, so try the
-        next one."""
+        """Connect to the gateway of the first of these peers. If the connection fails, nothing was
+        sent, so it is safe to try the next peer."""
         if not peers:
             self._round_over(query, because)
             return
@@ -231,7 +239,8 @@ class Hops:
 
     def _connect_failed(self, query: Query, peers: list[str]) -> None:
         self._avoid(peers[0])
-        if query in self._away:  # else it has timed out
+        # A query that is no longer listed has timed out meanwhile.
+        if query in self._away:
             del self._away[query]
             self._try(query, peers[1:])
 
@@ -240,7 +249,8 @@ class Hops:
 
     def _arrive(self, forwarded: ForwardedQuery, worker: Gateway) -> None:
         if not self._linked(forwarded.member):
-            return  # lost: the gateway that sent it waits until the query's time is over
+            # The query is lost, so the gateway that sent it waits until the query times out.
+            return
         if worker.alive:
             worker.receive(forwarded)
         else:
@@ -250,7 +260,8 @@ class Hops:
         return self._machine.world.groups.connected(self._machine.host, member.host)
 
     def _nowhere(self, query: Query, because: str) -> None:
-        """Nothing was sent: request the route once more, or fail."""
+        """Handle a query that no member of its route has accepted. The route is requested once
+        more, and after that the query fails."""
         self._known.pop(query.database, None)
         if query.rerouted or self._schedule.now >= query.begun + timings.QUERY_TIMEOUT:
             self._worker.reject(query, "problem", f"unavailable: {because}")
@@ -261,7 +272,7 @@ class Hops:
     def back(
         self, forwarded: ForwardedQuery, verdict: Verdict, detail: str, rows: list[int], count: int
     ) -> None:
-        """A member's gateway has answered."""
+        """Carry the answer of a member's gateway back to this worker, unless the link is cut."""
         if self._linked(forwarded.member):
             way = between(self._rng, timings.HOP)
             self._schedule.after(
@@ -273,7 +284,8 @@ class Hops:
     ) -> None:
         query = forwarded.original
         if self._away.get(query) is not forwarded:
-            return  # it has timed out
+            # The query has timed out meanwhile.
+            return
         del self._away[query]
         query.as_of, query.incarnation = forwarded.as_of, forwarded.incarnation
         query.generation = forwarded.generation
@@ -309,7 +321,8 @@ class Hops:
                 self._worker.reject(query, "timeout", "the member did not answer in time")
 
     def die(self) -> list[Query]:
-        """The worker has exited. Returns the forwarded queries, which will get no response."""
+        """Forget all queries, because the worker has exited. Returns those that were forwarded or
+        waited for a route, which will get no response."""
         away = [*self._away, *(query for queries in self._waiting.values() for query in queries)]
         self._waiting.clear()
         self._away.clear()

@@ -24,7 +24,8 @@ gateway. Meanwhile the gate may change, or rqlited may elect a leader."""
 
 
 class Gateway(ABC):
-    """``feed``: gives an input to the worker's node."""
+    """The process of one gateway worker. ``feed`` is the function that gives an input to the
+    worker's node."""
 
     def __init__(self, number: int, host: Host, rng: Random, feed: Callable[..., None]) -> None:
         self.number = number
@@ -32,12 +33,12 @@ class Gateway(ABC):
         self.serving = False
         self.paused = False
         self.leased = True
-        """A message of the node arrived within the lease. Without a lease no query enters: nobody
-        could close an open gate."""
+        """Whether a message from the node has arrived within the lease. Without a lease the worker
+        admits no query, because nobody could close an open gate."""
         self.keys: dict[bytes, bool] = {}
         """SHA-256 of each API key that the worker knows → whether the key is still valid."""
         self.trusted: tuple[bytes, ...] = ()
-        """Fingerprints of the gateways from which it accepts queries."""
+        """The fingerprints of the gateways from which this worker accepts forwarded queries."""
         self._host = host
         self._schedule = host.schedule
         self._rng = rng
@@ -52,11 +53,12 @@ class Gateway(ABC):
         self._schedule.at(at, self._feed, kind, *fields)
 
     def deliver(self, call: Callable[..., None], at: int, *arguments: object) -> None:
-        """A message from the node: call one of the worker's methods at the time ``at``."""
+        """Deliver a message from the node, by calling one of the worker's methods at the time
+        ``at``."""
         self._schedule.at(at, self.do, call, *arguments)
 
     def receive(self, query: Query) -> None:
-        """A request arrives, from a client or from another gateway."""
+        """Accept a request from a client or from another gateway."""
         self._host.run(self, timings.QUERY_WORK, self.submit, query)
 
     def do(self, call: Callable[..., None], *arguments: object) -> None:
@@ -74,14 +76,16 @@ class Gateway(ABC):
 
     @abstractmethod
     def arm_timeout(self, query: Query) -> None:
-        """The answer may never come, so end the query after its own timeout (R37)."""
+        """Make sure that the query ends after its own timeout, because its answer may never come
+        (R37)."""
 
     @abstractmethod
     def request_members(self, database: tuple[str, str]) -> None:
         """Request the gateways of the other members of a database that has a replica here."""
 
     def retry(self, query: Query, deadline: int) -> bool:
-        """Submit a query again after a backoff. False: that would be after ``deadline``."""
+        """Submit a query again after a backoff. Returns False, and submits nothing, if the backoff
+        would last until ``deadline`` or the query's own timeout."""
         pause = min(_FIRST_PAUSE << min(query.tries, 8), _LONGEST_PAUSE)
         query.tries += 1
         if self._schedule.now + pause >= min(deadline, query.begun + timings.QUERY_TIMEOUT):
@@ -96,7 +100,8 @@ class Gateway(ABC):
             query.end("unknown", "the worker died", NO_ROWS, 0)
 
     def reject(self, query: Query, verdict: Verdict, detail: str) -> None:
-        """Send the client an error: its query has not run, or its outcome is unknown."""
+        """Send the client an error, which says either that its query has not run or that the
+        outcome is unknown."""
         self._schedule.after(
             between(self._rng, timings.TO_GATEWAY), query.end, verdict, detail, NO_ROWS, 0
         )

@@ -45,7 +45,7 @@ class Histories:
             call(*arguments)
 
     def _gather(self, name: str, sources: Iterable[str]) -> History:
-        """All that this node and the reachable ``sources`` have of a history."""
+        """Return the union of what this node and the reachable ``sources`` have of a history."""
         machine, found = self._machine, History()
         for site in (*(machine.sites[peer] for peer in sources if peer in machine.sites), machine):
             reachable = site.responds and machine.world.groups.connected(machine.host, site.host)
@@ -60,7 +60,8 @@ class Histories:
         self._node.feed(inputs.Fetched, action.request, action.incarnation, self.fetch_now(action))
 
     def fetch_now(self, action: effects.Fetch) -> str:
-        """The end of a transfer. Returns its error, or nothing."""
+        """Complete a transfer at once. Returns its error, or an empty string if it has
+        succeeded."""
         if self._disk.full:
             return FULL
         error = self._try(action, self._gather)
@@ -72,7 +73,9 @@ class Histories:
         return f"{error}; {DOWN}" if self._bucket.down else self._try(action, self._with_bucket)
 
     def _flush(self, action: effects.Fetch) -> bool:
-        """Members of an awake database archive what they have applied when it is requested."""
+        """Make this node and the reachable sources archive what their running rqlited has applied,
+        as the members of an awake database do on request. Returns whether any of them has done
+        so."""
         machine, flushed = self._machine, False
         for site in (machine, *(machine.sites[source] for source in action.sources)):
             rqlited = site.running(action.internal)
@@ -95,7 +98,8 @@ class Histories:
         return found
 
     def _copy(self, action: effects.Fetch, gather: Gather) -> None:
-        """Store the origin and the end, or raise Gap and change nothing."""
+        """Store the generation's origin, and the end of its predecessor's log, in this node's
+        history. Raises Gap, and changes nothing, if the sources lack a part of them."""
         generation, own = action.generation, gather(action.incarnation, action.sources)
         origin, end = generation.origin, generation.end
         start = Position(generation.number, generation.index)
@@ -147,13 +151,15 @@ class Histories:
         self._node.feed(inputs.Archived, incarnation, position, error, action.request, last_write)
 
     def _link(self, incarnation: str) -> None:
-        """A member that has joined an empty database, or not started it yet, lacks its link."""
+        """Link a generation that began empty into this node's history. A member lacks that link if
+        it has joined the database later, or has not started it yet."""
         record = self._node.engine.state.records.get(incarnation)
         if record is not None and not record.generation.origin.history:
             self._disk.history(incarnation).begin(record.generation)
 
     def _fill_gap(self, incarnation: str) -> None:
-        """This member was sent a snapshot instead of entries. Others have archived them (H2)."""
+        """Copy missing entries from the histories of the other members. This member was sent a
+        snapshot instead of those entries, but the others have archived them (H2)."""
         record = self._node.engine.state.records.get(incarnation)
         if record is not None:
             self._disk.history(incarnation).merge(self._gather(incarnation, record.peers))
@@ -186,11 +192,14 @@ class Histories:
         self._node.feed(inputs.Uploaded, action.incarnation, *outcome)
 
     def _put(self, action: effects.Upload, own: History) -> str:
-        """Returns the error. Without ``verify``, an acknowledged put is believed."""
+        """Put this node's history into the bucket. Returns the error, or an empty string on
+        success. Without ``verify``, a put that the bucket has acknowledged is assumed to be
+        stored."""
         bucket = self._bucket
         stored = bucket.history(action.incarnation)
         if stored.covers(own) and not (action.verify or action.listed):
-            stored.merge(own)  # ranges without writes, which need no object
+            # At most ranges without writes are new, and those need no object in the bucket.
+            stored.merge(own)
         else:
             bucket.requests += 1
             if bucket.down or not bucket.put(action.incarnation, own):

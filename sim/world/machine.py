@@ -36,12 +36,12 @@ class Machine(Site):
     ) -> None:
         super().__init__(world, sites, checks, name, settings)
         self.workers: dict[int, Worker] = {}
-        """Number → every worker process that lives, whether it has joined its node or not."""
+        """Every live worker process by its number, whether it has joined its node or not."""
         self.node: NodeProcess | None = None
         self.backup: Backup | None = None
-        """The last backup that a scenario took of its disk."""
+        """The last backup that a scenario took of this machine's disk."""
         self.halted = False
-        """Its engine ended the node for good; nothing starts it again."""
+        """Whether the engine has halted the node. ``start_node`` does nothing while this is set."""
         self._network = network
 
         self._workers = 0
@@ -66,7 +66,8 @@ class Machine(Site):
                 return
         self.node = NodeProcess(self, self._network, self.workers)
         if self.remembered is not None:
-            self.remembered.clear()  # these inputs name runs of the earlier process
+            # The remembered inputs name runs of the earlier process, so they must not be repeated.
+            self.remembered.clear()
         took = between(self.streams["node"], timings.NODE_UP)
         self.host.after(self.node, took, took, self._sweep, self.node)
 
@@ -93,8 +94,9 @@ class Machine(Site):
             self.check_raft()
 
     def kill_node(self) -> None:
-        """SIGKILL of the node. Its workers end when they see that their channel is closed, its
-        rqlited processes are killed, and a commit of its store that was under way may be lost."""
+        """Kill the node with SIGKILL. Its workers end when they see that their channel is closed,
+        and its rqlited processes are killed. A commit of its store that was under way may be
+        lost."""
         node = self.node
         if node is None or not node.alive:
             return
@@ -102,14 +104,15 @@ class Machine(Site):
         self.host.forget(node)
         self.disk.lose_unsynced()
         for rqlited in list(self.processes.values()):
-            if rqlited.began + timings.SPAWN <= self.schedule.now:  # else it is left as an orphan
+            # A process that was spawned only just now survives as an orphan.
+            if rqlited.began + timings.SPAWN <= self.schedule.now:
                 rqlited.kill("crashed")
         for worker in list(self.workers.values()):
             self.schedule.after(between(self.streams["gateway"], timings.WORKER_EOF), worker.die)
 
     def pause_node(self) -> None:
-        """SIGSTOP of the node. No connection closes, so the workers notice only when their lease
-        ends."""
+        """Pause the node with SIGSTOP. No connection closes, so the workers notice only when their
+        lease ends."""
         node = self.node
         if node is not None and node.alive and not node.paused:
             node.pause()
@@ -128,7 +131,7 @@ class Machine(Site):
                 self.schedule.after(between(self.streams["gateway"], timings.CHANNEL), worker.renew)
 
     def crash(self) -> None:
-        """Power off: all processes end at once."""
+        """Cut the machine's power, so that all its processes end at once."""
         self.kill_node()
         for rqlited in list(self.processes.values()):
             rqlited.kill("crashed")
@@ -137,15 +140,16 @@ class Machine(Site):
         self.disk.lose_power()
 
     def wipe(self, whole: bool = True) -> None:
-        """The machine loses power, and comes back with an empty disk. The node's identity is kept
-        elsewhere, so it survives. Unless ``whole``, so does its store."""
+        """Cut the machine's power, and empty its disk. The node's identity is kept elsewhere, so it
+        survives. If ``whole`` is false, the node's store survives too."""
         self.crash()
         self.lost_data = True
         self.disk.wipe(whole)
         self.checks.wiped(self)
 
     def roll_back(self, backup: Backup, whole: bool) -> None:
-        """Lose power, and restore the store from a backup; if ``whole``, the replicas too (P62)."""
+        """Cut the machine's power, and restore the node's store from a backup (P62). If ``whole``
+        is true, the replicas are restored too."""
         self.crash()
         self.lost_data = True
         self.disk.restore(backup, whole)
@@ -153,8 +157,8 @@ class Machine(Site):
         self.checks.roll_back(self)
 
     def stop_node(self) -> None:
-        """SIGTERM of the node. First its workers finish the queries in flight, within a time limit,
-        and end; then its rqlited processes stop."""
+        """Stop the node with SIGTERM. Its workers first finish the queries in flight, within a time
+        limit, and exit. Then its rqlited processes stop."""
         node = self.node
         if node is None or not node.alive:
             return
@@ -197,11 +201,12 @@ class Machine(Site):
         node = worker.node
         if node.alive:
             node.worker_left(worker.number)
-        if node.alive:  # a fault may have waited for just this input
+        # Check again, because a fault may have waited for ``WorkerLeft`` and killed the node.
+        if node.alive:
             self.start_worker(node)
 
     def hang_worker(self, worker: Worker) -> None:
-        """SIGSTOP of a worker. Its node kills it when its lease has ended."""
+        """Pause a worker with SIGSTOP. The node kills the worker once its lease has ended."""
         worker.pause()
         self.schedule.after(timings.CHANNEL_LEASE, self._hung, worker)
 
@@ -215,8 +220,8 @@ class Machine(Site):
         ]
 
     def check_disk(self) -> None:
-        """Report the disk's state. If it is full, kill the members of replicated databases, because
-        a statement may have failed on them (P37)."""
+        """Report the disk's state to the engine. If the disk is full, also kill the members of
+        replicated databases, because a statement may have failed on them (P37)."""
         self.disk.rejects_writes = self.disk.short
         if self.node is not None and self.node.alive:
             self.node.feed(DiskChanged, self.disk.full or self.disk.short)
@@ -225,19 +230,21 @@ class Machine(Site):
                     rqlited.kill("disk")
 
     def check_rqlited(self) -> None:
-        """Report whether rqlited can be started (P78)."""
+        """Report to the engine whether rqlited can be started (P78)."""
         if self.node is not None and self.node.booted:
             self.node.feed(RqlitedChecked, "" if self.host.binary else "binary_missing")
 
     def check_raft(self) -> None:
-        """Report to which nodes' Raft port this one can connect (P78)."""
+        """Report to the engine, for each other node, whether this node can connect to its Raft port
+        (P78)."""
         for site in self.sites.values() if self.node is not None and self.node.booted else ():
             if self.node is not None and site.peer != self.peer:
                 out, into = self.host.firewall, site.host.firewall
                 self.node.feed(RaftChecked, site.peer, out in ("", "in") and into in ("", "out"))
 
     def readdress(self, port: bool) -> None:
-        """The machine loses power, and is back with another host or another Raft ``port`` (P79)."""
+        """Cut the machine's power, and change its address (P79). If ``port`` is true, it gets
+        another Raft port, and otherwise another host."""
         self.crash()
         if port:
             self.host.port += 1
@@ -247,8 +254,8 @@ class Machine(Site):
         self.settings = evolve(self.settings, config=config)
 
     def state_of_name(self, internal: str) -> str:
-        """The state of a database on this node, by its internal name. ``absent``: the node has no
-        replica. ``down``: no node runs here."""
+        """Return the state of a database on this node, given its internal name. The result is
+        ``absent`` if the node has no replica, and ``down`` if no node runs here."""
         if self.node is None or not self.node.alive or not self.node.booted:
             return "down"
         state = self.node.engine.state

@@ -20,7 +20,9 @@ INPUTS: Final = frozenset(kind.__name__ for kind in inputs.Input.__args__) | {"B
 
 
 def name_of(event: object) -> str:
-    """``Start`` and ``ProcessExited`` mean an rqlited, so a bootstrap has moments of its own."""
+    """Return the name of the moment for an input or an effect. The moments ``Start`` and
+    ``ProcessExited`` refer to an rqlited, so the start and the end of a bootstrap have other
+    names."""
     match event:
         case effects.Start(mode="bootstrap"):
             return "Bootstrap"

@@ -22,13 +22,13 @@ from sim.world.environment import Environment
 from sim.world.site import NodeHandle, Settings, Site
 
 Link = tuple[str, str]
-"""(from, to): names of machines."""
+"""One direction between two machines, as the names (from, to)."""
 
 
 @frozen
 class Conditions:
-    """The fractions of messages that are lost and duplicated, and the maximum delay in µs (0: the
-    usual one)."""
+    """The quality of the network: the fractions of messages that are lost and duplicated, and the
+    maximum delay in µs. A ``slowest`` of 0 stands for the usual delay."""
 
     loss: float = 0.0
     twice: float = 0.0
@@ -50,7 +50,8 @@ class Endpoint(Protocol):
 
 
 class Network:
-    """``twins``: peer → the machine on which a second process may run under the same peer id."""
+    """Carries messages between the nodes. ``twins`` maps a peer id to the machine on which a second
+    process may run under that id (P63)."""
 
     def __init__(
         self, world: Environment, machines: Mapping[str, Endpoint], twins: Mapping[str, Endpoint]
@@ -69,14 +70,14 @@ class Network:
         earlier."""
         self._rng = world.streams["network"]
         self._ways: dict[str, tuple[Link, ...]] = {}
-        """Machine → the links to all others of its swarm, kept from its first broadcast on. A swarm
-        never changes."""
+        """Machine → the links to all other machines of its swarm. They are cached at its first
+        broadcast, which is safe because a swarm never changes."""
 
     # Messages.
 
     def send(self, sender: Site, to: str, message: Message) -> None:
-        """Send over the direct stream to one peer. Nothing happens when there is no such
-        machine."""
+        """Send a message over the direct stream to one peer. Nothing happens if the sender's swarm
+        has no such machine."""
         receiver = self._machines.get(to)
         if to in self._twins:
             receiver = self._speaker(to)
@@ -84,13 +85,13 @@ class Network:
             self._transmit((sender.name, receiver.name), wire.encode(message), ordered=True)
 
     def _speaker(self, peer: str) -> Endpoint:
-        """Two machines have one peer id: return the one to which the others are connected. It is
-        the twin while it runs."""
+        """Of two machines with one peer id, return the one to which the other nodes are connected.
+        That is the twin for as long as its node runs."""
         twin = self._twins[peer]
         return twin if twin.node is not None and twin.node.alive else self._machines[peer]
 
     def broadcast(self, sender: Site, message: Message) -> None:
-        """Send gossip to all others of the swarm."""
+        """Send a message as gossip to all other machines of the sender's swarm."""
         ways = self._ways.get(sender.name)
         if ways is None:
             others = [
@@ -106,8 +107,8 @@ class Network:
 
     @staticmethod
     def _together(first: Site | Endpoint, other: Endpoint) -> bool:
-        """Whether both have the same swarm key and different peer ids. A node ignores messages that
-        carry its own signature (P63)."""
+        """Return whether two machines can exchange messages, which needs the same swarm key and
+        different peer ids. A node ignores messages that carry its own signature (P63)."""
         return first.settings.swarm == other.settings.swarm and first.peer != other.peer
 
     def _transmit(self, link: Link, data: bytes, ordered: bool) -> None:
@@ -140,7 +141,8 @@ class Network:
     # Connections.
 
     def up(self, name: str) -> None:
-        """A node has booted: it connects to all nodes that are up, and both sides notice."""
+        """Connect a node that has just booted to all nodes that are up. Both sides of each
+        connection are notified."""
         machine = self._machines[name]
         for other in self._machines.values():
             if self._together(machine, other):
@@ -203,8 +205,8 @@ class Network:
 
 
 def links(side: tuple[str, ...], everybody: Iterable[str], direction: str) -> list[Link]:
-    """All links between ``side`` and the other machines: those ``out`` of it, ``in`` to it, or
-    ``both``."""
+    """Return the links between the machines of ``side`` and all other machines. ``direction``
+    selects those that lead ``out`` of ``side``, ``in`` to it, or ``both``."""
     rest = [name for name in everybody if name not in side]
     out = [(first, other) for first in side for other in rest]
     back = [(other, first) for first in side for other in rest]

@@ -44,12 +44,13 @@ NOTED: Final = frozenset(
         inputs.WorkerJoined,
     )
 )
-"""The process itself has to note something when it gets one of these inputs."""
+"""The inputs that the executor has to know of: requests that it must answer later, and workers that
+join."""
 
 
 class NodeProcess:
-    """One process of a machine's node. ``workers``: all worker processes that live on the
-    machine."""
+    """One process of a machine's node. ``workers`` has all live worker processes of the machine, by
+    number."""
 
     def __init__(self, machine: Site, network: Network, workers: dict[int, Worker]) -> None:
         self.machine = machine
@@ -58,7 +59,7 @@ class NodeProcess:
         self.booted = False
         self.paused = False
         self.stepped = False
-        """The engine has stepped since the last full scan."""
+        """Whether the engine has stepped since the last full scan."""
         self.executor = Executor(machine, self)
         self._network = network
         self._workers = workers
@@ -99,13 +100,15 @@ class NodeProcess:
                 return False
             self.executor.workers[worker.number] = worker
         else:
-            # 0 is an operator: no worker has this number.
+            # The high bits of a worker's request are the worker's number. No worker has the number
+            # 0, so it stands for an operator.
             requester = fields[0] >> 32 if kind is inputs.DatabaseRequest else 0
             self.executor.requests[fields[0]] = (requester, self._schedule.now)
         return True
 
     def boot(self) -> None:
-        """Boot the engine. Orphaned rqlited processes have been killed, and the store is open."""
+        """Boot the engine. The caller has already killed all orphaned rqlited processes, and the
+        store is open."""
         self.booted = True
         entropy = self.machine.streams["entropy"].randbytes(32)
         rows = tuple(sorted(self.machine.disk.rows.items()))
@@ -117,12 +120,13 @@ class NodeProcess:
     def _scan_data(self) -> None:
         """Report to the engine which databases have data here, now and every hour."""
         if self.alive:
-            # Without Raft's log, what a member has is no replica.
+            # A member's directory does not count as a replica if it lacks the Raft log.
             members, present = self.engine.state.replicas, self.machine.disk.directories.values()
             found = [
                 it for it in present if it.marker and (it.raft or it.incarnation not in members)
             ]
-            if present or self.machine.lost_data:  # else there is nothing to find, or to miss
+            # Without a directory or a loss of data, the engine has nothing to find or to miss.
+            if present or self.machine.lost_data:
                 self.feed(
                     inputs.DataFound,
                     tuple((directory.internal, directory.incarnation) for directory in found),
@@ -242,8 +246,8 @@ class NodeProcess:
                 if not self.alive:
                     return
                 HANDLERS[type(action)](self.executor, action)
-            # The process was paused after its actions and before its messages. These leave when it
-            # resumes, however late that is.
+            # If the process was paused between a step's actions and its messages, the messages
+            # leave when it resumes, however late that is.
             if self.paused:
                 self._held = [evolve(step, actions=()), *batch[number + 1 :]]
                 return
@@ -259,11 +263,13 @@ class NodeProcess:
                     moments.seen(machine.name, decision.event, decision.database)
             if not self.alive:
                 return
-        # Only now: the engine's state is the one after all steps of the batch.
+        # Check the sleeps only after the whole batch, because the engine's state already reflects
+        # all of its steps.
         while self._fell_asleep:
             machine.checks.slept(machine, self.engine.state, self._fell_asleep.pop(0))
 
     def worker_left(self, number: int) -> None:
-        """A worker's process has ended and was reaped."""
+        """Notify the engine that a worker's process has ended and was reaped, if that worker had
+        joined."""
         if self.executor.workers.pop(number, None) is not None:
             self.feed(inputs.WorkerLeft, number)

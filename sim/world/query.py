@@ -1,14 +1,15 @@
-"""One client's query. It ends exactly once, and a write is acknowledged only if the client saw
-that."""
+"""One client's query. It ends exactly once, and a write counts as acknowledged only if the client
+has seen the acknowledgement."""
 
 from __future__ import annotations
 
 from typing import Literal, Protocol
 
 Verdict = Literal["ok", "problem", "unknown", "timeout"]
-"""``ok``: answered; a write is acknowledged. ``problem``: rejected, nothing happened. ``unknown``:
-the connection broke, and a write may have happened. ``timeout``: no answer came within the 30
-s of R37, and a write may have happened."""
+"""How a query has ended. ``ok`` means that it was answered, which acknowledges a write. ``problem``
+means that it was rejected and had no effect. ``unknown`` means that the connection broke, and
+``timeout`` that no answer came within the 30 s of R37. After either of the last two, a write may
+have happened."""
 
 
 class QueryClient(Protocol):
@@ -66,46 +67,48 @@ class Query:
         """(application, name)."""
         self.number = number
         self.value = value
-        """The number that it writes; 0 for a read."""
+        """The number that the query writes, or 0 for a read."""
         self.strong = strong
         self.lasts = lasts
-        """How long the statement takes; 0: the usual time."""
+        """How long the statement takes, or 0 for the usual time."""
         self.begun = begun
         self.max_stale = max_stale
-        """While the database sleeps, the client accepts a copy that is no older than this. 0: the
-        answer has to be current."""
+        """While the database sleeps, the client accepts a copy that is no older than this. With 0,
+        the answer has to be current."""
         self.cold = cold
-        """While the database sleeps, its sealed copy may answer, if it is current (P35)."""
+        """Whether the sealed copy of a sleeping database may answer, provided that it is current
+        (P35)."""
         self.current = not (max_stale or cold)
-        """No sealed copy may answer it any more: it needs an awake rqlited."""
+        """Whether the query needs an awake rqlited, because no sealed copy may answer it, or none
+        could."""
         self.as_of = -1
-        """When a sealed copy answered: the time of the world since which the copy may lack
-        something. -1: rqlited answered."""
+        """If a sealed copy has answered, the world's time after which that copy may lack writes.
+        Otherwise it is -1."""
         self.forwarded = False
-        """It came from another node's gateway (``sim.world.forwarding``)."""
+        """Whether the query came from another node's gateway (``sim.world.forwarding``)."""
         self.tries = 0
-        """How often it was retried after a backoff."""
+        """How often the query was retried after a backoff."""
         self.searching_since = -1
-        """When its gateway began to search for the leader. -1: it has not."""
+        """When the query's gateway began to search for the leader, or -1 if it has not begun."""
         self.at_member = False
-        """In this round of the search it has passed the gate of its own node."""
+        """Whether the query has passed the gate of its own node in this round of the search."""
         self.followers: tuple[str, ...] = ()
         """The members that have answered ``not-leading`` in this round of the search."""
         self.relay = False
-        """The member that gets it forwards it to the leader."""
+        """Whether the member that receives the query is to forward it to the leader."""
         self.stand_in = False
-        """The member that gets it runs it even as a follower."""
+        """Whether the member that receives the query is to run it even as a follower."""
         self.rerouted = False
-        """Its gateway has requested its route a second time."""
+        """Whether the gateway has requested the query's route a second time."""
         self.incarnation = ""
         self.generation = 1
-        """The database that has answered it, and its Raft group."""
+        """The incarnation that has answered the query, and the generation of its Raft group."""
         self.verdict: Verdict | None = None
         self.detail: str
 
     @property
     def over(self) -> bool:
-        """Whether its client has an answer."""
+        """Whether the query's client has received an answer."""
         return self.verdict is not None
 
     def end(self, verdict: Verdict, detail: str, rows: list[int], count: int) -> None:

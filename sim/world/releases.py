@@ -18,5 +18,6 @@ RELEASES: Final = {"old": (OLDEST, OLDEST), "new": (OLDEST, NEW), "later": (NEW,
 
 
 def installed(config: Config, release: str) -> Config:
-    """The settings of a node that runs this release. Empty: the code as it is."""
+    """Return the settings of a node that runs this release. An empty ``release`` stands for the
+    code as it is, and leaves the settings unchanged."""
     return evolve(config, release=release, protocols=RELEASES[release]) if release else config

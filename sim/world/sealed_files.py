@@ -16,7 +16,7 @@ from sim.world.site import NodeHandle, Site
 
 
 class SealedFiles:
-    """The files of one node process."""
+    """What one node process knows about the files of its hibernating databases."""
 
     def __init__(self, machine: Site, node: NodeHandle) -> None:
         self._machine = machine
@@ -26,7 +26,8 @@ class SealedFiles:
         """Incarnation → the seal of the file that its run began with."""
 
     def begins(self, incarnation: str) -> list[int] | None:
-        """A run is about to begin. Returns the rows of the file to retain, if there is one."""
+        """Note that a run is about to begin. Returns the rows of the sealed file that stays
+        readable during the start, or None if there is no such file or it has changed."""
         directory = self._machine.disk.directory(incarnation)
         self._origins.pop(incarnation, None)
         if directory is None or not (kept := self._kept.get(incarnation, directory.kept)):
@@ -37,7 +38,8 @@ class SealedFiles:
         return directory.values[: max(0, directory.folded - directory.torn)]
 
     def restoring(self, rqlited: Rqlited, seal: Seal) -> bool:
-        """Whether this process has yet to restore the snapshot of that seal."""
+        """Return whether this rqlited began with the file of that seal, and has yet to restore its
+        snapshot."""
         return self._origins.get(rqlited.start.incarnation) == seal and outside_raft(rqlited)
 
     def keep(self, action: KeepCopy) -> None:
@@ -53,7 +55,7 @@ class SealedFiles:
             directory.kept = kept
 
     def permits(self, copy: SealedCopy) -> bool:
-        """Whether the file is the one of the seal that this permission names."""
+        """Return whether the file on the disk belongs to the seal that this permission names."""
         directory = self._machine.disk.directory(copy.incarnation)
         if directory is not None and directory.retained is not None:
             return same_seal(self._origins[copy.incarnation], copy.seal)
@@ -62,7 +64,7 @@ class SealedFiles:
         return same_seal(kept[0], copy.seal) and same_stamp(kept[1], directory)
 
 
-# Each of these is a guard that ``tests.ablations.sealing`` switches off.
+# Each of the following functions is a guard that ``tests.ablations.sealing`` switches off.
 
 
 def sync(directory: Directory) -> None:

@@ -24,8 +24,9 @@ Database = tuple[str, str]
 
 @define(eq=False)
 class Reader:
-    """One open connection to a copy. ``query`` is None once its answer no longer counts. ``opens``
-    is how often an rqlited had opened the directory before."""
+    """One open connection to a sealed copy. ``query`` is None once the reader was interrupted, so
+    that its answer no longer counts. ``opens`` is how often an rqlited had opened the directory
+    when the read began, from which the reader detects a change."""
 
     permit: SealedCopy
     directory: Directory
@@ -50,7 +51,8 @@ class SealedReads:
         self._proving: dict[Database, list[Query]] = {}
         """Queries that need current data, while the node checks whether the copy is current."""
         self._later: dict[Database, list[Query]] = {}
-        """The same, but they arrived after that check began, so they need the next one."""
+        """Queries that need current data, but arrived after that check began. They wait for the
+        next check."""
         self._retrying: list[Query] = []
         self._readers: list[Reader] = []
 
@@ -61,7 +63,7 @@ class SealedReads:
             self._read(query, permit)
             return
         if self._hops.take(query):
-            # if no member is reachable, the retry requests a route, not a sealed copy
+            # If no member is reachable, the retry must request a route instead of a sealed copy.
             query.current = True
             return
         if query.cold:
@@ -84,7 +86,8 @@ class SealedReads:
             self._ordinary(query)
 
     def _prove(self, database: Database) -> None:
-        """Request a check for all waiting queries, unless one is in progress."""
+        """Ask the node to check that the copy is current, for all queries that wait for that. Only
+        one check per database is in progress at a time."""
         if database in self._later and database not in self._proving:
             self._proving[database] = self._later.pop(database)
             self._worker.notify_node(ReadSealed, self._worker.number, *database, True)
@@ -140,7 +143,8 @@ class SealedReads:
                 self._retry(query, permit)
 
     def _retry(self, query: Query, closed: SealedCopy) -> None:
-        """Retry a query for current data while a start is imminent."""
+        """Handle a query whose copy was closed or denied. A query for current data is retried for a
+        short time if a start is imminent. Any other query takes the ordinary path."""
         waited = self._schedule.now - query.begun
         if closed.retry and query.cold and waited < timings.SEALED_RETRY[1]:
             self._retrying.append(query)
@@ -157,11 +161,11 @@ class SealedReads:
         self._worker.notify_node(SealedAck, self._worker.number, *ack)
 
     def reading(self, incarnation: str) -> int:
-        """How many connections to this copy are open."""
+        """Return how many connections to this incarnation's copy are open."""
         return sum(reader.permit.incarnation == incarnation for reader in self._readers)
 
     def closed(self, permit: SealedCopy) -> bool:
-        """Whether the worker has processed this revocation, and no reader is left."""
+        """Return whether the worker has processed this revocation, and no reader is left."""
         return self._closed.get(permit.incarnation, -1) >= permit.generation and not self.reading(
             permit.incarnation
         )
@@ -187,7 +191,8 @@ class SealedReads:
         return self._worker.leased and self._machine.clock() - permit.current_at <= query.max_stale
 
     def _end(self, reader: Reader) -> None:
-        """The reader has read everything, or was interrupted."""
+        """Close a reader that has read everything or was interrupted. Its query is answered only if
+        the copy is still unchanged and fresh enough."""
         if reader not in self._readers:
             return
         self._readers.remove(reader)
@@ -206,7 +211,8 @@ class SealedReads:
             self._schedule.after(at, query.end, "ok", "", reader.rows, len(reader.rows))
 
     def die(self) -> list[Query]:
-        """The worker has exited. Returns the queries that waited for it."""
+        """Forget all queries and readers, because the worker has exited. Returns the queries that
+        have had no answer."""
         queues = (
             *self._waiting.values(),
             *self._proving.values(),

@@ -22,8 +22,8 @@ from sim.world.gateway import Gateway
 from sim.world.query import Query
 
 Result = Outcome | Literal["not-leading", "stalled", "storage-low"]
-"""``not-leading``, ``stalled`` (the local rqlited does not respond) and ``storage-low``: the query
-has not run."""
+"""How a session ends a query. After ``not-leading``, ``stalled`` and ``storage-low`` the query has
+not run. ``stalled`` means that the local rqlited does not respond."""
 Respond = Callable[[Query, Result, list[int], int], None]
 Call = tuple[Respond, Query]
 _E = TypeVar("_E", bound=Entry)
@@ -102,7 +102,8 @@ class Writer:
         self._rqlited = rqlited
         self._schedule = rqlited.host.schedule
         self._own: StateRow | None = None
-        """The state row after this writer's last entry. None: it has to take over."""
+        """The state row after this writer's last entry, or None if the writer has to take over
+        before its next batch."""
         self._queue: list[Call] = []
         self._running: list[Call] = []
         self._busy = False
@@ -135,8 +136,8 @@ class Writer:
             self.reject("error")
 
     def _copy_shows(self, own: StateRow) -> bool:
-        """Whether the local replica has applied this writer's last entry. A follower lags, and
-        writes computed from its data would overwrite newer rows."""
+        """Return whether the local replica has applied this writer's last entry. A follower lags,
+        and writes computed from its data would overwrite newer rows."""
         directory = self._rqlited.directory
         return directory.state == own and directory.complete
 
@@ -145,7 +146,9 @@ class Writer:
             self._own = takeover.result
             self._next()
         else:
-            self.reject("error" if outcome == "reset" else outcome)  # no write was sent
+            # Only the takeover was sent, so even after a reset the writes are known not to have
+            # run.
+            self.reject("error" if outcome == "reset" else outcome)
 
     def _computed(self, batch: Batch, outcome: Outcome) -> None:
         if outcome == "ok":
@@ -167,9 +170,10 @@ class Writer:
             self._finish("ok")
 
     def _resolve(self, batch: Batch, deadline: int) -> None:
-        """The outcome of a batch is unknown, and it is never sent again. End its epoch, so
-        that it cannot be applied later. The next epoch may be another writer's, so this writer
-        takes over again before its next batch."""
+        """Find out whether a batch with an unknown outcome was applied. The batch is never sent
+        again. Instead a takeover ends its epoch, so that it cannot be applied later, and the
+        resulting state row shows what happened. The next epoch may be another writer's, so this
+        writer takes over again before its next batch."""
         self._own = None
         if self._schedule.now >= deadline - timings.LEADER_TIMEOUT + timings.DIVERT_AFTER:
             queued, self._queue = self._queue, []
@@ -200,7 +204,8 @@ class Writer:
         self.worker.do(*context, outcome)
 
     def reject(self, outcome: Outcome) -> None:
-        """This member cannot write now: end all its writes, which have had no effect."""
+        """Fail all running and queued writes, because this member cannot write now. None of them
+        has had any effect."""
         self._own = None
         self._running, self._queue = self._running + self._queue, []
         self._finish(outcome)
@@ -212,7 +217,7 @@ class Writer:
         self._next()
 
     def die(self) -> None:
-        """Its worker has exited, so the outcome of all its writes is unknown."""
+        """End all writes with an unknown outcome, because the writer's worker has exited."""
         for respond, query in (*self._running, *self._queue):
             respond(query, "reset", NO_ROWS, 0)
         self._running, self._queue = [], []

@@ -39,15 +39,17 @@ class Settings:
     """The private network's key. Machines with different keys never receive each other's
     messages."""
     founds: bool = True
-    """Its first boot bootstraps the cluster (P60). Other machines sync at their first boot."""
+    """Whether this machine's first boot bootstraps the cluster (P60). Other machines sync at their
+    first boot."""
     cores: int = 0
-    """0: unlimited."""
+    """The number of CPU cores, or 0 for an unlimited number."""
     file_bytes: int = 0
-    """The size of every database."""
+    """The size in bytes that probes report for every database."""
     late: bool = False
-    """This machine is not started at the beginning; the scenario starts it later."""
+    """Whether the machine stays off at the beginning, so that the scenario can start it later."""
     follows: bool = False
-    """Its rqlited starts late, so that another machine wins the election."""
+    """Whether this machine's rqlited processes start late, so that another machine wins the
+    election."""
     offset: int = 0
     drift: int = 0
     """This machine's clock is ``offset`` µs ahead from the beginning, and gains ``drift`` µs more
@@ -62,29 +64,30 @@ class NodeHandle(Protocol):
     booted: bool
 
     def feed(self, kind: type, *fields: Any) -> None:
-        """Queue an input."""
+        """Queue an input of the class ``kind`` for the engine. ``fields`` are its fields after
+        ``now``."""
 
     def worker_left(self, number: int) -> None:
-        """A worker's process was reaped."""
+        """Notify the node that a worker's process was reaped."""
 
 
 class Observer(Protocol):
-    """The checks of a machine (``sim.checks``). Each raises Violation within the offending
-    event."""
+    """The checks of a machine (``sim.checks``). The machine calls each method when the event that
+    it describes happens, so a Violation is raised within the offending event."""
 
     def durable(self, machine: Site, writes: tuple[Write, ...]) -> None:
-        """These rows are durable now."""
+        """These rows have just become durable in the machine's store."""
 
     def stepped(self, machine: Site, state: NodeState, output: Effects) -> None:
-        """Its engine has taken a step."""
+        """The machine's engine has taken a step, which has returned ``output``."""
 
     def slept(self, machine: Site, state: NodeState, internal: str) -> None:
         """A database has hibernated, and all effects of that decision have run."""
 
     def starts(self, machine: Site, store: str, start: Start, readers: int, runs: bool) -> None:
-        """An rqlited is about to start. ``store`` is that of its node. ``readers`` is how many
-        connections to its sealed copy are still open; ``runs`` is true when the exit of its
-        predecessor was not observed yet."""
+        """An rqlited is about to start. ``store`` is the store id of its node, and ``readers`` is
+        how many connections to its sealed copy are still open. ``runs`` is true if the exit of its
+        predecessor has not been observed yet."""
 
     def stops(self, state: NodeState, rqlited: Rqlited, inside: int) -> None:
         """An rqlited is about to get SIGTERM, with ``inside`` queries in flight."""
@@ -99,14 +102,15 @@ class Observer(Protocol):
         """A history is about to be deleted."""
 
     def wiped(self, machine: Site) -> None:
-        """Everything on its disk is lost."""
+        """The machine has lost what was on its disk, by a wipe or a rollback."""
 
     def roll_back(self, machine: Site) -> None:
-        """Its disk was restored from a backup."""
+        """The machine's disk was restored from a backup."""
 
 
 class Site(ABC):
-    """``sites``: all machines of the world by name, including this one."""
+    """The parts of a machine that its node and workers use. ``sites`` has all machines of the world
+    by name, including this one."""
 
     def __init__(
         self,
@@ -139,9 +143,10 @@ class Site(ABC):
             cpu=Cpu(world.schedule, settings.cores) if settings.cores else None,
         )
         self.founds = settings.founds
-        """The next boot founds the cluster: nothing of it is durable yet."""
+        """Whether the next boot founds the cluster. This is cleared as soon as the node has made
+        any row durable."""
         self.lost_data = False
-        """Its disk was wiped or rolled back (``sim.checks.data_loss``)."""
+        """Whether this machine's disk was ever wiped or rolled back (``sim.checks.data_loss``)."""
         self.processes: dict[int, Rqlited] = {}
         """Pid → every rqlited that runs on this machine, whichever node process started it."""
         self.sessions: dict[int, Sessions] = {}
@@ -163,15 +168,15 @@ class Site(ABC):
     @property
     @abstractmethod
     def responds(self) -> bool:
-        """Whether its node runs, and is not paused."""
+        """Whether this machine's node runs, and is not paused."""
 
     @abstractmethod
     def stop_node(self) -> None:
-        """SIGTERM of the node."""
+        """Stop the node with SIGTERM."""
 
     @abstractmethod
     def halt_node(self, node: NodeHandle) -> None:
-        """The engine decided that this process ends."""
+        """Stop this node process permanently, because its engine has decided so."""
 
     @abstractmethod
     def count_accepting(self) -> None:
@@ -179,17 +184,17 @@ class Site(ABC):
 
     @abstractmethod
     def worker_exited(self, number: int) -> None:
-        """A worker's process has ended."""
+        """Handle the exit of a worker's process."""
 
-    # Its clock.
+    # The machine's clock.
 
     def clock(self) -> int:
-        """The time on this machine's clock, µs."""
+        """Return the time on this machine's clock, in µs."""
         now, settings = self.schedule.now, self.settings
         return now + settings.offset + now * settings.drift // SECOND
 
     def when(self, local: int) -> int:
-        """The world's time at which this machine's clock first shows ``local``."""
+        """Return the world's time at which this machine's clock first shows ``local``."""
         at = (local - self.settings.offset) * SECOND // (SECOND + self.settings.drift)
         while at + self.settings.offset + at * self.settings.drift // SECOND < local:
             at += 1
@@ -217,15 +222,15 @@ class Site(ABC):
         return rqlited
 
     def running(self, internal: str) -> Rqlited | None:
-        """The rqlited of a database, whichever node process started it."""
+        """Return the running rqlited of a database, whichever node process started it, or None."""
         return next(
             (process for process in self.processes.values() if process.start.internal == internal),
             None,
         )
 
     def database_of(self, what: Any) -> str:
-        """The internal name of the database that an input or an effect concerns, or an empty
-        text."""
+        """Return the internal name of the database that an input or an effect concerns, or an empty
+        string if it concerns none."""
         internal = getattr(what, "internal", None)
         if internal is not None:
             return str(internal)

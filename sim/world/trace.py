@@ -19,14 +19,14 @@ from protocol import effects, inputs
 from sim.world import wire
 
 BATCH: Final = 512
-"""Lines hashed per call, because each call has a fixed cost."""
+"""How many lines are collected before they are hashed. Each call of the hash has a fixed cost."""
 
 
 def _text(kind: type, name: str) -> Callable[[Any], str]:
-    """A function that returns a value's canonical text. It is compiled once to a single expression,
-    because it runs for every fact of a run."""
+    """Return a function that gives the canonical text of a value of this class. The function is
+    compiled once to a single expression, because it runs for every input and effect of a run."""
     fields = ", ".join(f"{{v.{field.name}!r}}" for field in attrs.fields(kind))
-    # Names come from our own classes only.
+    # ``eval`` is safe here, because all names come from our own classes.
     return cast("Callable[[Any], str]", eval(f"lambda v: f'{name}({fields})'"))
 
 
@@ -79,7 +79,7 @@ class Trace:
             self._lines.clear()
 
     def digest(self) -> str:
-        """The digest of everything so far, 32 hex digits."""
+        """Return the digest of all lines so far, as 32 hex digits."""
         self.flush()
         return self._hash.hexdigest()
 
@@ -92,7 +92,7 @@ class Trace:
 
 
 class NoTrace(Trace):
-    """Records nothing. This saves a tenth of the time when only the verdict matters."""
+    """A trace that records nothing. It saves a tenth of the time when only the verdict matters."""
 
     def step(self, node: str, given: inputs.Input, output: effects.Effects) -> None:
         del node, given, output
@@ -103,8 +103,8 @@ class NoTrace(Trace):
 
 
 def first_divergence(left: Iterable[str], right: Iterable[str], context: int = 3) -> str | None:
-    """Show where two traces differ first: the last common lines, then the first different line of
-    each. None when they are the same."""
+    """Return a text that shows where two traces first differ, or None if they are the same. The
+    text has the last ``context`` common lines, and then the first different line of each trace."""
     common: list[str] = []
     for number, (own_line, other) in enumerate(zip_longest(left, right), 1):
         if own_line != other:

@@ -12,30 +12,33 @@ from protocol.wire import codec
 from protocol.wire.messages import Message
 
 KEPT: Final = 2048
-"""The capacity for messages. A full cache is cleared, which is cheaper than evicting."""
+"""How many messages each cache holds. A full cache is cleared, which is cheaper than evicting
+single entries."""
 KEPT_ROWS: Final = 32_768
-"""The same for rows. The checks read all rows of all nodes again and again."""
+"""How many decoded rows the cache holds. It is larger, because the checks read all rows of all
+nodes again and again."""
 
 _encoded: dict[int, tuple[Any, bytes, str]] = {}
-"""Identity → the message, its bytes and their text. The message itself is kept too, so that no
-other object can get its identity meanwhile."""
+"""The ``id()`` of a message → the message, its bytes and their text. The message itself is kept
+too, so that no other object can get the same id meanwhile."""
 _decoded: dict[bytes, Message] = {}
 _texts: dict[bytes, str] = {}
 _rows: dict[bytes, Any] = {}
 
 
 def encode(message: Message) -> bytes:
-    """As :func:`protocol.wire.codec.encode`."""
+    """Encode a message as :func:`protocol.wire.codec.encode` does, using the cache."""
     return (_encoded.get(id(message)) or _encode(message))[1]
 
 
 def text(message: Message) -> str:
-    """The bytes as a Python literal, as the traces of the sender and of each receiver show them."""
+    """Return the encoded message as a Python literal, which is how the traces of the sender and of
+    each receiver show it."""
     return (_encoded.get(id(message)) or _encode(message))[2]
 
 
 def decode(data: bytes) -> Message:
-    """As :func:`protocol.wire.codec.decode`."""
+    """Decode a message as :func:`protocol.wire.codec.decode` does, using the cache."""
     message = _decoded.get(data)
     if message is None:
         message = codec.decode(data)
@@ -48,8 +51,8 @@ def decode(data: bytes) -> Message:
 
 
 def decode_row(data: bytes) -> Any:
-    """As :func:`protocol.wire.codec.decode_row`. Many nodes store the same rows, so each is decoded
-    once."""
+    """Decode a row as :func:`protocol.wire.codec.decode_row` does. Many nodes store the same rows,
+    so the result is cached."""
     row = _rows.get(data)
     if row is None:
         row = codec.decode_row(data)

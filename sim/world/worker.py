@@ -27,10 +27,11 @@ from sim.world.site import NodeHandle, Site
 
 Database = tuple[str, str]
 Key = tuple[Database, bool]
-"""The database that queries wait for, and whether they came from another node's gateway: such
-queries get no route."""
+"""The database that queries wait for, and whether they came from another node's gateway. Forwarded
+queries wait separately, because they get no route."""
 
-# Every query takes this path, so it draws its times without a function call.
+# These bounds are precomputed because every query uses them, and can so draw its random times
+# without a call of ``between``.
 _LOOP_FROM: Final = timings.LOOPBACK[0]
 _LOOP_SPAN: Final = timings.LOOPBACK[1] - timings.LOOPBACK[0]
 _CLIENT_FROM: Final = timings.TO_GATEWAY[0]
@@ -64,7 +65,8 @@ class WorkerGate:
         self.unreported = 0
         self.reported_at = -timings.USED_EVERY
         self.reporting = False
-        """A report is scheduled already, so the next query need not schedule one."""
+        """Whether a report of use is scheduled already, so that the next query need not schedule
+        one."""
 
 
 class Worker(Gateway):
@@ -79,8 +81,9 @@ class Worker(Gateway):
         self._after = machine.schedule.after
         self._random = self._rng.random
         self._extended: dict[Database, tuple[int, str]] = {}
-        """Until then queries wait for a database whose start makes progress, or which
-        waits for a slot, with the reason."""
+        """Database → until when its queries keep waiting at the closed gate, and a reason. The node
+        extends the wait while a start makes progress, or while the database waits for a slot. Only
+        the latter has a reason."""
         self._gates: dict[str, WorkerGate] = {}
         self._named: dict[Database, WorkerGate] = {}
         self._waiting: dict[Key, list[Query]] = {}
@@ -88,9 +91,10 @@ class Worker(Gateway):
         self._requested: set[Key] = set()
         self._member_requests: dict[int, Database] = {}
         self._short_requests: dict[int, Query] = {}
-        """Writes that wait for the node to say whether other members take them (P78)."""
+        """Writes that have found the disk below its reserve, and wait for the node to decide
+        whether other members take them (P78)."""
         self._expires_at: int | None = None
-        """When the one timer for the timeouts of all queries fires."""
+        """When the timer fires that all queries of this worker share for their timeouts."""
         self._inside: dict[Query, WorkerGate] = {}
         self._request_count = 0
         took = between(self._rng, timings.WORKER_UP)
@@ -104,7 +108,8 @@ class Worker(Gateway):
     # Messages from the node.
 
     def on_gate(self, order: Gate) -> None:
-        """Open or close a gate, and acknowledge that. An older generation is ignored."""
+        """Open or close a gate, and acknowledge that to the node. An order of an older generation
+        is ignored."""
         gate = self._gates.get(order.incarnation)
         if gate is None:
             gate = self._gates[order.incarnation] = WorkerGate(
@@ -146,8 +151,8 @@ class Worker(Gateway):
                 self.reject(query, "problem", f"{problem}: {detail}")
 
     def on_route(self, route: Route) -> None:
-        """Other nodes serve this database: send the waiting queries there, unless their time is
-        over."""
+        """Handle the node's response that other nodes serve this database, by forwarding the
+        queries that wait for it."""
         if route.request in self._short_requests:
             self._replied(self._short_requests.pop(route.request), "not-leading", NO_ROWS, 0)
             return
@@ -193,9 +198,9 @@ class Worker(Gateway):
             self._wait(query)
 
     def _may_wait(self, query: Query) -> bool:
-        """A forwarded query does not wait at a closed gate once another member has answered
-        ``not-leading``. The database is awake then, and a member whose rqlited does not start would
-        hold up the search for the leader."""
+        """Return whether a query may wait at a closed gate. A forwarded query may not, once another
+        member has answered ``not-leading``. The database is awake then, and a member whose rqlited
+        does not start would hold up the search for the leader."""
         return not (query.forwarded and query.followers)
 
     def _wait(self, query: Query) -> None:
@@ -252,7 +257,8 @@ class Worker(Gateway):
         self._after(_LOOP_FROM + int(self._random() * _LOOP_SPAN), self._send, query)
 
     def _send(self, query: Query) -> None:
-        """The query reaches the rqlited at the gate's port, or its files."""
+        """Hand a query that has passed the gate to the sessions of the rqlited at the gate's
+        port."""
         if self.paused:
             self._held.append((self._send, (query,)))
             return
@@ -277,8 +283,10 @@ class Worker(Gateway):
         machine.sessions[rqlited.pid].run(self, self._answered, query)
 
     def _answered(self, query: Query, outcome: Result, rows: list[int], count: int) -> None:
-        """The session's answer is on its way back."""
-        if outcome == "not-leading":  # most queries at a follower: this saves an event
+        """Carry a session's answer back to the worker, which takes the time of a loopback
+        connection."""
+        # Most queries at a follower end this way, so skipping the delay saves many events.
+        if outcome == "not-leading":
             self._replied(query, outcome, rows, count)
             return
         self._after(
@@ -314,7 +322,8 @@ class Worker(Gateway):
             self._held.append((self._replied, (query, outcome, rows, count)))
             return
         if query not in self._inside:
-            return  # it has timed out, or the worker has died
+            # The query has timed out, or the worker has died.
+            return
         gate = self._inside[query]
         self._leave(query)
         if outcome != "ok" and self._schedule.now >= gate.suspected_at + timings.SUSPECT_EVERY:
@@ -333,14 +342,16 @@ class Worker(Gateway):
             else:
                 self.hops.search(query, follows)
         elif self.retry(query, query.begun + timings.QUERY_TIMEOUT):
-            pass  # it has not run, and the next try may find another leader
+            # The query is safe to repeat, and the next try may find another leader.
+            pass
         elif outcome == "error":
             self.reject(query, "problem", "rqlited returned an error")
         else:
             self.reject(query, "timeout", "no connection")
 
     def _suspect(self, gate: WorkerGate, query: Query) -> None:
-        """The local member could not run this query. Report it, if no other has answered yet."""
+        """Report to the node that the leader may have failed, because the local member could not
+        run this query and no other member has answered it yet."""
         now = self._schedule.now
         if self.alive and not self.paused and query.verdict is None:
             if now >= gate.suspected_at + timings.SUSPECT_EVERY:
@@ -375,18 +386,20 @@ class Worker(Gateway):
         gate.unreported = 0
 
     def inside(self, incarnation: str) -> int:
-        """The true number of queries in flight, for the checks. The reported one may be stale."""
+        """Return the true number of queries in flight, for the checks. The number that the worker
+        has reported to its node may be stale."""
         gate = self._gates.get(incarnation)
         return gate.in_flight if gate is not None else 0
 
     # Ending.
 
     def lapse(self) -> None:
-        """The node has sent nothing for the duration of the lease."""
+        """End the lease, because the node has sent nothing for its whole duration."""
         self.leased = False
 
     def renew(self) -> None:
-        """The node's messages arrive again."""
+        """Renew the lease, because the node's messages arrive again, and admit the queries that
+        wait at open gates."""
         self.leased = True
         for database, _forwarded in list(self._waiting):
             self._let_in(database)
@@ -403,8 +416,8 @@ class Worker(Gateway):
             self.do(call, *arguments)
 
     def stop(self) -> None:
-        """SIGTERM: accept no new queries, finish those in flight, and end at the latest after the
-        drain time."""
+        """Handle SIGTERM. The worker accepts no new queries, finishes those in flight, and exits
+        after the drain time at the latest."""
         self.serving = False
         self.machine.count_accepting()
         self._schedule.after(timings.WORKER_DRAIN, self.die)
@@ -417,7 +430,7 @@ class Worker(Gateway):
             self.die()
 
     def die(self) -> None:
-        """Exit: the outcome of every pending query becomes unknown."""
+        """End the worker's process. The outcome of every pending query becomes unknown."""
         if not self.alive:
             return
         self.alive = self.serving = False

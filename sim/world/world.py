@@ -20,11 +20,12 @@ from sim.world.site import Observer, Settings, Site
 from sim.world.trace import Trace
 
 SCAN_PAUSE: Final = 5 * MILLISECOND
-"""The minimum time between two full scans, for each replica."""
+"""The minimum time between two full scans, in µs. It is multiplied by the number of replicas in the
+world."""
 
 
 class WorldObserver(Observer, Protocol):
-    """The checks of a whole world."""
+    """The checks of a whole world, which ``sim.checks.invariants`` implements."""
 
     def scan(self, machine: Machine) -> None:
         """Check everything on one machine. This is done from time to time, not after each step."""
@@ -42,7 +43,8 @@ class WorldObserver(Observer, Protocol):
     def forking(self, machine: Site, internal: str, origin: Origin) -> Callable[[bool], None]: ...
 
     def history(self, database: str) -> Answers:
-        """A new, empty history: it collects the answers that the clients of one database get."""
+        """Return a new, empty history, which collects the answers that the clients of one database
+        get."""
         ...
 
 
@@ -70,7 +72,7 @@ class World(Environment):
         """Peer → the machine on which a scenario may start a second process under the same peer id
         (P63)."""
         self._scan_at = 0
-        """No full scan comes before this time."""
+        """The earliest time of the next full scan, in µs."""
         self.network = Network(self, self.machines, self.twins)
         for name, settings in machines.items():
             machine = Machine(self, self.machines, self.network, checks, name, settings)
@@ -86,7 +88,8 @@ class World(Environment):
                 machine.start_node()
 
     def client(self, machine: Machine, app: str, name: str) -> Client:
-        """The clients that query a database through this machine's gateway."""
+        """Return the clients that query a database through this machine's gateway, and create them
+        on first use. All clients of one database in a cluster share one history."""
         key = (machine.name, f"{app}/{name}")
         found = self.clients.get(key)
         if found is None:
@@ -99,8 +102,8 @@ class World(Environment):
         return found
 
     def scan(self) -> None:
-        """Check everything on every machine. With many databases this takes long, so it is done
-        less often."""
+        """Check everything on every machine, unless the last scan was too recent. A scan of many
+        databases takes long, so the pause between two scans grows with their number."""
         if self.schedule.now < self._scan_at:
             return
         for machine in self.machines.values():
