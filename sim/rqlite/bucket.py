@@ -14,23 +14,23 @@ from sim.violation import Violation
 @define
 class Bucket:
     histories: dict[str, History] = Factory(dict[str, History])
-    """By incarnation."""
+    """The history that the bucket has of each incarnation."""
     down: bool = False
     slowness: int = 1
     """Every request takes this many times as long."""
     lost_answers: int = 0
-    """So many of the next puts are stored, and reported as failed."""
+    """How many of the next puts are stored, but reported as failed."""
     lost_puts: int = 0
-    """So many of the next puts are acknowledged, and not stored."""
+    """How many of the next puts are acknowledged, but not stored."""
     requests: int = 0
-    """Uploads, verifications and downloads so far."""
+    """The number of uploads, verifications and downloads so far."""
 
     def history(self, incarnation: str) -> History:
         return self.histories.setdefault(incarnation, History())
 
     def put(self, incarnation: str, history: History) -> bool:
-        """Add what is history in ``history``. Returns whether the caller learns of a success.
-        Raises Violation if the bucket has other contents for one of its positions."""
+        """Store ``history``, without its provisional parts. Returns whether the caller learns of a
+        success. Raises Violation if the bucket has other contents for one of its positions (H8)."""
         stored = self.history(incarnation)
         if position := stored.conflict(history):
             raise Violation("H8", f"the bucket has other contents at {position} of {incarnation}")

@@ -36,7 +36,7 @@ class Directory:
     internal: str
     incarnation: str
     marker: str | None = None
-    """The node id in the marker; None: there is no marker."""
+    """The node id in the directory's marker, or None if there is no marker."""
     raft: bool = False
     """Whether the file of the Raft log is there. The log is blank as long as there is no group."""
     group: int | None = None
@@ -56,51 +56,59 @@ class Directory:
     """Row → its value in the log, for statements that failed in SQLite on this replica only. The
     table has :data:`NOTHING` there."""
     moved: int = 0
-    """A snapshot failed when the table had so many rows; 0: none did. These rows are in the
-    database file, and the next write begins a new write-ahead log."""
+    """How many rows the table had when a snapshot failed, or 0 if none has failed. These rows were
+    moved to the database file, and the next write begins a new write-ahead log."""
     whole: bool = False
-    """The next snapshot copies the whole database."""
+    """Whether the next snapshot copies the whole database (P36)."""
     lacking: set[int] = Factory(set[int])
-    """Rows that are missing in the last snapshot and in the log too: the next start loses them."""
+    """The positions of rows that are in neither the last snapshot nor the log. The next start loses
+    them."""
     dirty: bool = False
-    """There were writes after the last snapshot, so an exit may leave the WAL without a
+    """Whether there were writes after the last snapshot. If so, an exit may leave the WAL without a
     checkpoint."""
     opens: int = 0
     """How often the files were opened for writing. This models the file's stamp, from which a
     reader of the sealed copy detects a change."""
     kept: tuple[Seal, int] | None = None
-    """``seal.json``: the seal of the last clean stop, and the value of ``opens`` then."""
+    """The contents of ``seal.json``: the seal of the last clean stop, and the value of ``opens`` at
+    that time."""
     retained: list[int] | None = None
-    """During a wake: the rows of the file of the last clean stop, which has a second name."""
+    """The rows of the file that the last clean stop has left. During a wake, that file stays
+    readable under a second name. At other times this is None."""
     synced: bool = True
-    """``db.sqlite`` is on the disk. rqlited never syncs it."""
+    """Whether ``db.sqlite`` has been synced to the disk. rqlited itself never syncs it."""
     torn: bool = False
-    """``db.sqlite`` lacks its last row. The next start makes the file anew."""
+    """Whether ``db.sqlite`` has lost its last row in a power loss. The next start rebuilds the
+    file."""
     rolled_back: bool = False
-    """It was restored from a backup, and has followed no leader since."""
+    """Whether the directory was restored from a backup, and has followed no leader since."""
     past: int = 0
-    """``Group.past`` when it last followed a leader."""
+    """The value of ``Group.past`` when this replica last followed a leader."""
     overwritten: bool = False
-    """A leader of another past has cut committed rows off its log."""
+    """Whether a leader of another past has cut committed rows off this replica's log."""
     own_past: tuple[int, ...] = ()
-    """Its rows when it last archived its log, or kept the tail (P71)."""
+    """The rows that this replica had when it last archived its log or kept the tail (P71)."""
     pid: int = 0
-    """The rqlited that has this directory open, or 0."""
+    """The pid of the rqlited that has this directory open, or 0."""
     generation: int = 1
     entries: list[tuple[int, int]] = Factory(list[tuple[int, int]])
-    """For each row of ``values``: the index of its entry, and its value there."""
+    """For each row of ``values``, the index of its log entry and the value that the entry has."""
     term: int = 1
     last: int = 0
-    """The term and index of the last committed entry in the log. It may not be applied yet."""
+    """The term and index of the last committed entry in the log. That entry may not be applied
+    yet."""
     uncommitted: tuple[Rows, ...] = ()
-    """The rows of each later entry. It appended them as a leader, and then lost its majority."""
+    """The rows of each entry after the last committed one. This replica appended them as a leader,
+    and then lost its majority."""
     snapshot_index: int = 0
     cut: int = 0
     """The log no longer has the entries up to this index."""
     received: int = 0
-    """The index of the last snapshot that a leader has sent it instead of entries, or 0."""
+    """The index of the last snapshot that a leader has sent to this replica instead of entries, or
+    0."""
     ledger: Writes = Factory(dict[int, Rows])
-    """All that its generation has committed. The members share it, and only checks read it."""
+    """Every write that this generation has committed. The members share one ledger, and only the
+    checks read it."""
 
     @property
     def log_end(self) -> LogEnd:
@@ -108,7 +116,7 @@ class Directory:
         return LogEnd(self.generation, self.term, index)
 
     def writes(self, after: int) -> Writes:
-        """The log's writes after this index, also those that are not committed."""
+        """Return the log's writes after this index, including those that are not committed."""
         found: Writes = {}
         for index, row in self.entries[bisect_left(self.entries, (after + 1,)) :]:
             found[index] = (*found.get(index, ()), row)
@@ -116,7 +124,8 @@ class Directory:
         return found | {at: rows for at, rows in enumerate(self.uncommitted, first) if rows}
 
     def keep_past(self, through: int) -> None:
-        """Its history now has the entries up to this index."""
+        """Record the rows up to this index as the replica's own past, because its history now has
+        those entries (P71)."""
         count = bisect_left(self.entries, (through + 1,))
         if count > len(self.own_past) and not self.overwritten:
             self.own_past = tuple(row for _, row in self.entries[:count])
@@ -151,8 +160,8 @@ class Directory:
         self.dirty = True
 
     def apply(self, rows: list[int], *, failed: bool = False) -> None:
-        """Apply log entries. ``failed``: SQLite fails transiently, and rqlited ignores the
-        error."""
+        """Apply the rows of log entries on a follower. If ``failed`` is true, SQLite fails
+        transiently and rqlited ignores the error, so the replica skips the rows."""
         if failed:
             self.skipped |= dict(enumerate(rows, len(self.values)))
             rows = [NOTHING] * len(rows)
@@ -160,14 +169,16 @@ class Directory:
         self.dirty = True
 
     def logged(self, first: int) -> list[int]:
-        """The values in the log from row ``first`` on, including skipped ones."""
+        """Return the values in the log from row ``first`` on, including those that this replica has
+        skipped."""
         return [
             self.skipped.get(row, value) for row, value in enumerate(self.values[first:], first)
         ]
 
     def fold(self) -> None:
-        """Take a snapshot and cut the log: a row that is not in the snapshot is lost for good. A
-        snapshot adds the content of the write-ahead log to the one before."""
+        """Take a snapshot and cut the log, so that a row which is not in the snapshot is lost for
+        good. A snapshot only adds the contents of the write-ahead log to the previous snapshot,
+        unless ``whole`` is set."""
         if self.moved and not self.whole and len(self.values) > self.moved:
             self.lacking.update(range(self.snapshot, self.moved))
         self.snapshot = self.folded = len(self.values)
@@ -175,8 +186,9 @@ class Directory:
         self.moved, self.whole, self.dirty = 0, False, False
 
     def replay(self) -> None:
-        """A process starts: it loads the last snapshot and replays the log."""
-        if self.skipped or self.lacking:  # a new list, so that readers of the old one notice
+        """Load the last snapshot and replay the log, as a process does when it starts."""
+        # Build a new list, so that the checks that hold the old one notice the change.
+        if self.skipped or self.lacking:
             self.values = [
                 NOTHING if row in self.lacking else value
                 for row, value in enumerate(self.logged(0))
@@ -186,11 +198,11 @@ class Directory:
         self.moved, self.synced, self.torn = 0, False, False
 
     def contents(self) -> bytes:
-        """A digest of the rows, for comparing replicas."""
+        """Return a digest of the rows, for comparing replicas."""
         return hashlib.blake2b(repr(self.values).encode(), digest_size=16).digest()
 
     def copy(self) -> Directory:
-        """A deep copy."""
+        """Return a copy whose rows and log can change independently. The ledger stays shared."""
         own = {
             name: getattr(self, name).copy()
             for name in ("values", "entries", "unsynced", "skipped", "lacking")
@@ -198,8 +210,8 @@ class Directory:
         return evolve(self, **own)
 
     def crash(self, rng: Random) -> None:
-        """The process that had the directory open has ended. Everything synced survives, and a
-        random prefix of the rest."""
+        """Handle the end of the process that had the directory open. All synced entries survive,
+        and so does a random prefix of the others."""
         if self.unsynced:
             kept = self.unsynced[: int(rng.random() * (len(self.unsynced) + 1))]
             for entry in kept:
@@ -224,44 +236,47 @@ class Disk:
     def __init__(self, rng: Random) -> None:
         self._rng = rng
         self.on_durable: Callable[[tuple[Write, ...]], None] = _unwatched
-        """Called with each transaction once it is durable."""
+        """A callback that gets each transaction once it is durable."""
         self.rows: dict[str, bytes] = {}
         self._unsynced: list[tuple[Write, ...]] = []
         self.directories: dict[str, Directory] = {}
         self.trash: list[Directory] = []
         self.histories: dict[str, History] = {}
-        """By incarnation."""
+        """The history that this disk has of each incarnation."""
         self.rolled_back = False
-        """Its replicas were put back to an older state, so their indexes may be used again."""
+        """Whether the disk's replicas were put back to an older state, so that their Raft indexes
+        may be used again."""
         self.kept_aside: dict[str, tuple[int, ...]] = {}
         """Incarnation → the rows that wait for the operator, and are reported (P71)."""
         self.slowness = 1
         """Every fsync takes this many times as long."""
         self.full = False
         self.short = False
-        """It is below its reserve. Writes still succeed, but no replicated rqlited starts."""
+        """Whether the free space is below the reserve. Writes to the disk still succeed, but no
+        replicated rqlited starts."""
         self.rejects_writes = False
-        """The node has noticed that, and its gateway takes no writes (P37)."""
+        """Whether the node has noticed that the disk is below its reserve, so that its gateway
+        accepts no writes (P37)."""
 
     # The node's store.
 
     def write(self, batch: tuple[Write, ...]) -> None:
-        """Begin to make the rows of one step durable: all of them or none."""
+        """Begin to make the rows of one step durable. A crash keeps either all of them or none."""
         self._unsynced.append(batch)
 
     def sync(self) -> None:
-        """The fsync of everything written so far has returned."""
+        """Make everything that was written so far durable, as the return of an fsync does."""
         for batch in self._unsynced:
             self._apply(batch)
         self._unsynced.clear()
 
     def synced(self) -> bool:
-        """Whether everything that was written is durable."""
+        """Return whether everything that was written is durable."""
         return not self._unsynced
 
     def lose_unsynced(self) -> None:
-        """The node's process or the machine ended during a commit. Whole transactions survive, in
-        order, up to a random point."""
+        """Handle the end of the node's process, or of the machine, during a commit. Whole
+        transactions survive, in order, up to a random point."""
         kept = int(self._rng.random() * (len(self._unsynced) + 1)) if self._unsynced else 0
         for batch in self._unsynced[:kept]:
             self._apply(batch)
@@ -281,15 +296,15 @@ class Disk:
         return self.directories.get(incarnation)
 
     def make(self, internal: str, incarnation: str) -> Directory:
-        """The incarnation's directory. It is made if there is none."""
+        """Return the incarnation's directory, and create it if there is none."""
         found = self.directories.get(incarnation)
         if found is None:
             found = self.directories[incarnation] = Directory(internal, incarnation)
         return found
 
     def move_to_trash(self, incarnation: str) -> None:
-        """Move the directory to the trash. Nothing is ever removed at once. History
-        keeps the tail of its log."""
+        """Move the incarnation's directory to the trash, since nothing is ever removed at once. The
+        tail of its log is kept in the history."""
         found = self.directories.pop(incarnation, None)
         if found is not None:
             self.keep_tail(found)
@@ -298,7 +313,7 @@ class Disk:
     # Histories.
 
     def history(self, incarnation: str) -> History:
-        """The incarnation's history. An empty one is made if there is none."""
+        """Return the incarnation's history, and create an empty one if there is none."""
         return self.histories.setdefault(incarnation, History())
 
     def has_files(self, incarnation: str) -> bool:
@@ -306,7 +321,7 @@ class Disk:
         return incarnation in self.directories or any(log.checkpoints for log in logs)
 
     def origin_rows(self, incarnation: str, generation: Generation) -> list[int] | None:
-        """The rows with which a generation begins, or None if this disk lacks its origin."""
+        """Return the rows with which a generation begins, or None if this disk lacks its origin."""
         if not generation.origin.history:
             return []
         history, start = self.history(incarnation), Position(generation.number, generation.index)
@@ -315,7 +330,8 @@ class Disk:
         return list(history.rows(start)) if history.holds(start) else None
 
     def archive(self, directory: Directory, through: int, checkpoint: bool = False) -> None:
-        """Copy the log up to index ``through`` into history, and perhaps the last snapshot."""
+        """Copy the log up to index ``through`` into the history. With ``checkpoint``, also copy the
+        last snapshot if there were writes since the last checkpoint."""
         log = self.history(directory.incarnation).log(directory.generation)
         after = log.reach(directory.cut)
         log.add(after, min(through, directory.log_end.index), directory.writes(after))
@@ -327,8 +343,8 @@ class Disk:
             log.checkpoints[index] = tuple(directory.values[:count])
 
     def take_snapshot(self, directory: Directory, applied: int) -> None:
-        """Archive the log, then cut it. A slow disk does not archive in time, and the log keeps
-        these entries (H2)."""
+        """Archive the log, take a snapshot, and cut the log. A slow disk does not archive in time,
+        and then the log keeps the entries that are not archived (H2)."""
         if self.slowness == 1:
             self.archive(directory, applied)
         log = self.history(directory.incarnation).log(directory.generation)
@@ -337,7 +353,8 @@ class Disk:
         directory.cut = max(directory.cut, may_cut(applied, log.reach(directory.cut)))
 
     def keep_tail(self, directory: Directory) -> LogEnd | None:
-        """Keep what a stopped log has beyond its history as provisional. None: there is no log."""
+        """Keep the entries that a stopped replica's log has beyond its history, as a provisional
+        tail. Returns the end of the log, or None if there is no log."""
         if directory.group is None and not directory.cut:
             return None
         history, end = self.history(directory.incarnation), directory.log_end
@@ -356,12 +373,14 @@ class Disk:
             self.kept_aside[incarnation] = (*before, *found.own_past)
 
     def lose_power(self) -> None:
-        """Database files that were not synced lose pages, and keep their stamps."""
+        """Damage the database files that were not synced. They lose pages but keep their stamps, so
+        a stamp does not reveal the damage."""
         for directory in self.directories.values():
             directory.torn = directory.torn or not directory.synced
 
     def wipe(self, whole: bool = True) -> None:
-        """The replicas' directories are lost; if ``whole``, the node's store too."""
+        """Erase the replicas' directories and histories. If ``whole`` is true, erase the node's
+        store too."""
         assert all(not directory.pid for directory in self.directories.values()), (
             "a wiped disk has no readers"
         )
@@ -373,7 +392,7 @@ class Disk:
         self.trash = []
 
     def backup(self) -> Backup:
-        """Copy everything that is synced."""
+        """Return a copy of everything that is synced."""
         return Backup(
             self.rows.copy(),
             {name: directory.copy() for name, directory in self.directories.items()},
@@ -381,7 +400,8 @@ class Disk:
         )
 
     def restore(self, backup: Backup, whole: bool) -> None:
-        """Roll the node's store back to a backup; if ``whole``, the replicas' directories too."""
+        """Roll the node's store back to a backup. If ``whole`` is true, roll the replicas'
+        directories back too."""
         assert all(not directory.pid for directory in self.directories.values()), (
             "a restored disk has no readers"
         )
@@ -391,7 +411,8 @@ class Disk:
             self.restore_directories(backup)
 
     def restore_directories(self, backup: Backup) -> None:
-        """Put the replicas back as a snapshot of the file system does: with their old stamps."""
+        """Put the replicas back with their old stamps, as restoring a snapshot of the file system
+        does."""
         self.directories = {
             name: directory.copy() for name, directory in backup.directories.items()
         }
@@ -403,7 +424,7 @@ class Disk:
         self.lose_power()
 
 
-# Each of these is a guard that ``tests.ablations.history`` switches off.
+# Each of the next two functions is a guard that ``tests.ablations.history`` switches off.
 
 
 def may_cut(applied: int, archived: int) -> int:

@@ -17,7 +17,7 @@ class StateRow:
     """The row that every database has for its writers."""
 
     epoch: int = 0
-    """The fencing token: each takeover raises it."""
+    """The fencing token, which each takeover increments."""
     batches: int = 0
     """How many batches were applied."""
     began: int = 0
@@ -26,23 +26,27 @@ class StateRow:
 
 @define(eq=False)
 class Entry:
-    """Rows that a client inserts directly at rqlited. They bypass the state row."""
+    """A log entry. This base class stands for rows that a client inserts directly at rqlited, which
+    bypass the state row."""
 
     rows: tuple[int, ...] = ()
     result: StateRow = StateRow()
-    """The state row after this entry, as rqlited's response has it. Valid only after an ``ok``."""
+    """The state row after this entry, as rqlited's response reports it. It is valid only after the
+    outcome ``ok``."""
 
     def apply(self, state: StateRow) -> tuple[StateRow, tuple[int, ...]]:
-        """Returns the new state row, and the rows to insert."""
+        """Return the new state row, and the rows to insert."""
         return state, self.rows
 
     def rebase(self, state: StateRow) -> None:
-        """Accept that it was computed in another past of the database (P71)."""
+        """Exempt this entry from the check for lost updates, because it may have been computed in
+        another past of the database (P71)."""
 
 
 @define(eq=False, kw_only=True)
 class Takeover(Entry):
-    """``epoch += 1, began = batches``; with ``where``, only if that is the stored epoch."""
+    """The entry with which a writer fences all earlier writers: ``epoch += 1, began = batches``. If
+    ``where`` is set, the entry has an effect only if that is the stored epoch."""
 
     where: int | None = None
 
@@ -54,11 +58,13 @@ class Takeover(Entry):
 
 @define(eq=False, kw_only=True)
 class Batch(Entry):
-    """The change set of some writes."""
+    """The change set of one or more writes. It has no effect if another takeover has ended its
+    ``epoch``."""
 
     epoch: int
     base: int
-    """How many batches the replica had when this one was computed. Only the check reads it."""
+    """How many batches the replica had when this one was computed. Only the check for lost updates
+    reads it."""
 
     def fenced(self, state: StateRow) -> bool:
         return state.epoch > self.epoch

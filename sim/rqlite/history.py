@@ -19,7 +19,8 @@ Writes = dict[int, Rows]
 
 
 class Gap(Exception):
-    """A history lacks something that a position needs. The text names it (H3)."""
+    """A history lacks something that is needed to restore a position. The message names what is
+    missing (H3)."""
 
 
 @frozen
@@ -32,7 +33,7 @@ class Tail:
 
 @define
 class Log:
-    """What is archived of one generation."""
+    """The archived part of one generation's log."""
 
     ranges: list[tuple[int, int]] = Factory(list[tuple[int, int]])
     """Sorted, disjoint ranges ``(after, through]`` of indexes whose writes are all here."""
@@ -41,15 +42,16 @@ class Log:
     """Index → all rows at that index. The generation's origin is one of them."""
 
     def has(self, index: int) -> bool:
-        """Whether the entry of this index is archived."""
+        """Return whether the entry of this index is archived."""
         return any(after < index <= last for after, last in self.ranges)
 
     def reach(self, index: int) -> int:
-        """How far the writes continue from ``index`` without a gap."""
+        """Return the last index up to which the archive continues from ``index`` without a gap."""
         return next((last for after, last in self.ranges if after <= index <= last), index)
 
     def add(self, after: int, through: int, writes: Writes) -> None:
-        """Archive the range ``(after, through]``. ``writes`` may have others too."""
+        """Archive the range ``(after, through]``. Those of ``writes`` that lie outside the range
+        are ignored."""
         if through <= after:
             return
         self.writes |= {at: rows for at, rows in writes.items() if after < at <= through}
@@ -62,7 +64,9 @@ class Log:
         self.ranges = sorted([*apart, (after, through)])
 
     def rows(self, position: Position) -> Rows:
-        """The newest checkpoint up to ``position``, with the writes after it. Raises Gap."""
+        """Return the rows at ``position``, which are the newest checkpoint up to there and the
+        writes after it. Raises Gap if there is no such checkpoint, or if some of the writes are
+        missing."""
         index = position.index
         base = max((at for at in self.checkpoints if at <= index), default=None)
         if base is None:
@@ -82,22 +86,24 @@ _NO_LOG: Final = Log()
 
 @define
 class History:
-    """One incarnation's history in one place."""
+    """One incarnation's history, as one disk or the bucket has it."""
 
     logs: dict[int, Log] = Factory(dict[int, Log])
-    """By the number of the generation."""
+    """The archived log of each generation, by the generation's number."""
     chain: dict[int, Generation] = Factory(dict[int, Generation])
-    """The generations that are known here to be published."""
+    """The generations that this history knows to be published, by their number."""
     origins: dict[Origin, Rows] = Factory(dict[Origin, Rows])
-    """Fetched origins, also of generations that were never published."""
+    """The rows of each origin that was fetched, even for a generation that was never published."""
     tails: dict[LogEnd, Tail] = Factory(dict[LogEnd, Tail])
-    """Provisional. One becomes history when a published generation names its end."""
+    """The provisional tails of stopped logs. A tail becomes history when a published generation
+    names its end."""
 
     def log(self, generation: int) -> Log:
         return self.logs.setdefault(generation, Log())
 
     def rows(self, position: Position, term: int = 0) -> Rows:
-        """The rows at ``position``. ``term``: as in an ``Origin``. Raises Gap."""
+        """Return the rows at ``position``, or raise Gap. As in an ``Origin``, ``term`` selects a
+        provisional tail that ends at this position."""
         tail = self.tails.get(LogEnd(position.generation, term, position.index))
         if tail is None:
             return self.logs.get(position.generation, _NO_LOG).rows(position)
@@ -112,7 +118,7 @@ class History:
         return True
 
     def head(self) -> Position | None:
-        """The newest position that can be restored."""
+        """Return the newest position that can be restored, or None if there is no checkpoint."""
         ends = [
             Position(number, log.reach(index))
             for number, log in self.logs.items()
@@ -121,7 +127,8 @@ class History:
         return max(ends, default=None)
 
     def origin_rows(self, origin: Origin) -> Rows | None:
-        """The rows of an origin that was fetched, or with which a generation here begins."""
+        """Return the rows of an origin that was fetched, or with which a generation in this history
+        begins. Returns None for any other origin."""
         if origin in self.origins:
             return self.origins[origin]
         for segment in self.chain.values():
@@ -130,7 +137,8 @@ class History:
         return None
 
     def covers(self, other: History) -> bool:
-        """Whether this has all writes and links of ``other``. Checkpoints only save time."""
+        """Return whether this history has all writes of ``other``, and can restore all its
+        checkpoints. It need not have the checkpoints themselves, which only save time."""
         for number, theirs in other.logs.items():
             log = self.logs.get(number, _NO_LOG)
             if not theirs.writes.keys() <= log.writes.keys():
@@ -140,7 +148,7 @@ class History:
         return True
 
     def conflict(self, other: History) -> Position | None:
-        """A position that both have archived with different writes, if there is one."""
+        """Return a position that both histories have archived with different writes, or None."""
         for number in self.logs.keys() & other.logs.keys():
             mine, theirs = self.logs[number], other.logs[number]
             for index, _rows in sorted(mine.writes.items() ^ theirs.writes.items()):
@@ -149,8 +157,9 @@ class History:
         return None
 
     def begin(self, generation: Generation) -> None:
-        """Link a published generation to its origin, and promote the tail before it, as far as
-        they are here."""
+        """Link a published generation to its origin, and promote the provisional tail of its
+        predecessor to history. Either step is skipped if this history lacks the data for it. Raises
+        Violation if the generation is already linked to another origin (H1)."""
         if self.chain.setdefault(generation.number, generation).origin != generation.origin:
             first = self.chain[generation.number]
             raise Violation("H1", f"a generation has two origins: {first}, {generation}")
@@ -161,7 +170,8 @@ class History:
             self.log(end.generation).add(tail.after, end.index, tail.writes)
 
     def merge(self, other: History, *, provisional: bool = False) -> None:
-        """Copy all that ``other`` has as history; if ``provisional``, its tails too."""
+        """Copy the logs and the generations of ``other``. With ``provisional``, also copy its tails
+        and fetched origins."""
         for number, theirs in other.logs.items():
             log = self.log(number)
             for after, through in theirs.ranges:
@@ -178,7 +188,7 @@ class History:
         return copy
 
 
-# A guard that ``tests.ablations.history`` switches off.
+# The following function is a guard that ``tests.ablations.history`` switches off.
 
 
 def complete(log: Log, after: int, through: int) -> bool:

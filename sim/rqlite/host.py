@@ -26,7 +26,7 @@ class StartFault:
 
     kind: StartFaultKind
     internal: str | None = None
-    """The database that it applies to, or None for any."""
+    """The internal name of the database to which the fault applies, or None for any database."""
     cause: Cause = "crashed"
     lasts: int = 0
 
@@ -47,15 +47,15 @@ class Host:
     name: str = ""
     address: str = Factory(lambda self: self.name, takes_self=True)
     port: int = Config("").raft
-    """The host and the port of its Raft address."""
+    """The host and the port of this machine's Raft address."""
     firewall: Literal["", "in", "out", "both"] = ""
     """The direction in which connections to the Raft port are blocked."""
     cpu: Cpu | None = None
-    """None: unlimited cores."""
+    """The machine's CPU, or None if it has an unlimited number of cores."""
 
     def run(self, process: object, needs: int, call: Call, *arguments: object) -> None:
-        """Call ``call(*arguments)`` after ``needs`` µs of CPU time. With unlimited cores, call it
-        now: other latencies include that time."""
+        """Call ``call(*arguments)`` after ``needs`` µs of CPU time. With unlimited cores the call
+        happens at once, because the other latencies of the model include that time."""
         if self.cpu is None:
             call(*arguments)
         else:
@@ -68,8 +68,8 @@ class Host:
     def after(
         self, process: object, delay: int, needs: int, call: Call, *arguments: object
     ) -> None:
-        """Call ``call(*arguments)`` in ``delay`` µs, or later under load: the last ``needs`` µs are
-        CPU time."""
+        """Call ``call(*arguments)`` in ``delay`` µs. The last ``needs`` µs of the delay are CPU
+        time, so the call comes later under load."""
         if self.cpu is None:
             self.schedule.after(delay, call, *arguments)
         elif needs >= delay:
@@ -82,7 +82,8 @@ class Host:
         return self.pids
 
     def fails_statements(self, statements: int) -> bool:
-        """Whether the statements that a follower applies now fail in SQLite."""
+        """Return whether the statements that a follower applies now fail in SQLite, and count them
+        against ``failing_statements``."""
         failed = min(self.failing_statements, statements)
         self.failing_statements -= failed
         return bool(failed) or self.disk.full

@@ -18,22 +18,24 @@ from sim.rqlite.host import Host
 from sim.streams import between
 
 Outcome = Literal["ok", "refused", "reset", "error"]
-"""``refused``: nothing was sent. ``reset``: the process ended meanwhile, and a write may have
-happened. ``error``: rqlited answered that nothing happened, and why."""
+"""How a request has ended. ``refused`` means that nothing was sent. ``reset`` means that the
+process ended meanwhile, so a write may have happened. ``error`` means that rqlited answered that
+nothing has happened."""
 Reply = Callable[[Any, Outcome, list[int], int], None]
-"""Called with the caller's context, the outcome, and for a read the table's rows (an append-only
-list) and how many of them it saw."""
+"""The callback of a request. It gets the caller's context and the outcome. For a read it also gets
+the table's rows, as an append-only list, and how many of them the read saw."""
 
 NO_ROWS: Final[list[int]] = []
 
-# Every write draws its time here, without a function call.
+# These bounds are precomputed because every write uses them, and can so draw its random time
+# without a call of ``between``.
 _WRITE_FROM: Final = timings.WRITE[0]
 _WRITE_SPAN: Final = timings.WRITE[1] - timings.WRITE[0]
 
 
 class Member(ABC):
     directory: Directory
-    """The directory that it has open."""
+    """The directory that this process has open."""
 
     def __init__(self, host: Host, start: Start) -> None:
         self.host = host
@@ -46,25 +48,28 @@ class Member(ABC):
         self.replayed = False
         self.leader = False
         self.known_leader: str | None = None
-        """The node id of the leader that it has last logged. Empty: it knows none."""
+        """The node id of the leader that this process has logged last. It is empty if the process
+        knows no leader, and None before the first report."""
         self.on_leader: Callable[[Member], None] = lambda _member: None
         self.candidate = False
-        """It has stood for election, and has known no leader since."""
+        """Whether this member has stood for election, and has known no leader since."""
         self.replicated = False
-        """The group has more than one voter."""
+        """Whether the group has more than one member, counting non-voters."""
         self.paused = False
         self.stop_reason = ""
-        """Why it was sent SIGTERM, or empty. Only the checks interpret this."""
+        """Why the process was sent SIGTERM, or empty if it was not. Only the checks interpret the
+        text."""
         self.pending: dict[int, tuple[Reply, Any]] = {}
         self.reading_until = 0
-        """When the longest read that runs here now ends."""
+        """The time at which the last of the reads that are running on this process ends."""
         self._schedule = host.schedule
         self._random = host.rng.random
         self._committed_at = 0
         self._held: list[tuple[Callable[..., None], tuple[Any, ...]]] = []
 
     def log_leader(self, node_id: str) -> None:
-        """It knows another leader now, or none."""
+        """Record the leader that this process knows now, and report it if it has changed. An empty
+        ``node_id`` stands for no leader."""
         self.candidate = self.candidate and not node_id
         if self.alive and node_id != self.known_leader:
             self.known_leader = node_id
@@ -72,11 +77,12 @@ class Member(ABC):
 
     @abstractmethod
     def follow(self) -> None:
-        """A leader is known, perhaps this very process: replay the log, if that is not done yet."""
+        """Replay the log, unless that is done already. The group calls this once the process knows
+        a leader, which may be the process itself."""
 
     @abstractmethod
     def end(self, code: int | None, cause: Cause, detail: str) -> None:
-        """The process ends."""
+        """End the process with this exit code, cause and detail."""
 
     # Requests that another process answers.
 
@@ -104,7 +110,8 @@ class Member(ABC):
 
     @abstractmethod
     def _drain(self) -> None:
-        """It got SIGTERM and has answered a request: exit if that was the last one."""
+        """Exit if no request is pending. This is called after each answer once the process has got
+        SIGTERM."""
 
     # The log.
 
@@ -113,8 +120,8 @@ class Member(ABC):
         self._committed_at = max(self._committed_at, self._schedule.now + took)
 
     def in_order(self, lasts: int, done: Callable[..., None], *arguments: object) -> None:
-        """The log is one queue: an entry commits after those before it, and only once the log is
-        replayed."""
+        """Call ``done(*arguments)`` when a new log entry has committed, whose statement takes
+        ``lasts`` µs. The log is one queue, so an entry commits only after those before it."""
         took = lasts + (_WRITE_FROM + int(self._random() * _WRITE_SPAN)) * self.host.disk.slowness
         now = self._schedule.now
         at = self._committed_at = max(self._committed_at + 1, now + took)
@@ -123,12 +130,12 @@ class Member(ABC):
     # Time.
 
     def after(self, bounds: timings.Range, call: Callable[..., object], *arguments: object) -> None:
-        """Wait for a random time within ``bounds``, then do it."""
+        """Wait for a random time within ``bounds``, and then call ``call(*arguments)``."""
         delay = between(self.host.rng, bounds) * self.host.disk.slowness
         self.host.after(self, delay, timings.TIMER_WORK, self._happen, call, arguments)
 
     def work(self, bounds: timings.Range, call: Callable[..., None], *arguments: object) -> None:
-        """Work for a random time within ``bounds``, then continue with ``call``."""
+        """Use the CPU for a random time within ``bounds``, and then call ``call(*arguments)``."""
         delay = between(self.host.rng, bounds) * self.host.disk.slowness
         self.host.after(self, delay, delay, self._happen, call, arguments)
 

@@ -28,14 +28,15 @@ from sim.streams import between
 from sim.violation import Violation
 
 LAG: Final = 50 * MILLISECOND
-"""After this time a follower has applied what was committed (-raft-commit-timeout). Until then it
-shows its older index."""
+"""The time after which a follower has applied what was committed (``-raft-commit-timeout``). Until
+then the follower reports its older index."""
 CATCH_UP: Final = 5 * MILLISECOND
-"""A follower that was not needed for a commit gets the entry so much later."""
+"""The delay after which a follower that was not needed for a commit gets the entry."""
 
 STABLE: Final = 2 * SECOND
-"""A leader that has had a majority for so long must not be deposed by ``TimeoutNow``. No
-pre-vote can exclude that for a leader that is elected, or comes back, while it is held."""
+"""A leader that has had a majority for this long must not be deposed by ``TimeoutNow``. A more
+recent leader may be deposed, because no pre-vote can protect a leader that is elected, or comes
+back, while the pre-vote is being held."""
 
 
 @define(eq=False)
@@ -43,8 +44,8 @@ class Groups:
     """All groups of the world, and the links between their machines."""
 
     cut: set[tuple[str, str]] = Factory(set[tuple[str, str]])
-    """(from, to): machines between which no messages pass. The simulated network changes this very
-    set."""
+    """The pairs (from, to) of machines between which no messages pass. The simulated network
+    changes this set in place."""
     bound: dict[tuple[str, str], Member] = Factory(dict[tuple[str, str], Member])
     """(Raft address, incarnation) → the process that listens there."""
     all: list[Group] = Factory(list["Group"])
@@ -55,30 +56,33 @@ class Groups:
     ledgers: dict[tuple[str, int], Writes] = Factory(dict[tuple[str, int], Writes])
     """(incarnation, generation) → every write that it has committed. Only checks read them."""
     on_fork: Callable[[str, str], None] | None = None
-    """Called with incarnation and internal name when a database gets a second past (P71)."""
+    """A callback that gets the incarnation and the internal name of a database that has just got a
+    second past (P71)."""
 
     def ledger(self, incarnation: str, generation: int) -> Writes:
         return self.ledgers.setdefault((incarnation, generation), {})
 
     def linked(self, own: Host, other: Host) -> bool:
-        """Whether Raft's traffic passes. A real member behind a one-way firewall may still lead or
-        follow for a while; here it cannot."""
+        """Return whether Raft's traffic passes between two machines. A real member behind a one-way
+        firewall may still lead or follow for a while, but in the model it cannot."""
         return own is other or (self.connected(own, other) and not (own.firewall or other.firewall))
 
     def connected(self, own: Host, other: Host) -> bool:
-        """Whether messages pass in both directions. A leader has no use for a follower that cannot
-        answer."""
+        """Return whether messages pass in both directions. One direction is not enough, because a
+        leader has no use for a follower that cannot answer."""
         if not self.cut or own is other:
             return True
         return (own.name, other.name) not in self.cut and (other.name, own.name) not in self.cut
 
     def of(self, directory: Directory) -> Group | None:
-        """The group to which the directory's Raft state belongs."""
+        """Return the group to which the directory's Raft state belongs, or None if it has no
+        group."""
         return None if directory.group is None else self.all[directory.group]
 
     def bootstrap(self, start: Start) -> Group:
-        """The group that this member's first snapshot describes. Raises Violation if that is
-        another one than the other members' (P12)."""
+        """Return the group that this member's first snapshot describes. Raises Violation if the
+        other members have bootstrapped with other voters, or if this member is not a voter
+        (P12)."""
         key, voters = (start.incarnation, start.generation.number), dict(start.voters)
         if key not in self.first:
             self.all.append(Group(self, len(self.all), dict(voters), index=start.generation.index))
@@ -89,7 +93,7 @@ class Groups:
         return group
 
     def disturbed(self) -> None:
-        """The network has changed: let all groups check their links."""
+        """Let all running groups check their links, because the network has changed."""
         for group in self.all:
             if group.running:
                 group.disturbed()
@@ -99,32 +103,34 @@ class Groups:
 class Group:
     groups: Groups
     number: int
-    """Its index in ``Groups.all``."""
+    """This group's index in ``Groups.all``."""
     voters: dict[str, str] = Factory(dict[str, str])
     """Node id → Raft address, in the newest configuration."""
     copying: dict[str, str] = Factory(dict[str, str])
-    """The same for non-voters."""
+    """Node id → Raft address of each non-voter."""
     running: dict[str, Member] = Factory(dict[str, Member])
     leader: Member | None = None
     term: int = 0
-    """It grows when a leader is elected or lost. Requests to the leader before it then end with an
-    unknown outcome."""
+    """The term grows whenever a leader is elected or lost. Writes that were sent to the previous
+    leader then end with an unknown outcome."""
     index: int = 0
     tail: list[Entry] = Factory(list[Entry])
-    """Entries that the leader has appended and that no majority has yet: any prefix of them may
-    survive the leader."""
+    """The entries that the leader has appended and that no majority has yet. Any prefix of them may
+    survive the loss of the leader."""
     past: int = 0
-    """How often a rolled-back member has helped to elect a leader without committed rows."""
+    """How often a rolled-back member has helped to elect a leader that lacks committed rows. Each
+    such election gives the database another past (P71)."""
     _committed: int = 0
     """How many rows are committed."""
     _moved_at: int = 0
     _moves: deque[tuple[int, int]] = Factory(lambda: deque(maxlen=1000))
-    """(time, index) of recent changes. Under steady writes a follower lags but keeps advancing."""
+    """The time and the new index of each recent change. With these, a follower lags under steady
+    writes but keeps advancing."""
     _before: int = 0
     """The value of the index ``LAG`` ago."""
     _catching_up: bool = False
     _stable_since: int = 0
-    """The last election, or the last time that its leader had no majority."""
+    """The time of the last election, or the last time at which the leader had no majority."""
     _elected_at: int = 0
     _had_quorum: bool = True
 
@@ -133,22 +139,24 @@ class Group:
         return len(self.voters) + len(self.copying) > 1
 
     def _address(self, member: Member) -> str | None:
-        """Where the configuration expects this member."""
+        """Return the address at which the configuration expects this member, or None if it does not
+        list the member."""
         node_id = member.start.node_id
         return self.voters.get(node_id) or self.copying.get(node_id)
 
     # Who takes part.
 
     def is_live(self, own: Member, other: Member) -> bool:
-        """Whether ``other`` takes part, as far as ``own`` can see: it runs, is not paused, and
-        listens at the address of the configuration."""
+        """Return whether ``other`` takes part in the group, as far as ``own`` can see. It does if
+        it runs, is not paused, is reachable, and listens at the address that the configuration has
+        for it."""
         if not other.alive or other.paused or self._address(other) != other.address:
             return False
         return own is other or self.groups.linked(own.host, other.host)
 
     def quorum(self, of: Member) -> list[Member]:
-        """All members that ``of`` can reach, itself included, if they are a majority of the voters;
-        else an empty list."""
+        """Return all voters that ``of`` can reach, itself included, if they are a majority.
+        Otherwise return an empty list."""
         voters, cut, linked = self.voters, self.groups.cut, self.groups.linked
         reachable = [
             member
@@ -164,8 +172,8 @@ class Group:
         return reachable if 2 * len(reachable) > len(self.voters) else []
 
     def leader_of(self, member: Member) -> Member | None:
-        """The leader to which ``member`` can forward requests, or None. A process outside the
-        configuration, or at another address than it says, never learns of a leader."""
+        """Return the leader to which ``member`` can forward requests, or None. A process never
+        learns of a leader if the configuration does not list it, or lists it at another address."""
         leader = self.leader
         if (
             leader is None
@@ -177,7 +185,8 @@ class Group:
         return leader
 
     def applied(self, member: Member) -> int:
-        """The applied index of a member's own replica."""
+        """Return the applied index of a member's own replica. A follower's index is ``LAG`` behind
+        the leader's."""
         leader, directory = self.leader, member.directory
         if self.replicated and leader is not None and self.groups.linked(member.host, leader.host):
             now = member.host.schedule.now
@@ -189,11 +198,11 @@ class Group:
                 self._same_log(directory)
         return directory.index
 
-    # Coming and going.
+    # Members that start, join, leave and exit.
 
     def up(self, member: Member) -> None:
-        """A voter's process listens. A leader finds it at its next retry. If there is none, it
-        campaigns within one to two heartbeats."""
+        """Add a member whose process has begun to listen. A leader finds the member at its next
+        retry. If there is no leader, the member campaigns within one to two heartbeats."""
         member.replicated = True
         self.running[member.start.node_id] = member
         self._note_quorum()
@@ -223,7 +232,8 @@ class Group:
             raise Violation("P51", f"{node_id} joins while {former[0]} is still a voter")
         if not self.replicated:
             self.index = leader.directory.index
-            self._stable_since = leader.host.schedule.now  # its group begins here
+            # The group becomes a replicated one only now, so its leader is not stable yet.
+            self._stable_since = leader.host.schedule.now
         (self.voters if joiner.start.votes else self.copying)[node_id] = joiner.address
         self.running[node_id] = joiner
         joiner.directory.group = self.number
@@ -235,8 +245,8 @@ class Group:
         return True
 
     def remove(self, leader: Member, node_ids: tuple[str, ...]) -> bool:
-        """The leader removes these voters from the configuration, one by one. Each removal needs a
-        majority of the voters that are left."""
+        """Let the leader remove these voters from the configuration, one by one. Each removal needs
+        a majority of the voters that are left. Returns whether all of them were removed."""
         owners = {voter.rpartition(".")[0] for voter in node_ids}
         for node_id in [voter for voter in self.copying if voter.rpartition(".")[0] in owners]:
             del self.copying[node_id]
@@ -271,8 +281,8 @@ class Group:
             self.disturbed()
 
     def disturbed(self) -> None:
-        """A process or a link has changed. Members that lose the leader campaign after a
-        timeout."""
+        """React to a change of a process or a link. Members that have lost the leader campaign
+        after a timeout, and a leader without a majority steps down when its lease ends."""
         if not self.replicated:
             return
         self._note_quorum()
@@ -288,14 +298,16 @@ class Group:
     # Leading.
 
     def _contact_soon(self, member: Member) -> None:
-        """A leader retries a member with a backoff, which grows to half a heartbeat."""
+        """Schedule the leader's next attempt to contact a member. The leader retries with a
+        backoff, which grows to half a heartbeat."""
         if self.leader is not None:
             waited = member.host.schedule.now - self._elected_at
             longest = min(max(waited, LAG), member.host.heartbeat // 2)
             member.after((longest // 10, longest), self._contact, member)
 
     def _contact(self, member: Member) -> bool:
-        """Follow the leader, if there is one that can be reached."""
+        """Make ``member`` follow the leader, if there is one that it can reach. Returns whether it
+        follows."""
         leader = self.leader
         if leader is None or self.running.get(member.start.node_id) is not member:
             return False
@@ -319,12 +331,14 @@ class Group:
             self._had_quorum = has
 
     def check_call(self, member: Member) -> None:
-        """``member`` gets ``TimeoutNow``. Raises Violation if that deposes a stable leader."""
+        """Check a ``TimeoutNow`` that ``member`` receives. Raises Violation if it would depose a
+        stable leader."""
         self._note_quorum()
         leader = self.leader
         if leader is None or member.host.schedule.now < self._stable_since + STABLE:
             return
-        if leader.stop_reason:  # it has got SIGTERM, and its node has said so
+        # A leader that has got SIGTERM may be deposed, because its node has announced the stop.
+        if leader.stop_reason:
             return
         followers = [
             other for other in self.quorum(leader) if other.known_leader == leader.start.node_id
@@ -334,8 +348,8 @@ class Group:
             raise Violation("election", f"{member.host.name} starts an election for {what}")
 
     def timeout_now(self, member: Member) -> None:
-        """``member`` campaigns without a pre-vote. All that it reaches take its term and give up
-        their leader. Those whose log is not longer than its own vote for it."""
+        """Let ``member`` campaign without a pre-vote. All members that it reaches adopt its term
+        and give up their leader. Those whose log is not longer than its own vote for it."""
         if self.running.get(member.start.node_id) is not member or not member.candidate:
             return
         votes = self.voters.get(member.start.node_id) == member.address
@@ -367,7 +381,7 @@ class Group:
         votes = self.voters.get(member.start.node_id) == member.address
         electors = self.quorum(member) if votes and self.is_live(member, member) else []
         if leader is not None and self.is_live(leader, leader):
-            # Members that reach the leader do not vote.
+            # Members that still reach the leader do not vote for another candidate.
             electors = [other for other in electors if not self.is_live(other, leader)]
         if 2 * len(electors) > len(self.voters):
             self._elect(max((member, *electors), key=_log_length), electors)
@@ -386,7 +400,9 @@ class Group:
             self.past = leader.directory.past = self.past + 1
             ledger, has = leader.directory.ledger, {*leader.directory.values}
             for index in [at for at, rows in ledger.items() if not has.issuperset(rows)]:
-                del ledger[index]  # ``sim.checks.rollbacks`` demands that these are kept aside
+                # These writes leave the ledger, and ``sim.checks.rollbacks`` requires that they are
+                # kept aside.
+                del ledger[index]
             if self.groups.on_fork is not None:
                 self.groups.on_fork(leader.start.incarnation, leader.start.internal)
         leader.directory.rolled_back = False
@@ -423,12 +439,13 @@ class Group:
     # The log.
 
     def commit(self, entry: Entry, reachable: list[Member]) -> None:
-        """A majority has synced everything up to ``entry``. Which of the reachable members are in
-        that majority is random."""
+        """Commit all entries up to ``entry``, which a majority has synced. Which of the reachable
+        members are in that majority is random."""
         leader = self.leader
         assert leader is not None
         if entry not in self.tail:
-            return  # committed with a later one
+            # The entry was already committed together with a later one.
+            return
         done = self.tail.index(entry) + 1
         entries, self.tail[:done] = self.tail[:done], []
         for index, committed in enumerate(entries, self.index + 1):
@@ -443,7 +460,7 @@ class Group:
             leader.host.schedule.after(CATCH_UP, self._all_catch_up)
 
     def strong(self) -> None:
-        """A strong read went through the log."""
+        """Advance the index for a strong read, which goes through the log."""
         self._advance(1)
 
     def _all_catch_up(self) -> None:
@@ -475,7 +492,7 @@ class Group:
             del mine[len(theirs) :]  # Raft overwrites entries that the leader does not have
 
     def _same_log(self, directory: Directory) -> None:
-        """This log has exactly the leader's committed entries."""
+        """Record that this replica's log has exactly the leader's committed entries."""
         directory.term, directory.last, directory.uncommitted = self.term, self.index, ()
 
     def _advance(self, entries: int) -> None:
@@ -490,7 +507,8 @@ class Group:
 
 
 def _rows(directory: Directory, entries: list[Entry]) -> tuple[Rows, ...]:
-    """The rows that each entry would insert if they were applied to this replica."""
+    """Return the rows that each of these entries would insert if they were applied to this
+    replica."""
     state, found = directory.state, list[Rows]()
     for entry in entries:
         if directory.past:
@@ -501,7 +519,8 @@ def _rows(directory: Directory, entries: list[Entry]) -> tuple[Rows, ...]:
 
 
 def _overwrite(own: Directory, leader: Directory) -> None:
-    """Cut a log back to where it agrees with that of a leader of another past."""
+    """Cut a follower's log back to the point up to which it agrees with the log of a leader that
+    has another past (P71)."""
     pairs = enumerate(zip(own.values, leader.values, strict=False))
     common = next((row for row, (value, other) in pairs if value != other), len(leader.values))
     if common < len(own.values):
@@ -512,7 +531,8 @@ def _overwrite(own: Directory, leader: Directory) -> None:
 
 
 def _log_length(member: Member) -> tuple[int, int, int]:
-    """Orders members by their logs: each entry that matters adds rows or raises the epoch."""
+    """Return a key that orders members by how complete their logs are. Rows and epochs are enough
+    for that, because each entry that matters either adds rows or raises the epoch."""
     return member.directory.past, len(member.directory.values), member.directory.state.epoch
 
 
@@ -526,7 +546,7 @@ def forward(
     the leader is lost during a write, its outcome is unknown, never a failure.
 
     Args:
-        ordered: The request goes through the log.
+        ordered: Whether the request goes through the log.
         lasts: The duration of the statement, in µs.
         entry: What to write, or None for a read.
     """
@@ -582,8 +602,8 @@ def _forwarded(
 
 
 def join(groups: Groups, joiner: Member, attempt: int) -> None:
-    """``-join``: try each address until a leader admits the process. It exits after the last
-    attempt."""
+    """Model rqlited's ``-join``, which tries each address until a leader admits the process. The
+    process exits if the last attempt fails."""
     start = joiner.start
     for address in start.join:
         peer = groups.bound.get((address, start.incarnation))

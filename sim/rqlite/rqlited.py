@@ -23,13 +23,15 @@ from sim.rqlite.raft import Group, Groups, forward, join
 from sim.streams import between
 from sim.violation import Violation
 
-# Every read draws its time here, without a function call.
+# These bounds are precomputed because every read uses them, and can so draw its random time without
+# a call of ``between``.
 _READ_FROM: Final = timings.WEAK_READ[0]
 _READ_SPAN: Final = timings.WEAK_READ[1] - timings.WEAK_READ[0]
 
 
 def bootstrap(groups: Groups, host: Host, start: Start) -> tuple[Cause, str]:
-    """Write the directory from which a member first starts. Returns how that run ends."""
+    """Write the directory from which a member first starts. Returns the cause and the detail with
+    which this run ends."""
     disk, found = host.disk, host.disk.directory(start.incarnation)
     if found is not None and found.pid:
         raise Violation("one-process", f"{start.internal} is bootstrapped under pid {found.pid}")
@@ -48,7 +50,7 @@ def bootstrap(groups: Groups, host: Host, start: Start) -> tuple[Cause, str]:
 
 
 class Rqlited(Member):
-    """One process.
+    """One rqlited process, which begins to start as soon as this object is created.
 
     Args:
         ready: Called once its supervisor has seen a strong read succeed.
@@ -70,12 +72,13 @@ class Rqlited(Member):
         self.group: Group | None = None
         self.listening = False
         self.restoring = True
-        """It has not restored its snapshot yet, so it takes no part in Raft."""
+        """Whether the process has yet to restore its snapshot. Until then it takes no part in
+        Raft."""
         self.hangs = False
         self.restores_until = 0
-        """Until then a slow start makes progress."""
+        """The time until which a slow start makes progress."""
         self.counter = 0
-        """Requests on the HTTP interface, without those of its supervisor."""
+        """The number of requests on the HTTP interface, without those of the supervisor."""
         self._numbers = 0
         self._ready = ready
         self._on_exit = on_exit
@@ -92,7 +95,8 @@ class Rqlited(Member):
         if not host.binary:
             self._later(self.end, None, "binary_missing", "no rqlited can be executed")
         elif start.mode == "restart" and (found is None or not self._may_restart(found)):
-            # It would bootstrap an empty database that acknowledges writes (P54).
+            # Without its data, rqlited would bootstrap an empty database that acknowledges writes
+            # (P54).
             self._later(self.end, None, "data_missing", "marker or Raft state is not there")
         elif (host.disk.full or host.disk.short) and (start.sources or start.mode != "restart"):
             self._later(self.end, None, "disk", "no space left on device")
@@ -102,7 +106,7 @@ class Rqlited(Member):
                 and not found.pid
                 and (not found.raft or found.marker != start.node_id)
             ):
-                # The remains of a start that never had any data.
+                # The directory is left over from a start that never had any data.
                 host.disk.move_to_trash(start.incarnation)
             directory = host.disk.make(start.internal, start.incarnation)
             if directory.pid:
@@ -122,7 +126,8 @@ class Rqlited(Member):
         return found or Directory(start.internal, start.incarnation)
 
     def _may_restart(self, found: Directory) -> bool:
-        """The supervisor's checks (P54)."""
+        """Return whether the supervisor allows a restart on this directory, which needs the
+        member's own marker and its Raft state (P54)."""
         start = self.start
         blank = found.group is None and not start.join and not start.incomplete
         return found.raft and found.marker == start.node_id and not blank
@@ -149,7 +154,8 @@ class Rqlited(Member):
         groups.bound[self.address, start.incarnation] = self
         directory.raft = True
         if directory.group is None and not start.join:
-            return  # no leader knows it, so it waits for ever
+            # The log is blank and there is nobody to join, so the process waits for ever.
+            return
         self.group = group = groups.of(directory)
         moved = group is not None and group.voters.get(start.node_id) != self.address
         if group is None or (moved and start.join):
@@ -158,15 +164,17 @@ class Rqlited(Member):
             group.up(self)
             self.log_leader("")
         else:
-            group.voters[start.node_id] = self.address  # it is alone
+            # The only voter of a group may have moved, so it takes its current address.
+            group.voters[start.node_id] = self.address
             group.running[start.node_id] = self
             heartbeat = self.host.heartbeat
             self.after((heartbeat, 2 * heartbeat), self._elected)
             self.log_leader("")
 
     def timeout_now(self, *, transfer: bool = False) -> None:
-        """Raft's ``TimeoutNow`` arrives. A member that is a candidate already ignores it.
-        ``transfer``: the leader's node has declared itself unhealthy, so it may be deposed."""
+        """Handle Raft's ``TimeoutNow``. A member that is already a candidate ignores it.
+        ``transfer`` is true if the leader's node has declared itself unhealthy, so that even a
+        stable leader may be deposed."""
         if self.group is None or not self.listening or self.candidate:
             return
         if self.replicated:
@@ -189,7 +197,8 @@ class Rqlited(Member):
 
     def _elected(self) -> None:
         if self.leader or self.replicated:
-            return  # ``TimeoutNow`` came before the timer
+            # A ``TimeoutNow`` has come before the election timer, or the group has grown meanwhile.
+            return
         self.log_leader(self.start.node_id)
         self.leader = True
         assert self.group is not None
@@ -222,7 +231,7 @@ class Rqlited(Member):
 
     @property
     def voters(self) -> tuple[str, ...]:
-        """Node ids of the Raft configuration, sorted."""
+        """The node ids of the voters in the Raft configuration, sorted."""
         return tuple(sorted(self.group.voters)) if self.group is not None else ()
 
     @property
@@ -244,8 +253,9 @@ class Rqlited(Member):
         lasts: int = 0,
         counted: bool = True,
     ) -> None:
-        """Read the table; a ``strong`` read goes through the log. The statement takes ``lasts``
-        µs."""
+        """Read the table, and call ``reply`` with ``context`` and the result. A ``strong`` read
+        goes through the log. The statement takes ``lasts`` µs. The supervisor's own reads are not
+        ``counted``."""
         if not self.listening:
             reply(context, "refused", NO_ROWS, 0)
             return
@@ -263,8 +273,9 @@ class Rqlited(Member):
             self._read_here(number, lasts)
 
     def read_files(self, reply: Reply, context: object, lasts: int = 0) -> None:
-        """A session of the gateway reads this process's files for ``lasts`` µs. That is no request,
-        so it is not counted, but a snapshot has to wait for it. It fails if the process ends."""
+        """Read this process's files for ``lasts`` µs, as a session of the gateway does. Such a read
+        is not an HTTP request, so it is not counted, but a snapshot has to wait for it. The read
+        fails if the process ends."""
         if not self.listening:
             reply(context, "refused", NO_ROWS, 0)
             return
@@ -282,7 +293,7 @@ class Rqlited(Member):
         self.append(reply, context, Entry((value,)))
 
     def append(self, reply: Reply, context: object, entry: Entry) -> None:
-        """Append an entry to the log. The answer comes once it is synced and applied."""
+        """Append an entry to the log. The answer comes once the entry is synced and applied."""
         if not self.listening:
             reply(context, "refused", NO_ROWS, 0)
             return
@@ -354,10 +365,10 @@ class Rqlited(Member):
                 self._drain()
 
     def snapshot(self, taken: Callable[[bool, int], None]) -> None:
-        """``POST /snapshot``. Calls ``taken`` with whether it succeeded, and the applied index.
+        """Handle ``POST /snapshot``. Calls ``taken`` with its success and the applied index.
 
-        It waits a limited time for running reads, and blocks writes meanwhile. A failed snapshot
-        may have moved rows out of the WAL, which the next one then lacks (P36).
+        The snapshot waits a limited time for running reads, and blocks writes meanwhile. A failed
+        snapshot may have moved rows out of the WAL, which the next one then lacks (P36).
         """
         if not (self.listening and (self.leader or (self.replicated and self.replayed))):
             taken(False, 0)
@@ -379,7 +390,8 @@ class Rqlited(Member):
     # Ending.
 
     def terminate(self, why: str) -> None:
-        """SIGTERM: drain HTTP without a deadline, then exit. A second signal does nothing."""
+        """Handle SIGTERM. The process answers its pending requests, without a deadline, and then
+        exits. A second signal does nothing."""
         if not self.alive or self.stop_reason:
             return
         self.stop_reason = why
@@ -398,7 +410,7 @@ class Rqlited(Member):
         self.end(0, "stopped", "")
 
     def kill(self, cause: Cause = "killed") -> None:
-        """SIGKILL, or a crash of its own."""
+        """End the process at once, as SIGKILL or a crash of its own does."""
         if self.alive:
             self._killed = True
             self.end(-9, cause, "signal 9")
@@ -409,7 +421,7 @@ class Rqlited(Member):
             self.group.disturbed()
 
     def resume(self) -> None:
-        """SIGCONT: events that were due during the pause happen now, in their order."""
+        """Handle SIGCONT. The events that were due during the pause happen now, in their order."""
         self.paused = False
         held, self._held = self._held, []
         for call, arguments in held:
@@ -430,5 +442,7 @@ class Rqlited(Member):
         for reply, context in pending.values():
             reply(context, "reset", NO_ROWS, 0)
         for call, arguments in self.host.forget(self):
-            call(*arguments)  # another member may wait for this one's answer
+            # Run the unfinished calls anyway, because another member may wait for this one's
+            # answer.
+            call(*arguments)
         self._on_exit(self, code, cause, detail)
