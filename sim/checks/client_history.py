@@ -31,30 +31,33 @@ DROP_GRACE: Final = 15 * SECOND
 
 
 class Table:
-    """The history of one table. ``sent``: all values that clients tried to write."""
+    """The history of one table. ``sent`` has all values that clients have tried to write."""
 
     def __init__(self, database: str, sent: set[int], lineage: Lineage) -> None:
         self.database = database
         self.sent = sent
         self._lineage = lineage
-        sent.update(lineage.rows)  # those of a fork were sent to another database
+        # The rows with which a fork begins were sent to another database, but count as written.
+        sent.update(lineage.rows)
         self.written_at = -1
         """The time of the last acknowledgement."""
         self._due: deque[tuple[int, int]] = deque()
-        """(acknowledged at, value): writes that no read has shown yet."""
+        """The acknowledged writes that no read has had to show yet, each as (acknowledged at,
+        value)."""
         self._confirmed: list[tuple[int, int]] = []
-        """(acknowledged at, value): writes that a read has shown."""
+        """The acknowledged writes that a read has shown, each as (acknowledged at, value)."""
         self._rows: list[int] = []
         self._checked = 0
         self._where: dict[int, int] = {}
         """Value → its row, among the rows checked so far."""
         self._high: list[tuple[int, int]] = []
-        """(time, highest row of all writes acknowledged until then); both only grow. An older read
-        must show at least these rows."""
+        """Pairs of a time and the highest row of all writes that were acknowledged until then. Both
+        only grow along the list. A read that other reads have overtaken must still show the rows
+        for the time at which it began."""
 
         self._shown: list[tuple[int, int]] = []
-        """(time, how many rows strong reads had shown by then); both only grow. A later strong read
-        must show at least as many."""
+        """Pairs of a time and the number of rows that strong reads had shown by then. Both only
+        grow along the list. A strong read that begins later must show at least as many rows."""
         self._order: list[int] = []
         """The rows that strong reads have shown, in the order of the last table that had them
         all."""
@@ -94,8 +97,8 @@ class Table:
             self._strong_read(count, begun, ended)
 
     def saw_sealed(self, rows: list[int], as_of: int) -> None:
-        """A sealed copy must be a prefix of the table, with all writes acknowledged by
-        ``as_of``."""
+        """Check that a sealed copy is a prefix of the table, and has all writes that were
+        acknowledged by ``as_of``."""
         self._check_origin(rows, 0, len(rows))
         common = min(len(rows), self._checked)
         if rows[:common] != self._rows[:common]:
@@ -119,7 +122,8 @@ class Table:
                 )
 
     def saw_newest(self, count: int, begun: int, ended: int) -> None:
-        """A sealed copy that is declared current must show as much as a strong read (P35)."""
+        """Check that a sealed copy which is declared current shows as much as a strong read would
+        (P35)."""
         known = bisect_right(self._high, (begun, len(self._rows)))
         if known and self._high[known - 1][1] >= count:
             raise Violation(
@@ -142,7 +146,8 @@ class Table:
             shown.append((ended, count))
 
     def _check_origin(self, rows: list[int], first: int, count: int) -> None:
-        """After a restore, the rows of its position come first, and no other earlier write."""
+        """Check that after a restore the rows of the restored position come first, and that no
+        other write from before the restore appears (H3)."""
         origin, undone = self._lineage.rows, self._lineage.undone
         if not origin and not undone:
             return
@@ -165,11 +170,14 @@ class Table:
         self._checked = count
 
     def _another_table(self, rows: list[int]) -> None:
-        """The table was rebuilt from other files. Everything acknowledged so far must be in it
-        again, and the rows that strong reads have shown must have the same order."""
+        """Switch to another list of rows, because the read came from another replica or from
+        rebuilt files. Every write that was acknowledged so far must be in the new list too, and the
+        rows that strong reads have shown must have the same order."""
         if self._shown:
             shown = self._shown[-1][1]
-            if len(self._rows) >= shown:  # the former table was not a replica that lagged behind
+            # Take the order from the former list, unless it belonged to a replica that lagged
+            # behind.
+            if len(self._rows) >= shown:
                 self._order = self._rows[:shown]
             common = min(len(self._order), len(rows))
             if rows[:common] != self._order[:common]:
@@ -183,8 +191,8 @@ class Table:
         self._rows, self._checked, self._where, self._high = rows, 0, {}, []
 
     def _older_read(self, count: int, begun: int) -> None:
-        """Later reads have overtaken this one. It must show what had been acknowledged when *it*
-        began."""
+        """Check a read that later reads have overtaken. It must show the writes that had been
+        acknowledged when *it* began."""
         known = bisect_right(self._high, (begun, len(self._rows)))
         if known and self._high[known - 1][1] >= count:
             at = self._high[known - 1][0]
@@ -196,7 +204,8 @@ class Table:
 
 
 class ForkedTable(Table):
-    """A table with two pasts. A read may show either, so only the acknowledgements are kept."""
+    """A table with two pasts (P71). A read may show either past, so reads are not checked, and only
+    the acknowledgements are kept."""
 
     def __init__(self, before: Table) -> None:
         super().__init__(before.database, before.sent, before._lineage)
@@ -228,9 +237,9 @@ class History(Answers):
         super().__init__(database)
         self._generations = generations or Generations()
         self._tables: dict[int, Table] = {}
-        """Those of the living incarnation, by the first generation of their lineage."""
+        """The tables of the living incarnation, by the first generation of their lineage."""
         self._former: dict[str, DroppedDatabase] = {}
-        """By incarnation."""
+        """The databases of this name whose drop was requested, by incarnation."""
         self._exists = True
         self.forked = ""
         """The incarnation that has two pasts, if any (``sim.checks.rollbacks``)."""
@@ -268,7 +277,8 @@ class History(Answers):
         self._exists = False
         if not done:
             former.failed_at = now
-        elif former.dropped_at is None:  # another operator's drop may have failed meanwhile
+        elif former.dropped_at is None:
+            # The first success counts, even if another operator's drop has failed meanwhile.
             former.dropped_at, former.failed_at = now, None
 
     def acknowledge(self, value: int, now: int, source: Source = FIRST, begun: int = 0) -> None:
@@ -293,7 +303,8 @@ class History(Answers):
         self._of(source, begun).saw_newest(count, begun, ended)
 
     def _of(self, source: Source, at: int) -> Table:
-        """``at``: the query's start, or a sealed copy's time."""
+        """Return the table of the incarnation and generation that have answered. ``at`` is the time
+        at which the query began, or the time up to which a sealed copy is current."""
         tables, lineage = self._tables_of(source[0], at), self._generations.lineage(*source, at)
         if lineage.first not in tables:
             tables[lineage.first] = Table(self.database, self.sent, lineage)
@@ -316,8 +327,9 @@ class History(Answers):
         return former.tables
 
     def _check_failed_drops(self, source: str) -> None:
-        """A new incarnation responds, so the old ones are dropped. None of them may have accepted
-        writes long after its drop was reported as failed."""
+        """Check the failed drops when a new incarnation responds, which shows that the old ones
+        were dropped after all. None of them may have accepted writes long after its drop was
+        reported as failed."""
         for incarnation, former in self._former.items():
             written = max((table.written_at for table in former.tables.values()), default=-1)
             failed = former.failed_at

@@ -17,7 +17,8 @@ from sim.world.world import World
 
 
 def directory(cluster: list[Machine]) -> bool:
-    """Whether some node is syncing and can never finish, whatever it receives."""
+    """Return whether the cluster's directory is lost. It is lost if some node is syncing and can
+    never finish, whatever it receives."""
     if not any(machine.lost_data for machine in cluster):
         return False
     states = [
@@ -37,7 +38,8 @@ def directory(cluster: list[Machine]) -> bool:
 
 
 def _can_finish_sync(state: NodeState, whole: set[Peer], fresh: set[Peer]) -> bool:
-    """The rule of P61, restated independently of the engine."""
+    """Return whether this node can finish its sync with the stores in ``whole``. This is the rule
+    of P61, restated independently of the engine."""
     others = {
         peer
         for peer, row in state.nodes.items()
@@ -48,7 +50,8 @@ def _can_finish_sync(state: NodeState, whole: set[Peer], fresh: set[Peer]) -> bo
 
 
 def replicas(world: World, cluster: list[Machine], internal: str) -> bool:
-    """Whether a majority of the database's members no longer has its replica."""
+    """Return whether the database is lost, because too few of its members have their replicas to
+    form a majority."""
     machines = {machine.name: machine for machine in cluster}
     for machine in cluster:
         if machine.node is None or not machine.node.alive:
@@ -73,8 +76,9 @@ def _has_forgotten(machine: Machine, incarnation: str) -> bool:
 
 
 def _has(world: World, machine: Machine, incarnation: str, original: bool) -> bool:
-    """Whether the machine has the replica, or must have it as an original member that never lost
-    data. A retired node does not count, nor does the disk of a duplicate process (P63)."""
+    """Return whether the machine has the replica, or must have it because it is an original member
+    that never lost data. A retired node does not count, nor does the disk of a duplicate process
+    (P63)."""
     twin = world.twins.get(machine.name)
     if machine.halted or (
         twin is not None

@@ -27,13 +27,15 @@ Key = tuple[str, int]
 
 @frozen
 class Lineage:
-    """Generations that continue each other, from a creation, a restore or a recovery on."""
+    """A sequence of generations that continue each other's data. A creation, a restore or a
+    recovery begins a new lineage."""
 
     first: int = 1
     rows: Rows = ()
-    """What every read begins with."""
+    """The rows with which every read of this lineage begins."""
     undone: frozenset[int] = frozenset()
-    """The writes before it. No read shows one of them after ``rows``."""
+    """The writes that were committed before this lineage began. No read may show one of them after
+    ``rows``."""
 
 
 _CREATED: Final = Lineage()
@@ -44,19 +46,22 @@ class _Published:
     record: Record
     lineage: Lineage
     rows: Rows | None
-    """Those of its origin. None: the origin is no position of a simulated database."""
+    """The rows of the generation's origin, or None if the origin is not a position of a simulated
+    database."""
     end: LogEnd | None = None
     replaced_at: int | None = None
-    """Both are set once a majority has published a successor."""
+    """The end of the generation's log, and the time at which it was replaced. Both are set once a
+    majority has published a successor."""
     writes: Writes | None = None
-    """Once it has ended: its history, which may include a tail that was never committed."""
+    """The writes of the generation once it has ended. They may include a tail that was never
+    committed."""
 
 
 @define
 class _Order:
     origin: Origin
     waiting: int = 0
-    """How many operators wait for it."""
+    """How many operators wait for this restore."""
     proposed: bool = False
     generation: int = 0
 
@@ -82,7 +87,8 @@ class Generations:
         self._accepted: defaultdict[Key, defaultdict[Accepted, set[str]]] = defaultdict(
             lambda: defaultdict(set)
         )
-        """By the successor's number."""
+        """(incarnation, number of the successor) → each accepted proposal → the peers that have
+        stored it."""
         self._forced: set[Key] = set()
         """The successors that recoveries have proposed."""
         self._lists: defaultdict[Key, list[Record]] = defaultdict(list)
@@ -91,7 +97,8 @@ class Generations:
     # What clients and operators need to know.
 
     def lineage(self, incarnation: str, generation: int, begun: int) -> Lineage:
-        """Of a generation that answers a query which began at ``begun`` (µs)."""
+        """Return the lineage of a generation that answers a query which began at ``begun`` (µs).
+        Raises Violation if the generation had been replaced before then (H5)."""
         published = self._published.get((incarnation, generation))
         if published is None:
             return _CREATED
@@ -101,7 +108,8 @@ class Generations:
         return published.lineage
 
     def before(self, machine: Site, record: Record, writes: int) -> Position:
-        """The position before the last ``writes`` entries with rows, across generations."""
+        """Return the position before the last ``writes`` entries that have rows. The count
+        continues into earlier generations."""
         generation = record.generation
         while True:
             indexes = sorted(self._writes(machine, record.incarnation, generation.number))
@@ -116,8 +124,9 @@ class Generations:
     def restoring(
         self, machine: Site, incarnation: str, key: str, origin: Origin
     ) -> tuple[Origin, Callable[[bool], None]]:
-        """An operator orders a restore. Returns its origin, which a repeated key keeps, and the
-        check of the response."""
+        """Note that an operator orders a restore. Returns the origin of the restore, and a function
+        that checks the response. An order that repeats an idempotency key keeps the origin of the
+        first order."""
         order = self._orders.setdefault((incarnation, key), _Order(origin))
         order.waiting += 1
 
@@ -135,7 +144,8 @@ class Generations:
         return machine.world.groups.ledger(incarnation, generation)
 
     def rows(self, machine: Site, origin: Origin) -> Rows | None:
-        """What a copy of this position must have. None: it is of no simulated database."""
+        """Return the rows that a copy of this position must have, or None if it is not a position
+        of a simulated database."""
         if not origin.history:
             return ()
         generation, index = origin.position
@@ -207,7 +217,9 @@ class Generations:
                     )
 
     def record(self, machine: Site, record: Record) -> None:
-        """A generation is published when the first node has stored a record of it."""
+        """Check a record that has become durable. A generation counts as published when the first
+        node has stored a record of it, and all later records must describe it in the same way
+        (H4)."""
         generation = record.generation
         key = record.incarnation, generation.number
         if (known := self._published.get(key)) is not None:
@@ -256,7 +268,8 @@ class Generations:
         order.generation = generation.number
 
     def _chosen(self, machine: Site, record: Record) -> None:
-        """A majority of the old members has accepted it."""
+        """Check that a majority of the old members has accepted the generation that this record
+        publishes (H4)."""
         incarnation, generation = record.incarnation, record.generation
         accepted = self._accepted[incarnation, generation.number]
         lists = self._lists[incarnation, generation.number - 1]
@@ -280,7 +293,9 @@ class Generations:
             raise Violation("H6", f"{generation} is published, and only {holders} have its origin")
 
     def _end(self, machine: Site, incarnation: str, end: LogEnd, *, complete: bool) -> None:
-        """``complete``: the end has every committed write. That of a recovery need not."""
+        """Record the writes with which a generation has ended. If ``complete`` is true, also check
+        that they include every committed write. The end that a recovery chooses need not include
+        them all."""
         key = incarnation, end.generation
         published = self._published.get(key)
         if (
@@ -311,7 +326,9 @@ class Generations:
                 raise Violation("H4", f"{what}, which its end {published.end} lacks")
 
     def rest(self, cluster: Collection[Site], records: Collection[str]) -> None:
-        """No ended generation has committed anything since, and each restore can be undone."""
+        """Check at rest that no generation has committed anything since its end. Also check that
+        each restore can be undone, because some history still has the end of the generation that it
+        replaced (H4)."""
         intact = not any(site.lost_data for site in cluster)
         for key in self._ended:
             machine, end = next(iter(cluster)), self._published[key].end

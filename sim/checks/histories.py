@@ -16,7 +16,7 @@ from sim.world.world import World
 
 
 def check_archive(machine: Site, action: Archive) -> None:
-    """The engine names only committed entries."""
+    """Check that the engine archives only committed entries (H1)."""
     directory = machine.disk.directory(action.incarnation)
     if directory is None or directory.generation != action.generation or machine.lost_data:
         return
@@ -26,7 +26,8 @@ def check_archive(machine: Site, action: Archive) -> None:
 
 
 def check_evict(machine: Site, action: Evict) -> None:
-    """The bucket has everything that is deleted, and no Raft group needs it."""
+    """Check that the bucket has everything that an eviction deletes, and that no Raft group needs
+    it (H7)."""
     directory = machine.disk.directory(action.incarnation)
     if directory is not None and directory.generation >= action.generation:
         raise Violation("H7", f"{action.internal} is evicted in a generation that it has run")
@@ -36,7 +37,8 @@ def check_evict(machine: Site, action: Evict) -> None:
 
 
 def check_evicted(machine: Site, record: Record) -> None:
-    """A record says that the bucket has the origin."""
+    """Check that the bucket really has the origin of a generation whose record says that it is
+    evicted (H7)."""
     generation, bucket = record.generation, machine.world.bucket
     origin = generation.origin
     linked = bucket.history(record.incarnation).origin_rows(origin) is not None
@@ -46,7 +48,8 @@ def check_evicted(machine: Site, record: Record) -> None:
 
 
 def check_forked(machine: Site, internal: str, origin: Origin) -> None:
-    """When a fork is acknowledged, a majority of its members has the origin, or the bucket has."""
+    """Check that when a fork is acknowledged, its origin is on a majority of its members or in the
+    bucket (H6)."""
     rows = [wire.decode_row(row) for key, row in machine.disk.rows.items() if key[:7] == "record/"]
     found = [
         row for row in rows if (row.creation.internal, row.creation.origin) == (internal, origin)
@@ -64,9 +67,10 @@ def check_forked(machine: Site, internal: str, origin: Origin) -> None:
 
 
 def check_rest(world: World, cluster: list[Machine]) -> None:
-    """At the end of a run: no archive contradicts a ledger, no log is cut beyond its archive, and
-    every committed write can be restored."""
-    # A single replica that is rolled back uses its indexes again.
+    """Check the histories at the end of a run. No archive may contradict a ledger, no log may be
+    cut beyond its archive, and every committed write must be restorable."""
+    # A single replica that is rolled back uses its indexes again, so after a rollback the archives
+    # cannot be compared with the ledgers.
     reused = any(machine.disk.rolled_back for machine in cluster)
     for machine in () if reused else cluster:
         for incarnation, history in machine.disk.histories.items():
@@ -79,7 +83,8 @@ def check_rest(world: World, cluster: list[Machine]) -> None:
 
 
 def bucket_lacks(world: World) -> str:
-    """Names a database that the bucket alone cannot restore with all committed writes, or is empty.
+    """Return a text that names a database which the bucket alone cannot restore with all committed
+    writes, or an empty string if there is none.
 
     The journal is not modelled. It counts as having sent what a ready rqlited has applied, if the
     database never sleeps and so never uploads its log."""
@@ -109,7 +114,8 @@ def bucket_lacks(world: World) -> str:
 
 
 def _promised(cluster: list[Machine]) -> list[Record]:
-    """The databases whose committed writes must all be restorable."""
+    """Return the records of the databases whose committed writes must all be restorable. There are
+    none if a machine of the cluster has lost data."""
     records = {
         incarnation: record
         for machine in cluster
@@ -130,7 +136,8 @@ def _check_contents(world: World, place: str, incarnation: str, history: History
             if segment.end and segment.end[0] == number
         ]
         for index in log.writes.keys() | ledger.keys():
-            # A published generation commits the tail that it names.
+            # A published generation commits the tail that it names, so such entries may be archived
+            # although they are not in the ledger.
             promoted = last < index <= max(ends, default=0)
             if log.has(index) and not promoted and log.writes.get(index) != ledger.get(index):
                 what = f"{place} has archived {log.writes.get(index)} at {number}.{index}"

@@ -46,25 +46,27 @@ from sim.world.site import Site
 OF_DATABASE: Final = frozenset(
     (Start, Probe, Snapshot, Terminate, RemoveReplica, Gate, Forget, SealedCopy)
 )
-"""Effects that name an incarnation. From them the checks know which databases a step touched."""
+"""The effects that name an incarnation. They show the checks which databases a step has touched."""
 ASLEEP: Final = "hibernating"
 
 
 def _promises(machine: Site, key: str) -> int:
-    """The number of promises that a store has made, according to row ``key`` on this machine."""
+    """Return the number of promises that a store has made, according to row ``key`` on this
+    machine."""
     row = machine.disk.rows.get(key)
     return 0 if row is None else wire.decode_row(row).promised
 
 
 class Checks:
-    """The checks of one world. Each raises :class:`Violation` within the offending event."""
+    """The checks of one world. Each method raises :class:`Violation` within the offending event."""
 
     def __init__(self) -> None:
         self.quorums = Quorums()
         self.generations = Generations()
         self.before, self.restoring = self.generations.before, self.generations.restoring
         self.asleep = False
-        """All databases hibernate and all faults are over, so any activity is a violation."""
+        """Whether all databases hibernate and all faults are over. While this is set, any activity
+        is a violation."""
         self._promised: dict[tuple[str, str], int] = {}
         """(machine, incarnation) → the highest epoch that was ever durable there."""
         self._named: dict[tuple[str, str], tuple[int, str]] = {}
@@ -75,20 +77,23 @@ class Checks:
         """(incarnation, generation, epoch) → the store id of the node that wrote records in that
         epoch."""
         self._restored: set[tuple[str, str]] = set()
-        """(incarnation, store) that were restored together, and so may write a version again."""
+        """The pairs (incarnation, store) whose replica and store were rolled back together. Such a
+        store may write a version again."""
         self._versions: dict[tuple[str, Version], tuple[Record, set[str]]] = {}
         """(incarnation, version) → the record, and the machines that have ever stored it.
         ``members`` is not compared: it is a register of its own."""
         self._ran: set[str] = set()
         """The node ids under which an rqlited was started."""
         self._token_generations: dict[str, int] = {}
-        """Incarnation → the highest that any node has stored, and so may have put into a token."""
+        """Incarnation → the highest token generation that any node has stored, and so may have put
+        into a token."""
         self._limits: dict[tuple[str, str], tuple[int, str]] = {}
         """(machine, ``app/kind``) → the version of the limit that it has stored last."""
         self._keys: dict[str, ApiKey] = {}
         """SHA-256 → the key as it was created."""
         self._revoked: set[tuple[str, str]] = set()
-        """(machine, SHA-256): this machine has durably stored that the key is revoked."""
+        """The pairs (machine, SHA-256) for which the machine has durably stored that the key is
+        revoked."""
         self._row_checks: Final[dict[str, tuple[type, Callable[[Site, Any], None]]]] = {
             "promise": (EpochPromise, self._promise),
             "name": (NamePromise, self._name),
@@ -109,12 +114,14 @@ class Checks:
         return History(database, self.generations)
 
     def includes(self, machine: Site, origin: Origin, values: list[int]) -> None:
-        """A position that is taken as the newest has these acknowledged writes."""
+        """Check that ``origin``, which was taken as the newest position, includes these
+        acknowledged writes (H3)."""
         if missing := set(values).difference(self.generations.rows(machine, origin) or ()):
             raise Violation("H3", f"{origin} lacks the acknowledged writes {sorted(missing)}")
 
     def forking(self, machine: Site, internal: str, origin: Origin) -> Callable[[bool], None]:
-        """A fork begins. Returns the check of its response."""
+        """Note that a fork begins. Returns a function that checks the response, given whether the
+        fork has succeeded."""
 
         def responded(done: bool) -> None:
             if done:
@@ -130,8 +137,8 @@ class Checks:
         for write in writes:
             kind, _, incarnation = write.key.partition("/")
             if kind == "promise" and write.value is None:
-                # It has left the group. If it returns, it has no vote until it has joined, so its
-                # earlier promises do not count (P54, P62).
+                # The node has left the group. If it returns, it has no vote until it has joined, so
+                # its earlier promises do not count (P54, P62).
                 self._promised.pop((machine.name, incarnation), None)
             entry = self._row_checks.get(kind)
             if entry is not None and write.value is not None:
@@ -184,7 +191,9 @@ class Checks:
         self.quorums.name(machine.peer, row)
 
     def _record(self, machine: Site, row: Record) -> None:
-        """Each epoch has one writer. Two would produce versions that cannot be ordered (P5)."""
+        """Check a record that has become durable. Each epoch must have one writer, because two
+        would produce versions that cannot be ordered. Records of the same version must be equal,
+        apart from their separate registers (P5)."""
         self.quorums.record(machine.peer, row)
         self.generations.record(machine, row)
         if row.generation.evicted:
@@ -206,7 +215,9 @@ class Checks:
         first, stored = self._versions.setdefault((row.incarnation, version), (row, set[str]()))
         stored.add(machine.name)
         if "quarantined" in (row.phase, first.phase):
-            first = quarantined(first)  # a register of its own, like the members (P15)
+            # The quarantine is a register of its own, like the members, so it may differ within one
+            # version (P15).
+            first = quarantined(first)
             row = quarantined(row)
         facts = evolve(
             first,
@@ -228,8 +239,9 @@ class Checks:
             )
 
     def revoking(self, machine: Site, incarnation: str) -> Callable[[bool], None]:
-        """A revocation of tokens begins. Returns the check of its response: after a success, the
-        node has stored a generation above that of every earlier token, or the drop (P24)."""
+        """Note that a revocation of tokens begins. Returns a function that checks the response.
+        After a success, the node must have stored either a token generation above that of every
+        earlier token, or the drop of the database (P24)."""
         issued = self._token_generations.get(incarnation, 0)
 
         def responded(done: bool) -> None:
@@ -246,7 +258,8 @@ class Checks:
         self._limits[machine.name, row.key] = version
 
     def _key(self, machine: Site, row: ApiKey) -> None:
-        """A key never changes, on any node, and a revocation is never undone."""
+        """Check that an API key never changes, on any node, and that no node undoes a revocation
+        (P23)."""
         unrevoked = evolve(row, revoked=False)
         first = self._keys.setdefault(row.digest, unrevoked)
         if first != unrevoked:
@@ -302,8 +315,8 @@ class Checks:
     # Where processes begin and end.
 
     def starts(self, machine: Site, store: str, start: Start, readers: int, runs: bool) -> None:
-        """A start follows the observed exit of its predecessor (P41), and the end of all readers
-        (P34)."""
+        """Check that a start comes only after the exit of its predecessor was observed (P41), and
+        after all readers of the sealed copy have ended (P34)."""
         if start.mode == "bootstrap":
             self._bootstraps(machine, start)
         else:
@@ -323,14 +336,16 @@ class Checks:
             )
 
     def _bootstraps(self, machine: Site, start: Start) -> None:
-        """A member that has run never begins again with a blank log (P12), unless its store was put
-        back and no other node can tell (P62)."""
+        """Check that a member which has run never begins again with a blank log (P12). The
+        exception is a member whose store was rolled back, if too few other nodes can detect that
+        (P62)."""
         if start.node_id in self._ran and not self.quorums.unnoticed_rollback(machine):
             what = f"{start.internal} again ({start.incarnation})"
             raise Violation("P12", f"{machine.name} bootstraps {what}")
 
     def stops(self, state: NodeState, rqlited: Rqlited, inside: int) -> None:
-        """SIGTERM for a sleep comes only when no worker has a query inside (P30)."""
+        """Check that an rqlited gets SIGTERM for a sleep only when no worker has a query in flight
+        (P30)."""
         replica = state.replicas.get(rqlited.start.incarnation)
         if replica is None or replica.state != ASLEEP:
             return
@@ -344,8 +359,8 @@ class Checks:
         histories.check_evict(machine, action)
 
     def passes(self, rqlited: Rqlited, incarnation: str) -> None:
-        """A query reaches the rqlited of its own database, and never one that got SIGTERM for a
-        sleep."""
+        """Check that a query reaches the rqlited of its own database (R1), and never one that has
+        got SIGTERM for a sleep (P30)."""
         if rqlited.start.incarnation != incarnation:
             raise Violation(
                 "R1", f"a query of {incarnation} reached the rqlited of {rqlited.start.internal}"
@@ -356,7 +371,7 @@ class Checks:
             )
 
     def slept(self, machine: Site, state: NodeState, internal: str) -> None:
-        """A hibernating database has no process (R42)."""
+        """Check that a hibernating database has no process (R42)."""
         for incarnation in state.by_name.get(internal, ()):
             replica = state.replicas.get(incarnation)
             if replica is None or replica.state != ASLEEP or replica.process.state != "none":
@@ -402,8 +417,8 @@ class Checks:
                 )
 
     def agreed(self, cluster: list[Machine]) -> None:
-        """At rest, all nodes of a cluster have the same directory, and each name has one
-        living incarnation (P10, P15)."""
+        """Check a cluster at rest. All its nodes must have the same directory, API keys and limits,
+        and each name may have only one living incarnation (P10, P15)."""
         nodes = {
             machine.name: machine.node.engine.state
             for machine in cluster
@@ -443,7 +458,8 @@ class Checks:
             )
 
     def rest(self, machine: Machine, longest: int) -> None:
-        """Check a quiescent machine: no pending request or leftover process."""
+        """Check a quiescent machine. No request may have waited for more than ``longest`` µs, the
+        workers must know their node's API keys, and no hibernating database may have a process."""
         self.scan(machine)
         node = machine.node
         if node is None or not node.alive:

@@ -22,13 +22,13 @@ LATE: Final = 1 * SECOND
 
 
 def settled(world: World) -> bool:
-    """Whether all nodes are up, synced, live to each other, in agreement, and have no operation in
-    progress."""
+    """Return whether all nodes are up and synced, see each other as live, have the same directory,
+    and have no operation in progress."""
     return all(_settled(present(cluster)) for cluster in world.clusters.values())
 
 
 def asleep(world: World) -> bool:
-    """Whether no rqlited runs, and the nodes of each cluster have the same directory."""
+    """Return whether no rqlited runs, and the nodes of each cluster have the same directory."""
     return all(
         _same(cluster) and not any(machine.processes for machine in cluster)
         for cluster in world.clusters.values()
@@ -36,31 +36,31 @@ def asleep(world: World) -> bool:
 
 
 def stay_asleep(world: World) -> bool:
-    """Whether all is :func:`asleep`, and no start waits for its next attempt."""
+    """Return whether the world is :func:`asleep`, and no start waits for its next attempt."""
     states = _states(list(world.machines.values()))
     return asleep(world) and not any(state.awake for state in states)
 
 
 def none_hangs(world: World) -> bool:
-    """Whether every start that a fault has made hang is over."""
+    """Return whether every start that a fault has made hang is over."""
     machines = world.machines.values()
     return not any(process.hangs for machine in machines for process in machine.processes.values())
 
 
 def uploaded(world: World) -> bool:
-    """Whether no node has an upload or an eviction before it."""
+    """Return whether no node has an upload or an eviction pending."""
     states = _states(list(world.machines.values()))
     return not any(state.uploads or state.evict_at for state in states)
 
 
 def repairing(world: World) -> bool:
-    """Whether the members of a hibernating database are being changed (P69)."""
+    """Return whether the members of a hibernating database are being changed (P69)."""
     return any(state.repairs for state in _states(list(world.machines.values())))
 
 
 def waiting_for_sleepers(world: World) -> set[tuple[str, str]]:
-    """The (node, database) pairs whose rqlited waits for a quorum that hibernating members with
-    intact replicas could provide."""
+    """Return the (node, database) pairs whose rqlited waits for a quorum that hibernating members
+    with intact replicas could provide."""
     found: set[tuple[str, str]] = set()
     states = _states(list(world.machines.values()))
     for state in states:
@@ -81,7 +81,7 @@ def _sleeps_intact(state: NodeState, incarnation: str) -> bool:
 
 
 def quiet(world: World) -> bool:
-    """Whether the faults have left no lasting effect that would justify more work.
+    """Return whether the faults have left no lasting effect that would justify more work.
 
     Examples are a gate closed for an aborted sleep, lost data, a replica being rebuilt, and a
     decommission in progress.
@@ -97,7 +97,8 @@ def quiet(world: World) -> bool:
             for directory in found
         ):
             return False
-        if not machine.disk.synced():  # its latest decisions have not been sent yet
+        # A node whose rows are not durable yet has not sent its latest decisions.
+        if not machine.disk.synced():
             return False
     replicas = [replica for state in _states(list(machines)) for replica in state.replicas.values()]
     left = any(
@@ -111,7 +112,8 @@ def quiet(world: World) -> bool:
 
 
 def _moving(states: list[NodeState]) -> bool:
-    """Whether a node being decommissioned still has a replica that could move (R68)."""
+    """Return whether a node that is being decommissioned still has a replica that could move
+    (R68)."""
     staying = sum(not state.decommissioning for state in states)
     return any(
         min(len(replica.record.joined), replica.record.wanted) <= staying
@@ -122,7 +124,7 @@ def _moving(states: list[NodeState]) -> bool:
 
 
 def present(cluster: list[Machine]) -> list[Machine]:
-    """The machines whose nodes have not halted permanently (P63, P64)."""
+    """Return the machines whose nodes have not halted permanently (P63, P64)."""
     return [machine for machine in cluster if not machine.halted]
 
 
@@ -161,7 +163,8 @@ def _has_leaders(machine: Machine) -> bool:
 
 
 def _sees_all_live(state: NodeState, now: int, names: frozenset[str]) -> bool:
-    """Whether each peer's last heartbeat is recent, and reports it synced and seeing all nodes."""
+    """Return whether this node is synced, and has a recent heartbeat from each peer which says that
+    the peer is synced and reaches all nodes."""
     if state.syncing:
         return False
     fresh = now - state.config.health_interval - LATE
@@ -210,7 +213,8 @@ def check_dropped(world: World, cluster: list[Machine]) -> None:
         running = {process.start.incarnation for process in machine.processes.values()}
         left = dropped & machine.disk.directories.keys()
         if state is not None:
-            left -= state.orphans.keys()  # they go to the trash later
+            # The directories that the node knows as orphans go to the trash later.
+            left -= state.orphans.keys()
         for what, those in (("knows", known), ("runs", dropped & running), ("has data of", left)):
             if those:
                 raise Violation("R8", f"{machine.name} still {what} {sorted(those)}, dropped")

@@ -31,7 +31,7 @@ ONCE: Final = frozenset(
         "creation requested again",
     )
 )
-"""Decisions that may also follow an earlier fault."""
+"""Decisions that may still occur while nothing fails, as a late result of an earlier fault."""
 VALID_VETOES: Final = (
     "a query",
     "rqlite counted",

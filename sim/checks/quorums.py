@@ -48,36 +48,39 @@ def _more_than_half(some: Collection[str], of: Collection[str]) -> bool:
 
 
 def _decide(some: Collection[str], record: Record) -> bool:
-    """Whether these are a majority of the members that have joined. Candidates have no vote
-    (R44)."""
+    """Return whether these peers are a majority of the members that have joined. Candidates have no
+    vote (R44)."""
     return _more_than_half(some, [member.peer for member in record.joined])
 
 
 class Quorums:
     def __init__(self) -> None:
         self._promised: Owners = defaultdict(set)
-        """(incarnation, epoch, holder, generation)."""
+        """(incarnation, epoch, holder, generation) → the peers that have stored this promise."""
         self._creations = defaultdict[str, Owners](lambda: defaultdict(set))
-        """By incarnation, then by attempt."""
+        """Incarnation → attempt → the peers that have stored the creation under that attempt."""
         self._listed: Owners = defaultdict(set)
-        """(incarnation, node id): who has stored a list in which that member votes."""
+        """(incarnation, node id) → the peers that have stored a list of members in which that
+        member votes."""
         self._votes: Owners = defaultdict(set)
         self._absent: Owners = defaultdict(set)
         self._stopped: Owners = defaultdict(set)
         self._seal_requested: Owners = defaultdict(set)
-        """All four: (incarnation, epoch) of a sleep → peers."""
+        """These four map the (incarnation, epoch) of a sleep to the peers that have voted for it,
+        have reported no replica, have stopped, and were sent a request for their seal."""
         self._live_at_proposal: dict[tuple[str, int], set[str]] = {}
-        """(incarnation, epoch) of a sleep → the members that its coordinator saw as live at
-        first."""
+        """(incarnation, epoch) of a sleep → the members that its coordinator saw as live when it
+        first proposed the sleep."""
         self._stopped_for: dict[tuple[str, str, str], int] = {}
         """(peer, its store, incarnation) → the epoch of the last sleep for which this member
         stopped. Two processes may run under one peer id, each with a store of its own (P63)."""
         self._prepared: Owners = defaultdict(set)
         """(incarnation, epoch) → the members that have prepared a drop."""
         self._drops = set[tuple[str, int, str]]()
-        """Incarnation, epoch and holder of each drop that has begun."""
+        """The incarnation, epoch and holder of each drop that has begun."""
         self._prepared_under: Owners = defaultdict(set)
-        """(incarnation, epoch, list of members) → those of them that had stored this list then."""
+        """(incarnation, epoch, list of members) → the peers that had stored this list when they
+        prepared the drop."""
         self._successors: set[tuple[str, Any]] = set()
         """(incarnation, version) of each record that was proposed as a generation's first."""
         self._written: set[tuple[str, Any]] = set()
@@ -111,9 +114,11 @@ class Quorums:
             Dropped: self._drop,
             RecordUpdate: self._write,
         }
-        """The check for each kind of message. Messages to all announce decisions."""
+        """The check for each kind of message, sent to one peer or broadcast. A broadcast announces
+        a decision."""
         self._lost_data = False
-        """Some store was lost or rolled back, so creation numbers may be reused (P15)."""
+        """Whether some store was lost or rolled back, so that creation numbers may be reused
+        (P15)."""
         self._witnesses: dict[str, set[str]] = {}
         """A peer whose store was rolled back → the peers that can detect it."""
 
@@ -158,17 +163,19 @@ class Quorums:
         self._witnesses[peer] = witnesses
 
     def unnoticed_rollback(self, machine: Site) -> bool:
-        """Whether its store was put back, and a majority of the nodes cannot tell (P62)."""
+        """Return whether this machine's store was rolled back, and fewer than half of the nodes can
+        detect that (P62)."""
         witnesses = self._witnesses.get(machine.peer)
         return witnesses is not None and 2 * len(witnesses) < len(machine.sites)
 
     def rollback_witnessed(self) -> bool:
-        """Whether some peer remembers a newer state of each store that was rolled back."""
+        """Return whether, for each store that was rolled back, some peer remembers a newer state of
+        it."""
         return all(self._witnesses.values())
 
     def promised_twice_undetectably(self, incarnation: str, epoch: int) -> bool:
-        """Whether a rolled-back store has promised this epoch again, in a majority without a
-        witness of the rollback. No protocol can prevent this: it is the known gap of P62."""
+        """Return whether a rolled-back store has promised this epoch again, in a majority that has
+        no witness of the rollback. No protocol can prevent this, and it is the known gap of P62."""
         given = [peers for key, peers in self._promised.items() if key[:2] == (incarnation, epoch)]
         for peer, witnesses in self._witnesses.items():
             with_it = [peers for peers in given if peer in peers]
@@ -228,8 +235,9 @@ class Quorums:
                 )
 
     def _promise(self, machine: Site, state: NodeState, answer: PromiseResponse) -> None:
-        """A member that promises an epoch while it sleeps has stopped: the epoch may be for a
-        record of that."""
+        """Check a response to a request for a promise. A member that grants it while it is not
+        running counts as stopped in that epoch, because the epoch may be used to record the
+        sleep."""
         self._not_syncing(machine, state, answer)
         if answer.granted and answer.status.state not in replica_status.RUNNING:
             self._stopped[answer.incarnation, answer.epoch].add(state.config.peer)
@@ -251,8 +259,9 @@ class Quorums:
             )
 
     def _commit(self, machine: Site, state: NodeState, commit: SleepCommit) -> None:
-        """A commit needs the votes of a majority, and of all members that have been live since the
-        proposal (P31). If it has an index, all members have voted and applied that index (P34)."""
+        """Check the commit of a sleep. It needs the votes of a majority, and of all members that
+        have been live since the proposal (P31). If it has an index, all members must have voted and
+        applied that index (P34)."""
         me, key = state.config.peer, (commit.incarnation, commit.epoch)
         replica = state.replicas[commit.incarnation]
         voted = set(self._votes[key])
@@ -292,7 +301,8 @@ class Quorums:
                 )
 
     def _not_syncing(self, _machine: Site, state: NodeState, answer: Any) -> None:
-        """A syncing node promises nothing, and stores nothing that others count (P61)."""
+        """Check that a syncing node promises nothing, and stores nothing that other nodes count
+        (P61)."""
         given = getattr(answer, "stance", "") == "denied" or any(
             getattr(answer, field, False) for field in ("granted", "stored")
         )
@@ -310,8 +320,8 @@ class Quorums:
         )
 
     def _confirm(self, state: NodeState, record: Record) -> None:
-        """A majority of the known nodes has stored a published creation under one attempt (P11),
-        and no other database of that name exists (P10)."""
+        """Check that a majority of the known nodes has stored a published creation under one
+        attempt (P11), and that no other database of that name exists (P10)."""
         me = state.config.peer
         given = list(self._creations[record.incarnation].values())
         if not any(_more_than_half(peers, state.known) for peers in given):
@@ -327,7 +337,7 @@ class Quorums:
 
     def _drop(self, machine: Site, state: NodeState, message: Dropped) -> None:
         record = self._records.get(message.incarnation)
-        # A creation may be confirmed and dropped in one step: then no record of it was ever
+        # A creation may be confirmed and dropped in one step. In that case no record of it was ever
         # durable.
         self._dropped.add(message.incarnation)
         if record is None or len(record.members) == 1:
@@ -336,8 +346,8 @@ class Quorums:
         self._drop_created(state, self._newest[message.incarnation])
 
     def _prepared_last(self, machine: Site, state: NodeState, record: Record) -> None:
-        """If the rqlited of a drop's coordinator exits last, the coordinator prepares and commits
-        in one step, and stores only the drop."""
+        """Count a drop's coordinator as prepared if its own rqlited was the last to exit. The
+        coordinator then prepares and commits in one step, and stores only the drop."""
         me, incarnation = state.config.peer, record.incarnation
         if machine.running(record.creation.internal) is None and incarnation not in state.records:
             for begun, epoch, holder in self._drops:
@@ -345,9 +355,9 @@ class Quorums:
                     self._prepared[incarnation, epoch].add(me)
 
     def _drop_created(self, state: NodeState, record: Record) -> None:
-        """A majority of the members has prepared the drop, or can never agree again (R8). A
-        majority of an older list counts if it did not know the newer one, which then never took
-        effect (P6)."""
+        """Check that a majority of the members has prepared the drop, or that no majority can ever
+        agree again (R8). A majority of an older list of members counts if it did not know the newer
+        list, which then never took effect (P6)."""
         prepared = [peers for key, peers in self._prepared.items() if key[0] == record.incarnation]
         # A sole member prepares and commits the drop in one step.
         alone = record.only(state.config.peer)
@@ -361,8 +371,9 @@ class Quorums:
             raise Violation("R8", f"{state.config.peer} drops {what}")
 
     def _prepare_drop(self, _machine: Site, state: NodeState, message: PrepareDrop) -> None:
-        """Check the first request of an epoch. It may be repeated after the node has learnt of
-        another list of members, whose majority is a different one."""
+        """Check the first request to prepare a drop in an epoch. Repetitions are not checked,
+        because the node may meanwhile have learnt of another list of members, whose majority is a
+        different one."""
         if (key := (message.incarnation, message.epoch, state.config.peer)) not in self._drops:
             self._require_epoch(state, message.incarnation, message.epoch, "drops a database")
             self._drops.add(key)
@@ -394,8 +405,8 @@ class Quorums:
     # What a step does.
 
     def stops(self, state: NodeState, replica: Replica) -> None:
-        """A member stops only for a sleep that it voted for or that is recorded, and only if it has
-        promised no newer epoch (P32, P33)."""
+        """Check that a member stops only for a sleep that it has voted for or that is recorded, and
+        only if it has promised no newer epoch (P32, P33)."""
         me, epoch, version = state.config.peer, replica.stopping, replica.record.version
         self._stopped_for[me, state.store, replica.incarnation] = epoch
         recorded = replica.record.phase == "hibernating" and version.epoch == epoch
@@ -408,8 +419,8 @@ class Quorums:
             )
 
     def starts(self, peer: str, store: str, start: Start, promised: int) -> None:
-        """A start has fenced the epoch of the sleep that it ends (P41). A member that joins with a
-        vote is in a list that a majority of the members has stored (P6)."""
+        """Check that a restart has fenced the epoch of the sleep that it ends (P41). A member that
+        joins with a vote must be in a list that a majority of the members has stored (P6)."""
         slept = self._stopped_for.get((peer, store, start.incarnation), -1)
         if start.mode == "restart" and promised <= slept:
             raise Violation(

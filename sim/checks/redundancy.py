@@ -22,7 +22,7 @@ from sim.world.world import World
 
 
 def complete(world: World) -> bool:
-    """Whether no database lacks a replica that it could have."""
+    """Return whether no database lacks a replica that it could have."""
     return not any(_shortfalls(world))
 
 
@@ -62,12 +62,15 @@ def _shortfalls(world: World) -> Iterator[str]:
 
 
 def _holds(world: World, machine: Machine, state: NodeState, record: Record) -> bool:
-    """Whether this machine could vote and serve the database, without a copy from another."""
+    """Return whether this machine could vote and serve the database, without a copy from another
+    member."""
     member, replica = record.member(machine.peer), state.replicas.get(record.incarnation)
     if member is None or not member.raft or replica is None or replica.needs_copy:
         return False
     generation = record.generation
-    if bootstrap.pending(replica):  # it makes its Raft directory at its first start
+    # A member whose bootstrap is pending creates its Raft directory at its first start, so it needs
+    # only the origin.
+    if bootstrap.pending(replica):
         history = machine.disk.history(record.incarnation)
         starts_empty = not generation.origin.history
         fetched = history.origin_rows(generation.origin) is not None
@@ -80,8 +83,8 @@ def _holds(world: World, machine: Machine, state: NodeState, record: Record) -> 
 
 
 def _hosts(states: dict[str, NodeState], record: Record) -> list[str]:
-    """The nodes that could host a replica. All faults are over, so each that runs is healthy. Only
-    an awake database counts against ``max_databases``."""
+    """Return the nodes that could host a replica. All faults are over, so each node that runs is
+    healthy. Only an awake database counts against ``max_databases``."""
     return [
         name
         for name, state in states.items()
@@ -92,7 +95,8 @@ def _hosts(states: dict[str, NodeState], record: Record) -> list[str]:
 
 
 def _awaited(states: dict[str, NodeState], record: Record) -> int:
-    """How many members are down for good, and keep their places because of the settings."""
+    """Return how many members are down for good, but keep their places because ``replace_after``
+    says never to replace them."""
     state = next(iter(states.values()))
     if state.config.replace_after:
         return 0

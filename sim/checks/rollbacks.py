@@ -1,5 +1,5 @@
-"""After a data directory was rolled back, each acknowledged write is in all replicas, or is kept
-aside and reported (P71).
+"""Checks that after a data directory was rolled back, each acknowledged write is in all replicas,
+or is kept aside and reported (P71).
 
 If the rolled-back member helps to elect a leader that lacks committed rows, the database has two
 pasts, and its reads are not linearizable. From then on this check replaces
@@ -27,7 +27,8 @@ def watch(world: World) -> None:
 
 
 def check(world: World, quorums: Quorums) -> None:
-    """Raise Violation for a write that is lost without a word. Call it when all is quiescent."""
+    """Raise Violation for an acknowledged write that a replica lacks and that no node has kept
+    aside (P71). Call this when the world is quiescent."""
     if not quorums.rollback_witnessed():
         return
     machines = world.machines.values()

@@ -1,4 +1,4 @@
-"""No node uses a protocol version that another one cannot read (P75)."""
+"""Checks that no node uses a protocol version that another node cannot read (P75)."""
 
 from __future__ import annotations
 
@@ -16,8 +16,9 @@ def _stored(machine: Site) -> ClusterVersion | None:
 
 
 def durable(machine: Site, row: ClusterVersion) -> None:
-    """Before a version is first active, every node that its first user counts must have prepared
-    it. Otherwise that node could start with a release that cannot read it."""
+    """Check a cluster version that is becoming durable. When the first node activates a version,
+    every node that it knows must have prepared that version. Otherwise such a node could start with
+    a release that cannot read it."""
     before = _stored(machine)
     if before is None or row.active <= before.active:
         return
@@ -31,8 +32,8 @@ def durable(machine: Site, row: ClusterVersion) -> None:
 
 
 def check(world: World) -> None:
-    """When all faults are over, the running nodes of a cluster use one version, and an upgrade
-    that was begun is finished, unless a known node does not speak the new version."""
+    """Check that the running nodes of a cluster use one version once all faults are over. An
+    upgrade that was begun must be finished, unless a known node does not speak the new version."""
     for cluster in world.clusters.values():
         states = [
             machine.node.engine.state for machine in cluster if machine.node and machine.node.alive
