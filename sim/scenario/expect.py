@@ -1,7 +1,7 @@
 """Evaluates the ``expect`` section of a scenario.
 
 Expectations use only what an operator or a client could observe, so they survive changes to the
-engine's internals. One that fails reports what was found instead.
+engine's internals. An expectation that fails reports what was found instead.
 """
 
 from __future__ import annotations
@@ -22,7 +22,8 @@ from sim.world.world import World
 
 @frozen
 class Finding:
-    """One expectation and its result. ``found`` says what was found instead; it may be empty."""
+    """One expectation and its result. ``text`` describes the expectation, and ``found`` describes
+    what was observed. ``found`` may be empty."""
 
     text: str
     held: bool
@@ -36,8 +37,8 @@ class Finding:
 
 @define
 class Expectations:
-    """The expectations of one scenario. Some name a time, and are checked then; the others are
-    checked at the end."""
+    """The expectations of one scenario. An expectation about the state at a given time is checked
+    at that time. The others are checked at the end."""
 
     world: World
     scenario: Scenario
@@ -62,13 +63,13 @@ class Expectations:
         self._early[number] = KINDS[expect.kind](self, expect)
 
     def findings(self) -> list[Finding]:
-        """All findings, in the scenario's order. Call this when the scenario has ended."""
+        """Return all findings, in the scenario's order. Call this when the scenario has ended."""
         return [
             self._early.get(number) or KINDS[expect.kind](self, expect)
             for number, expect in enumerate(self.scenario.expect)
         ]
 
-    # Selection.
+    # These methods select the machines, clients and decisions to which an expectation refers.
 
     def _machines(self, expect: Expect) -> list[Machine]:
         machines = self.world.machines
@@ -102,13 +103,13 @@ class Expectations:
         after = f" after {duration(expect.after)}" if expect.after else ""
         return after + (f" by {duration(expect.at)}" if expect.at is not None else "")
 
-    # The kinds.
+    # These methods evaluate the expectations. ``KINDS`` maps each kind to its method.
 
     def state(self, expect: Expect) -> Finding:
         internal = internal_of(expect.database)
         found = sorted({machine.state_of_name(internal) for machine in self._machines(expect)})
         if len(found) > 1 and expect.text != "absent":
-            # A node that is no member has no state.
+            # A node that is not a member has no state for the database, so ignore it.
             found = [state for state in found if state != "absent"]
         at = f" at {duration(expect.at)}" if expect.at is not None else " at the end"
         held = found == [expect.text]
@@ -139,7 +140,7 @@ class Expectations:
 
     def acknowledged(self, expect: Expect) -> Finding:
         count = sum(history.acknowledged for history in self._histories(expect))
-        # The client history checks that every write is still there.
+        # Only the count is checked here. The client history checks that every write is still there.
         text = (
             f"at least {expect.times} writes{self._whose(expect)} were acknowledged, and "
             "every one is there"
@@ -288,7 +289,8 @@ class Expectations:
         return Finding(text, took <= expect.within, f"{took / 1000:.0f} ms")
 
     def key(self, expect: Expect) -> Finding:
-        """Check the API keys that the workers themselves know, whatever the engines know."""
+        """Check whether the gateway workers accept an API key. This examines the keys that the
+        workers themselves hold, regardless of what the engines know."""
         digest, wanted = key_of(expect.text)[1], expect.kind == "accepts"
         at = f" at {duration(expect.at)}" if expect.at is not None else " at the end"
         machines = self._machines(expect)

@@ -3,8 +3,8 @@
 A fault affects only the process, disk or link that it names. ``heal`` ends them all, so that
 liveness can be checked afterwards.
 
-A fault has *fired* when its time or moment has come, and it has found its target. One that waits
-for the next start, statement or put has fired when it has hit one.
+A fault has *fired* when its time or moment has come, and it has found its target. A fault that
+waits for the next start, statement or put is only *armed* then. It has fired once it has hit one.
 """
 
 from __future__ import annotations
@@ -49,53 +49,57 @@ from sim.world.node import NodeProcess
 from sim.world.world import World
 
 GOODBYE: Final = 50 * MILLISECOND
-"""The minimum time that a real node takes to shut down, in which it can announce that."""
+"""The minimum time that a real node takes to shut down. In this time it can announce that it is
+stopping."""
 NO_TARGET: Final = "no target"
 """The reason shown for a fault that found no target."""
 
 
 def internal_of(database: str) -> str:
-    """The internal name of ``app/name``; empty stays empty."""
+    """Return the internal name of the database ``app/name``. An empty name stays empty."""
     return DatabaseName(*database.split("/", 1)).internal if database else ""
 
 
 def key_of(label: str) -> tuple[str, bytes]:
-    """Id and SHA-256 of the API key that a scenario calls ``label``."""
+    """Return the id and the SHA-256 digest of the API key that a scenario calls ``label``."""
     digest = hashlib.sha256(f"the API key {label}".encode()).digest()
     return digest.hex()[:8], digest
 
 
 def _up(machine: Machine) -> NodeProcess | None:
-    """The machine's node, if it takes commands."""
+    """Return the machine's node if it is running and has booted, so that it accepts commands."""
     node = machine.node
     return node if node is not None and node.alive and node.booted else None
 
 
 def _signal(machine: Machine, name: str) -> str:
-    """The reason shown for a signal to the machine's node."""
+    """Return the reason to show for a signal to the machine's node: the signal's name, or
+    ``NO_TARGET`` if the node is not running."""
     return name if machine.node is not None and machine.node.alive else NO_TARGET
 
 
 def _last_record(machine: Machine, database: str) -> Record | None:
-    """The record that the machine's last node process had, even if that has ended."""
+    """Return the database's record as the machine's last node process knew it, even if that process
+    has ended."""
     engine = machine.node.engine if machine.node is not None else None
     known = engine.incarnation(*database.split("/", 1)) if engine is not None else None
     return engine.state.records[known] if engine is not None and known is not None else None
 
 
 class Faults:
-    """All faults of one scenario, waiting for their time or moment."""
+    """Holds all faults of one scenario, and injects each when its time or moment comes."""
 
     def __init__(self, world: World, faults: tuple[Fault, ...]) -> None:
         self._world = world
         self._healed = False
         self._ends: dict[tuple[str, str], int] = {}
-        """(machine, kind of fault) → when the last fault of this kind ends."""
+        """Maps a machine's name and a verb to the time at which the last such fault ends."""
         self._commands = 0
         self._faults = faults
         self._fired: set[Fault] = set()
         self._armed: list[tuple[Fault, Callable[[], bool]]] = []
-        """The faults that wait for a victim, each with a test of whether it has hit one."""
+        """The faults that wait for a start, a statement or a put. Each comes with a function that
+        returns whether the fault has hit one."""
         self._added: Counter[str] = Counter()
         """The sum of the ``times`` that were added to each counter of failures."""
         for fault in faults:
@@ -139,8 +143,9 @@ class Faults:
     def _arm_counter(
         self, machine: Machine, fault: Fault, event: str, counter: str, left: Callable[[], int]
     ) -> None:
-        """The fault adds its ``times`` to a counter of failures, of which so many are ``left``.
-        Those of earlier faults are used up first."""
+        """Arm a fault that adds its ``times`` to a counter of pending failures. ``left`` returns
+        how many failures are still pending. Those of earlier faults are used up first, so this
+        fault has fired only when more than those have been used."""
         earlier = self._added[counter]
         self._added[counter] += fault.times
         self._arm(machine, fault, event, lambda: self._added[counter] - left() > earlier)
@@ -152,8 +157,8 @@ class Faults:
         self._armed.clear()
 
     def unfired(self) -> list[Fault]:
-        """The faults that have had no effect, once the run is over. With ``node: all``, an effect
-        on one node suffices."""
+        """Return the faults that have had no effect. Call this when the run is over. For a fault
+        with ``node: all``, an effect on one node suffices."""
         self._disarm()
         return [fault for fault in self._faults if fault not in self._fired]
 
@@ -161,8 +166,8 @@ class Faults:
         self._world.schedule.after(delay, call)
 
     def _until(self, machine: Machine, fault: Fault, over: Callable[[], object]) -> None:
-        """Call ``over`` when the fault ends. Of several faults of one kind on one machine, the one
-        that lasts longest ends them all."""
+        """Call ``over`` when the fault ends. If several faults with the same verb overlap on one
+        machine, they all end with the one that ends last."""
         kind, now = (machine.name, fault.verb), self._world.schedule.now
         self._ends[kind] = max(self._ends.get(kind, 0), now + fault.lasts)
 
@@ -181,7 +186,9 @@ class Faults:
         bucket.down, bucket.slowness, bucket.lost_answers, bucket.lost_puts = False, 1, 0, 0
         for twin in self._world.twins.values():
             twin.crash()
-            twin.halted = True  # an operator has found out which of the two is the right one
+            # The twin stays down, as if an operator had found out which of the two processes is the
+            # right one.
+            twin.halted = True
             self._world.machines[twin.peer].halted = False
         for machine in self._world.machines.values():
             machine.host.start_faults.clear()
@@ -205,7 +212,7 @@ class Faults:
             if state is not None and state.blocked:
                 machine.check_raft()
 
-    # One method for each verb.
+    # The methods below inject the faults. ``INJECTORS`` maps each verb to its method.
 
     def _victim(self, machine: Machine, fault: Fault) -> Rqlited | None:
         if fault.database:
@@ -485,7 +492,8 @@ class Faults:
     def _command(
         self, machine: Machine, fault: Fault, wants: str, kind: type, *fields: object
     ) -> None:
-        """An operator gives a command on a node, if that is up."""
+        """Give an operator's command to the machine's node, if the node is up. The input is of type
+        ``kind``, and ``wants`` describes the command in the story."""
         node = _up(machine)
         self._note(machine, fault, f"an operator {wants}", "" if node is not None else NO_TARGET)
         if node is not None:
@@ -507,11 +515,14 @@ class Faults:
             self._note(machine, fault, "an operator wants to resize it", NO_TARGET)
             return
         wants = f"wants {fault.replicas} replicas of it"
-        inherited = True  # scenarios also cover the sizes that earlier versions offered
+        # Mark the size as inherited, so that scenarios can also cover the sizes that only earlier
+        # versions offered.
+        inherited = True
         self._command(machine, fault, wants, SetPreference, known, -1, fault.replicas, inherited)
 
     def drop(self, machine: Machine, fault: Fault) -> None:
-        """Drop this node's quarantined replica of the name, or else the database that has it."""
+        """Drop this node's quarantined replica of the name if there is one, or else the database
+        that has the name."""
         node, world = _up(machine), self._world
         known = node.engine.incarnation(*fault.database.split("/", 1)) if node is not None else None
         for view in node.engine.view() if node is not None else ():
@@ -537,14 +548,16 @@ class Faults:
         return node.engine.state.records[known]
 
     def restore(self, machine: Machine, fault: Fault) -> None:
-        """Go back before the last ``times`` entries with rows, or undo the last restore."""
+        """Restore the database to the position before its last ``times`` entries with rows, or undo
+        its last restore."""
         if (record := self._record(machine, fault)) is None:
             return
         world, incarnation = self._world, record.incarnation
         position = world.checks.before(machine, record, fault.times)
         if fault.target == "undo" and record.receipts:
             position = record.receipts[-1].undo
-        # A real node resolves the position first, for which the members archive their logs.
+        # A real node first resolves the position, and the members archive their logs for that. So
+        # archive the logs of the reachable members here.
         for site in world.machines.values():
             directory = site.disk.directory(incarnation)
             if directory is not None and site.responds and not site.disk.full:
@@ -564,8 +577,9 @@ class Faults:
             self._command(machine, fault, "recovers it", Recover, record.incarnation, key)
 
     def fork(self, machine: Machine, fault: Fault) -> None:
-        """Note the position that ``database`` has now, and fork from it ``lasts`` later. From the
-        bucket, the source is the first cluster's, whose nodes may all be lost."""
+        """Note the position that ``database`` has now, and fork from that position ``lasts`` later.
+        A fork from the bucket takes its source from the first cluster, whose nodes may all be
+        lost."""
         world, evicted = self._world, fault.target == "bucket"
         home = next(iter(world.machines.values())) if evicted else machine
         record, origin = _last_record(home, fault.database), None

@@ -9,8 +9,9 @@ from sim.world.world import World
 
 
 def now(world: World, record: Record) -> Origin | None:
-    """The position that has every acknowledged write, archived on a member that has reached it.
-    None if no such member responds, or the record's generation is outdated or not stored yet."""
+    """Return an origin that includes every acknowledged write, after archiving it on a member that
+    has reached its position. Return None if no such member responds, or if the record's generation
+    is outdated or not stored yet."""
     incarnation, generation = record.incarnation, record.generation
     machines = list(world.machines.values())
     if any(_is_later(machine, record) for machine in machines):
@@ -41,7 +42,7 @@ def _has_stored(machine: Machine, record: Record) -> bool:
 
 
 def in_bucket(world: World, incarnation: str) -> Origin | None:
-    """The newest position that the bucket can restore."""
+    """Return the newest origin that the bucket can restore, or None if there is none."""
     history = world.bucket.history(incarnation)
     ends = [
         Position(number, index)

@@ -1,7 +1,7 @@
 """Reads a scenario from YAML.
 
-It works on YAML nodes, so that each error gives the file, the line and what was expected. Unknown
-keys are errors, because a misspelled expectation would otherwise always pass.
+The loader works on YAML nodes, so that each error can give the file, the line and what was
+expected. Unknown keys are errors, because a misspelled expectation would otherwise always pass.
 """
 
 from __future__ import annotations
@@ -33,10 +33,10 @@ from sim.world import moments
 
 SCENARIOS: Final = Path(__file__).resolve().parents[2] / "configs" / "scenarios"
 CORPUS: Final = SCENARIOS.parent / "corpus"
-"""Regression scenarios that the fuzzer has found."""
+"""The folder of the regression scenarios that the fuzzer has found."""
 
 _LOADER: Final = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
-"""libyaml, if PyYAML was built with it, is ten times as fast."""
+"""The loader of libyaml is ten times as fast, so it is used if PyYAML was built with it."""
 _DURATION = re.compile(r"(\d+(?:\.\d+)?)(us|ms|s|m)")
 _UNITS: Final = {"us": 1, "ms": MILLISECOND, "s": SECOND, "m": 60 * SECOND}
 
@@ -44,7 +44,7 @@ Parse = Callable[[yaml.Node], Any]
 
 
 class ScenarioError(ValueError):
-    """A scenario that cannot be read. Its text is one line: ``file:line: what is wrong``."""
+    """A scenario cannot be read. The message is one line: ``file:line: what is wrong``."""
 
 
 class _Bad(Exception):
@@ -54,7 +54,8 @@ class _Bad(Exception):
 
 
 def find(name: str) -> Path:
-    """Resolve a path, or a bare name in ``SCENARIOS`` or ``CORPUS``. Raises ScenarioError."""
+    """Return the file of a scenario. ``name`` is a path, or a bare name in ``SCENARIOS`` or
+    ``CORPUS``. Raises ScenarioError if there is no such file."""
     given = Path(name)
     for path in (given, SCENARIOS / name, SCENARIOS / f"{name}.yaml", CORPUS / f"{name}.yaml"):
         if path.is_file():
@@ -64,7 +65,7 @@ def find(name: str) -> Path:
 
 
 def load(path: Path) -> Scenario:
-    """Read a scenario. Raises ScenarioError."""
+    """Read a scenario from a file. Raises ScenarioError if the file is unreadable or invalid."""
     try:
         return loads(path.read_text(encoding="utf-8"), str(path))
     except OSError as error:
@@ -72,7 +73,8 @@ def load(path: Path) -> Scenario:
 
 
 def loads(text: str, name: str = "scenario") -> Scenario:
-    """Parse a YAML text. ``name`` is the file name for errors. Raises ScenarioError."""
+    """Parse a scenario from YAML text. Raises ScenarioError if the text is invalid, with ``name``
+    as the file name in its message."""
     try:
         root = yaml.compose(text, Loader=_LOADER)
     except yaml.MarkedYAMLError as error:
@@ -96,7 +98,8 @@ def _text(node: yaml.Node) -> str:
 
 
 def duration(text: str) -> int:
-    """Microseconds of ``250ms``, ``3s``, ``1m``, ``5us`` or ``0``. Raises ValueError."""
+    """Convert a duration such as ``250ms``, ``3s``, ``1m``, ``5us`` or ``0`` to microseconds.
+    Raises ValueError for any other form."""
     match = _DURATION.fullmatch(text)
     if match is None and text != "0":
         raise ValueError(f"expected a duration such as 250ms, 3s or 1m, got {text!r}")

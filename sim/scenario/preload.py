@@ -18,18 +18,18 @@ from sim.world.machine import Machine
 from sim.world.world import World
 
 APP: Final = "old"
-"""Their names are ``old/d0``, ``old/d1``, …"""
+"""The application of the preloaded databases. Their names are ``old/d0``, ``old/d1``, and so on."""
 STORE: Final = "0" * 16
-"""The id of the store that created them. No node has it any more."""
+"""The id of the store that created the databases. No node has this store any more."""
 SLEPT: Final = 2
-"""The epoch of their sleep: the first one after the creation."""
+"""The epoch in which the databases fell asleep. It is the first epoch after their creation."""
 LOGGED: Final = 3
-"""Entries in their logs. They have no rows."""
+"""The number of entries in each database's log. None of the entries has rows."""
 
 
 def put(world: World, cluster: list[Machine], count: int) -> None:
-    """Put ``count`` sleeping databases on the disks of a cluster that has not started yet. Each
-    machine in turn is the first member."""
+    """Put ``count`` sleeping databases on the disks of a cluster that has not started yet. The
+    members are assigned round-robin, so each machine in turn is the first member."""
     replicas = cluster[0].settings.config.replication_factor
     for number in range(count):
         hosts = [cluster[(number + place) % len(cluster)] for place in range(replicas)]

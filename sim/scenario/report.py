@@ -14,11 +14,12 @@ from sim.scenario.play import Outcome
 from sim.world.environment import StoryLine
 
 TOGETHER = 100_000
-"""Clients' lines about one database are joined when they are no further apart than this, µs."""
+"""Equal lines of clients are merged if they come within this many µs of the first one."""
 
 
 def grouped(story: list[StoryLine]) -> Iterator[tuple[StoryLine, int]]:
-    """Each line, and how many equal ones it stands for: a thousand equal answers are one line."""
+    """Yield each line with the number of equal lines that it stands for, so that a thousand equal
+    answers are printed as one line. Only the lines of clients are merged."""
     waiting: dict[tuple[str, str, str, str], tuple[StoryLine, int]] = {}
     for entry in story:
         stale = [
@@ -38,7 +39,8 @@ def grouped(story: list[StoryLine]) -> Iterator[tuple[StoryLine, int]]:
 
 
 def event(entry: StoryLine, count: int) -> str:
-    """What happened. Of clients it also says how many they were, and how long they waited."""
+    """Return the text of a line's event. For clients, the text also says how many there were, and
+    how long they waited."""
     if entry.kind != "client":
         return entry.event
     waited = dict(entry.fields).get("waited_ms", 0)
@@ -48,7 +50,7 @@ def event(entry: StoryLine, count: int) -> str:
 
 
 def line(entry: StoryLine, count: int = 1, node_width: int = 0, database_width: int = 0) -> str:
-    """One line of the story."""
+    """Format one line of the story. The node and the database are padded to the given widths."""
     mark = "⚡ " if entry.kind == "fault" else ""
     because = f" — {entry.because}" if entry.because else ""
     invariant = f" [{entry.invariant}]" if entry.invariant else ""
@@ -59,7 +61,8 @@ def line(entry: StoryLine, count: int = 1, node_width: int = 0, database_width: 
 
 
 def lines(outcome: Outcome) -> Iterator[str]:
-    """The whole text: title, story, events, expectations, verdict and digest."""
+    """Yield the lines of the whole report: title, story, events, expectations, verdict and
+    digest."""
     scenario = outcome.scenario
     yield f"{scenario.title}  (seed {scenario.seed})"
     if scenario.story:

@@ -17,9 +17,9 @@ from sim import timings
 DIRECTIONS: Final = ("both", "in", "out")
 MAX_NODES: Final = 9
 ALL: Final = "all"
-"""Instead of a node's name: every node."""
+"""Used in place of a node's name, this means every node."""
 NOBODY: Final = "nobody"
-"""Instead of a node's name: no node."""
+"""Used in place of a node's name, this means no node."""
 
 VERBS: Final[dict[str, tuple[str, ...]]] = {
     "kill": ("rqlited", "worker", "node"),
@@ -66,14 +66,15 @@ VERBS: Final[dict[str, tuple[str, ...]]] = {
         "Used",
     ),
 }
-"""Each kind of fault or operator command → its possible targets. They are described in
+"""Maps each kind of fault or operator command to its possible targets. They are described in
 specs/design/simulator.md, and a test checks that none is missing there."""
 
 
 @frozen
 class Moment:
-    """``after`` µs after the ``nth`` time that ``event`` happens: an input, an effect or a decision
-    (``sim.world.moments``). An empty event counts every effect of the machine."""
+    """A time that is defined by the protocol: ``after`` µs after the ``nth`` occurrence of
+    ``event``. The event is the name of an input, an effect or a decision (``sim.world.moments``).
+    If it is empty, every effect of the machine counts."""
 
     event: str
     nth: int = 1
@@ -88,42 +89,55 @@ class Fault:
     target: str
     at: int | Moment
     node: str = ""
-    """The node that it applies to. Empty: the first one. ``all``: every node."""
+    """The node to which the fault applies. An empty name means the first node, and ``all`` means
+    every node."""
     database: str = ""
-    """``app/name`` of the affected database. Empty: any."""
+    """The affected database, as ``app/name``. An empty name means any database."""
     lasts: int = 1 * limits.SECOND
-    """How long a pause or a bad disk lasts."""
+    """How long the fault lasts, if it is one with a duration, such as a pause or a bad disk. In
+    YAML this is ``for``."""
     back: int | None = 500 * limits.MILLISECOND
-    """After this time a killed, stopped or crashed node is started again; None: not before the
-    scenario ends."""
+    """After this time a killed, stopped or crashed node is started again. With None, the node stays
+    down until the scenario ends."""
     times: int = 1
+    """How many starts, statements or puts the fault hits. For ``restore`` this is how many entries
+    with rows are undone, and for ``limit`` it is the number of requests per second."""
     cause: Cause = "crashed"
+    """The cause with which a start fails."""
     factor: int = 20
+    """How many times slower a slow disk or bucket is."""
     side: tuple[str, ...] = ()
+    """The nodes on one side of a ``partition`` or a ``hold``. By default that is ``node`` alone."""
     key: str = ""
+    """The label of an API key, or the idempotency key of a restore."""
     source: str = ""
-    """The other node: whose store is cloned, whose link is cut, or that an operator names."""
+    """The other node that is involved: the one whose store is cloned, whose link is cut, or that an
+    operator names."""
     replicas: int = 0
+    """The number of replicas that ``resize`` requests."""
     loss: float = 0.0
+    """The fraction of the messages that a disturbed network loses."""
     twice: float = 0.0
+    """The fraction of the gossip messages that a disturbed network duplicates."""
     slowest: int = 0
+    """The longest delay of a message in a disturbed network. With 0 the delays are as usual."""
     into: str = ""
-    """``app/name`` of a fork."""
+    """The database that a fork creates, as ``app/name``."""
     optional: bool = False
-    """The scenario may pass although this fault never fires."""
+    """Whether the scenario may pass although this fault never fires."""
 
 
 @frozen
 class Traffic:
-    """Clients of one database."""
+    """The clients of one database, which send their queries in one or more rounds."""
 
     database: str
     at: int | Moment
-    """When they begin: a time, or a moment of the protocol."""
+    """When the clients begin. This is a time, or a moment of the protocol."""
     node: str = ""
     until: int = 0
     every: int = 0
-    """The time between two rounds, until ``until``; 0: only one round."""
+    """The time between two rounds, which repeat until ``until``. With 0 there is only one round."""
     queries: int = 1
     """How many queries one round has."""
     writes: float = 0.5
@@ -132,17 +146,18 @@ class Traffic:
     takes: int = 0
     """How long a statement takes."""
     direct: bool = False
-    """The queries go straight to rqlited, past the gateway."""
+    """Whether the queries go straight to rqlited, bypassing the gateway."""
     cold: bool = False
-    """While the database sleeps, its sealed copy may answer the reads, if it has the newest
-    rows."""
+    """Whether the sealed copy of a sleeping database may answer the reads, provided that it has the
+    newest rows."""
     max_stale: int = 0
-    """How old an answer the readers accept while the database sleeps; 0: it has to be current."""
+    """How old an answer the readers accept while the database sleeps. With 0 the answer has to be
+    current."""
     among: int = 0
-    """Each query is for one of so many databases, chosen at random. A number is added to the name.
-    0: all are for this one."""
+    """The number of databases among which each query chooses at random. Their names are
+    ``database`` followed by a number. With 0, all queries go to ``database`` itself."""
     optional: bool = False
-    """The scenario may pass although these clients never begin."""
+    """Whether the scenario may pass although these clients never begin."""
 
 
 @frozen
@@ -151,18 +166,19 @@ class Machines:
 
     names: tuple[str, ...] = ("n1",)
     count: int = 0
-    """So many nodes, called n1, n2, …, form one cluster, or several: see ``founders``."""
+    """The number of nodes, which are called n1, n2, and so on. They form one cluster, or several if
+    ``founders`` is above 1."""
     replication_factor: int = 1
     health_interval: int = 10 * limits.SECOND
     founders: int = 1
     """The nodes are assigned round-robin to this many clusters on one network. The first node of
     each bootstraps it."""
     late: tuple[str, ...] = ()
-    """The nodes that the scenario itself starts."""
+    """The nodes that do not start with the others. A fault of the scenario starts them later."""
     skew: int = 0
-    """How far the clocks may differ from the beginning."""
+    """How far the machines' clocks may differ at the beginning."""
     drift: int = 0
-    """How many µs more they may differ after each second."""
+    """How many µs a machine's clock may gain or lose in each second."""
     workers: int = 1
     hibernation_timeout: int = 3 * limits.SECOND
     max_databases: int = 100
@@ -175,18 +191,19 @@ class Machines:
     bucket: bool = False
     evict_after: int = 0
     leader: str = ""
-    """This node leads after a creation or a wake, since its rqlited starts before the others."""
+    """The node that becomes the leader after a creation or a wake, because its rqlited starts
+    before the others."""
     zones: tuple[str, ...] = ()
-    """The nodes are in these zones, in turn."""
+    """The zones, to which the nodes are assigned round-robin."""
     heartbeat: int = timings.HEARTBEAT
     cores: int = 0
-    """The CPU cores of each machine. 0: unlimited."""
+    """The number of CPU cores of each machine. With 0 the CPU is unlimited."""
     asleep: int = 0
     """The number of hibernating databases that exist from the start (``sim.scenario.preload``)."""
     megabytes: int = 0
-    """The size that probes report for every database. It slows nothing down."""
+    """The size that probes report for every database. The size does not slow anything down."""
     release: str = ""
-    """What the nodes run at first (``sim.world.releases``)."""
+    """The release that the nodes run at first (``sim.world.releases``)."""
 
 
 Kind = Literal[
@@ -212,25 +229,25 @@ Kind = Literal[
 
 @frozen
 class Expect:
-    """One expectation. ``kind`` decides which of the fields count:
+    """One expectation. ``kind`` decides which of the other fields apply:
 
     - ``state``: the database's state is ``text``, ``at`` that time.
     - ``seen``, ``never``: the decision ``text`` was made (exactly ``times`` times, when given) or
       never made, between ``after`` and ``at``.
-    - ``acknowledged``: at least ``times`` writes were, and all are there.
-    - ``answered``: at least ``times`` queries were (-1: all of them).
+    - ``acknowledged``: at least ``times`` writes were acknowledged, and none of them is lost.
+    - ``answered``: at least ``times`` queries were answered. With -1, all of them were.
     - ``failed``: exactly ``times`` queries were not answered.
     - ``error``: some client got an error that contains ``text``.
     - ``slowest``: no answer took longer than ``within``.
     - ``max_wait``: no client waited longer than ``within``, whether it got an answer or not.
-    - ``processes``: exactly ``times`` rqlited run ``at`` that time.
-    - ``starts``: exactly ``times`` were started for the database.
-    - ``between``: from decision ``text`` to decision ``other`` it took at most ``within``.
+    - ``processes``: exactly ``times`` rqlited processes run ``at`` that time.
+    - ``starts``: exactly ``times`` rqlited processes were started for the database.
+    - ``between``: the decision ``other`` came at most ``within`` after the decision ``text``.
     - ``accepts``, ``rejects``: every serving gateway worker accepts the API key ``text`` ``at``
       that time, or none does.
-    - ``stale``: at least ``times`` queries (0: none at all) were answered from sealed copies, none
-      later than ``within``, when given.
-    - ``requests``: the bucket has got exactly ``times`` requests by ``at``.
+    - ``stale``: at least ``times`` queries were answered from sealed copies, and none of them took
+      longer than ``within``, if that is given. With 0 and no ``within``, no query was.
+    - ``requests``: the bucket has received exactly ``times`` requests by ``at``.
     - ``files``: exactly ``times`` disks have files of the database ``at`` that time.
     """
 
@@ -261,21 +278,23 @@ class Scenario:
     story: str = ""
     seed: int = 1
     lasts: int = 0
-    """When the scenario ends, µs. Afterwards it is only checked that everything still works."""
+    """The time at which the scenario ends, in µs. After that, the run only checks that everything
+    still works."""
     machines: Machines = Machines()
     workload: tuple[Traffic, ...] = ()
     faults: tuple[Fault, ...] = ()
     expect: tuple[Expect, ...] = ()
     final_clients: tuple[str, ...] = ()
-    """The nodes that get the final reads after healing. Empty: all. ``nobody``: none."""
+    """The nodes that get the final reads after the faults are healed. An empty tuple means all
+    nodes, and ``nobody`` means none."""
     digest: str = ""
-    """The digest that the trace must have, or empty."""
+    """The digest that the trace must have. If this is empty, the digest is not checked."""
     known_failure: KnownFailure | None = None
     """How the scenario must fail, until the engine is fixed."""
 
     def all_optional(self) -> Scenario:
-        """The same scenario, in which no fault or client has to fire. That suits those that a
-        program has placed without knowing the run."""
+        """Return the same scenario, in which no fault or client is required to fire. This suits
+        faults and clients that a program has placed without knowing how the run will go."""
         return evolve(
             self,
             faults=tuple(evolve(fault, optional=True) for fault in self.faults),
@@ -284,7 +303,8 @@ class Scenario:
 
     @property
     def end(self) -> int:
-        """``lasts``, or just after the last event that the scenario names."""
+        """The time at which the scenario ends, in µs. This is ``lasts`` if that is set, or else two
+        seconds after the last time that the scenario names."""
         if self.lasts:
             return self.lasts
         times = [

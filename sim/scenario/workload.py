@@ -13,7 +13,8 @@ from sim.world.world import World
 
 
 class Workload:
-    """All clients of one scenario. They stop at their own end, or when ``stopped`` is set."""
+    """All clients of one scenario. A client stops after its last round, or when ``stopped`` is
+    set."""
 
     def __init__(self, world: World, traffic: tuple[Traffic, ...]) -> None:
         self._world = world
@@ -30,7 +31,7 @@ class Workload:
                 world.schedule.at(stream.at, self._fire, client, stream)
 
     def unfired(self) -> list[Traffic]:
-        """The clients whose time or moment has not come."""
+        """Return the clients whose time or moment has not come."""
         return [traffic for traffic in self._traffic if traffic not in self._begun]
 
     def _client(self, machine: Machine, traffic: Traffic) -> Client:

@@ -15,7 +15,8 @@ from sim.scenario.scenario import Expect, Fault, Machines, Moment, Scenario, Tra
 
 
 def duration(time: int) -> str:
-    """The shortest exact text for a time in µs."""
+    """Format a time in µs, using the largest of the units s, ms and us that represents it
+    exactly."""
     for unit, size in (("s", SECOND), ("ms", MILLISECOND)):
         if time % size == 0:
             return f"{time // size}{unit}" if time else "0"
@@ -65,7 +66,7 @@ def _scalar(key: str, value: Any) -> str:
 
 
 def _changed(value: attrs.AttrsInstance, *without: str) -> dict[str, Any]:
-    """The fields that differ from their defaults."""
+    """Return the fields that differ from their defaults, except for those named in ``without``."""
     return {
         field.name: getattr(value, field.name)
         for field in attrs.fields(type(value))
@@ -134,12 +135,13 @@ def _expect(expect: Expect) -> str:
 
 
 def entry(item: Fault | Traffic) -> str:
-    """The YAML of one fault, or of one entry of the workload."""
+    """Return the YAML of one fault, or of one entry of the workload, as a single line."""
     return _fault(item) if isinstance(item, Fault) else _traffic(item)
 
 
 def dumps(scenario: Scenario) -> str:
-    """The YAML of a scenario."""
+    """Return the YAML of a whole scenario. Fields that have their default values are omitted,
+    except for the seed."""
     lines = [f"title: {json.dumps(scenario.title)}"]
     if scenario.story:
         lines.append(f"story: {json.dumps(scenario.story)}")
