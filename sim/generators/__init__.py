@@ -1,7 +1,7 @@
 """Scenario generators for ``python -m sim fuzz --profile NAME``. Read ``cluster`` first.
 
-Each aims at situations that the others rarely reach. A seed must keep its meaning, so new choices
-draw from a random stream of their own.
+Each generator aims at situations that the others rarely reach. A seed must keep its meaning, so a
+choice that is added to a generator draws from a random stream of its own.
 
 - ``basic``, ``cluster``: general faults, on one node or many.
 - ``creations``, ``members``, ``replacements``, ``drops``, ``restores``, ``operators``: faults

@@ -23,7 +23,8 @@ def scenario(seed: int) -> Scenario:
     names = tuple(f"n{i}" for i in range(1, count + 1))
     victim, *others = names if rng.random() < 0.6 else rng.sample(names, count)
     side = (victim,)
-    if rng.random() < 0.5:  # one peer still reaches it, and must not wait for it
+    if rng.random() < 0.5:
+        # One peer still reaches the victim, and must not wait for it as a coordinator.
         side = (victim, others[0])
     parted = [
         Fault(

@@ -68,8 +68,8 @@ LASTS = 30 * limits.SECOND
 
 
 def traffic(rng: Random) -> Traffic:
-    """Clients of one database: a single query, a flood, a stream, a slow statement, or a client
-    that goes past the gateway."""
+    """Draw the clients of one database. They send a single query, a flood, a stream or a slow
+    statement, or they bypass the gateway."""
     at = rng.randrange(500, 25_000) * MS
     database = rng.choice(DATABASES)
     writes = rng.choice((0.0, 0.5, 1.0))
@@ -91,8 +91,8 @@ def traffic(rng: Random) -> Traffic:
 
 
 def readers(seed: str, machines: Machines, first: int, last: int) -> tuple[Traffic, ...]:
-    """Readers of hibernating databases between ``first`` and ``last`` µs. Some accept stale data,
-    and the others require current data."""
+    """Draw readers of hibernating databases, which begin between ``first`` and ``last`` µs or at a
+    moment of a sleep or a wake. Some accept stale data, and the others require current data."""
     rng, cold = Random(f"torpor/readers/{seed}"), Random(f"torpor/readers/cold/{seed}")
     found: list[Traffic] = []
     for _ in range(rng.choice((0, 0, 1, 2, 4))):
@@ -115,7 +115,7 @@ def readers(seed: str, machines: Machines, first: int, last: int) -> tuple[Traff
 
 
 def fault(rng: Random) -> Fault:
-    """One fault, at a time or at a moment of the protocol."""
+    """Draw one fault, which comes at a fixed time or at a moment of the protocol."""
     verb, target = rng.choice(FAULTS)
     at: int | Moment = rng.randrange(0, 28_000) * MS
     if rng.random() < 0.6:
@@ -134,7 +134,8 @@ def fault(rng: Random) -> Fault:
 
 
 def scenario(seed: int, faults: int | None = None) -> Scenario:
-    """The scenario of a seed. ``faults``: how many; None: the seed chooses, up to 30."""
+    """Return the single-node scenario of a seed. ``faults`` is the number of faults. If it is None,
+    the seed chooses up to 30."""
     rng = Random(f"torpor/generate/{seed}")
     machines = Machines(
         workers=rng.choice((1, 1, 2, 3)),
@@ -173,14 +174,15 @@ TOGETHER = (
     ("hold", "both"),
     *(("hold", "out"), ("disturb", "network"), ("disturb", "network"), ("slow", "disk")),
 )
-"""The faults for several nodes. No disk is lost, because a database does not hibernate until that
-member is replaced."""
+"""The faults for scenarios with several nodes. None of them loses a disk, because the databases on
+that disk would not hibernate until the member is replaced."""
 FORMED = 4 * limits.SECOND
-"""By now the nodes have found each other."""
+"""The time by which the nodes have found each other."""
 
 
 def together(seed: int, nodes: int = 0) -> Scenario:
-    """A cluster of three to five nodes (or ``nodes``), with clients anywhere and network faults."""
+    """Return the scenario of a seed for a cluster of three to five nodes, or of ``nodes`` if that
+    is given. Clients may be on any node, and the faults include network faults."""
     rng = Random(f"torpor/together/{seed}")
     drawn = rng.choice((3, 3, 4, 5))
     count = nodes or drawn

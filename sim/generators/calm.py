@@ -16,9 +16,10 @@ from sim.scenario.scenario import Expect, Machines, Scenario, Traffic
 SECOND: Final = limits.SECOND
 FORMED: Final = 8 * SECOND
 ENDS: Final = 60 * SECOND
-"""The time of the last query."""
+"""No client sends a query after this time."""
 SOON: Final = 2 * SECOND
-"""The limit for a creation or a wake on idle machines. It is shorter than any retry timeout."""
+"""The time limit for a creation or a wake on idle machines. It is shorter than any retry timeout,
+so an operation that needs a retry exceeds it."""
 
 
 def scenario(seed: int) -> Scenario:
@@ -49,7 +50,7 @@ def scenario(seed: int) -> Scenario:
 
 
 def _sessions(rng: Random, names: tuple[str, ...]) -> Traffic:
-    """A client that returns periodically, sometimes during a sleep and sometimes after it."""
+    """Draw a client that returns periodically, sometimes during a sleep and sometimes after it."""
     at = FORMED + rng.randrange(0, 9_000) * limits.MILLISECOND
     every = rng.randrange(300, 9_000) * limits.MILLISECOND
     return Traffic(

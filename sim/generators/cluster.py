@@ -1,8 +1,9 @@
 """Scenarios of one cluster with many faults. A release has to pass thousands of them.
 
 This is swarm testing (Groce et al., 2012): each seed enables a random subset of the fault kinds,
-each at its own rate. A little of everything would never reach the states that much of one fault
-leads to. There are three to nine nodes, all with clients, and the default heartbeat interval.
+each at its own rate. Runs with a few faults of every kind would never reach the states that many
+faults of one kind lead to. A cluster has three to nine nodes, all with clients, and uses the
+default heartbeat interval.
 """
 
 from __future__ import annotations
@@ -18,7 +19,8 @@ from sim.generators.operators import drops
 from sim.scenario.scenario import ALL, Fault, Machines, Moment, Scenario, Traffic
 
 FORMED: Final = 11 * limits.SECOND
-"""By now the second heartbeat has passed, so each node knows that its peers see it as live."""
+"""The time by which the second heartbeat has passed, so that each node knows that its peers see it
+as live."""
 FAULTY: Final = 60 * limits.SECOND
 ENDS: Final = FORMED + FAULTY
 MIN_FAULTS: Final = 5
@@ -47,15 +49,16 @@ KINDS: Final[dict[str, tuple[tuple[str, str], ...]]] = {
     "disk lost": (("wipe", "disk"),),
     "store rolled back": (("rollback", "store"),),
 }
-"""The kinds of faults that a seed may enable. ``room``: all machines at once."""
+"""The kinds of faults that a seed may enable, each with its verbs and targets. The target ``room``
+stands for all machines at once."""
 
 LOCAL: Final = ("new database serves", "commit ignored", "rqlited failed", *MOMENTS)
-"""Moments of the protocol for which a fault may wait."""
+"""The moments of the protocol for which a fault may wait."""
 
 
 def scenario(seed: int, nodes: int = 0, kinds: tuple[str, ...] = ()) -> Scenario:
-    """The scenario of a seed. ``nodes`` and ``kinds`` (keys of :data:`KINDS`) override its
-    choices."""
+    """Return the scenario of a seed. ``nodes`` overrides the number of nodes that the seed chooses,
+    and ``kinds`` (keys of :data:`KINDS`) overrides the kinds of faults."""
     rng = Random(f"torpor/cluster/{seed}")
     drawn = rng.choice((5, 5, 5, 5, 5, 3, 4, 7, 9))
     count = nodes or drawn
@@ -121,7 +124,8 @@ def _operators(rng: Random, machines: Machines) -> list[Fault]:
 
 
 def _enabled(rng: Random) -> dict[str, float]:
-    """The kinds of faults that this seed enables, each with its rate."""
+    """Draw the kinds of faults that this seed enables, each with its relative rate. At least one
+    kind is enabled."""
     kinds = list(KINDS)
     return {kind: rng.expovariate(1) + 0.05 for kind in kinds if rng.random() < 0.4} or {
         rng.choice(kinds): 1.0
@@ -151,7 +155,8 @@ def _nodes(faults: list[Fault], verb: str) -> list[str]:
 
 
 def _clients(rng: Random, machines: Machines) -> list[Traffic]:
-    """Clients on every node. They share few databases, so that non-members are involved too."""
+    """Draw clients for every node. They share only a few databases, so that nodes that are not
+    members get queries too."""
     databases = DATABASES[: rng.choice((1, 1, 2, 2, 3))]
     return [
         _sessions(rng, node, rng.choice(databases))

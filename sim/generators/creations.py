@@ -16,7 +16,8 @@ from sim.scenario.scenario import Fault, Machines, Moment, Scenario, Traffic
 FORMED: Final = 4 * SECOND
 NAMES: Final = 14
 APART: Final = 3500 * MS
-"""The time between two names: short, so that a fault at one creation affects the next."""
+"""The time between the creations of two names. It is short, so that a fault at one creation affects
+the next."""
 ENDS: Final = FORMED + (NAMES + 5) * APART
 
 MOMENTS: Final = (
@@ -33,7 +34,7 @@ MOMENTS: Final = (
     "creation superseded",
     "node joined",
 )
-"""Moments for which a fault may wait."""
+"""The moments of the protocol for which a fault may wait."""
 NTH: Final = 24
 """A fault waits for at most this many occurrences of its moment."""
 
@@ -52,8 +53,10 @@ FAULTS: Final = (
 
 
 def scenario(seed: int, nodes: int = 0) -> Scenario:
-    """The scenario of a seed. ``nodes`` overrides its number of nodes."""
-    rng = Random(f"torpor/births/{seed}")  # renaming the stream would change every seed
+    """Return the scenario of a seed. ``nodes`` overrides the number of nodes that the seed
+    chooses."""
+    # The stream keeps its old name, because renaming it would change the scenario of every seed.
+    rng = Random(f"torpor/births/{seed}")
     drawn = rng.choice((3, 5, 5, 5, 7))
     names = tuple(f"n{i}" for i in range(1, (nodes or drawn) + 1))
     split = len(names) > 4 and rng.random() < 0.4
@@ -128,7 +131,8 @@ def fault(rng: Random, names: tuple[str, ...], nth: int = NTH) -> Fault:
 
 
 def lost_message(rng: Random, names: tuple[str, ...], nth: int = NTH) -> Fault:
-    """Lose the messages that one node sends, or receives, in a fifth of a millisecond."""
+    """Draw a fault that loses the messages that one node sends, or receives, within a fifth of a
+    millisecond."""
     node = rng.choice(names)
     return Fault(
         "partition",
@@ -141,8 +145,8 @@ def lost_message(rng: Random, names: tuple[str, ...], nth: int = NTH) -> Fault:
 
 
 def lost_disk(rng: Random, machines: Machines, nth: int = NTH) -> list[Fault]:
-    """Wipe a disk in half of the scenarios, but never with fewer than three replicas: it might be
-    the only one with an acknowledged write."""
+    """Wipe a disk in half of the scenarios. No disk is wiped if there are fewer than three
+    replicas, because it might be the only disk with an acknowledged write."""
     if machines.replication_factor < 3 or rng.random() >= 0.5:
         return []
     at = _moment(rng, nth)
@@ -154,8 +158,9 @@ def _split_join(
 ) -> list[Fault]:
     """Let half of the nodes join while another is away, and cut the network as it returns.
 
-    Its side has a majority of the nodes that it knows, the other side a majority of all nodes.
-    ``clients``, the nodes that query each name, is changed so that both sides create the same name.
+    The side of the returning node has a majority of the nodes that this node knows, and the other
+    side has a majority of all nodes. ``clients`` lists the nodes that query each name. It is
+    changed in place, so that both sides create the same name.
     """
     early = list(names[: -len(late)])
     side = tuple(sorted(rng.sample(early, len(early) // 2 + 1)))
@@ -168,8 +173,8 @@ def _split_join(
 def joining_apart(
     rng: Random, late: tuple[str, ...], side: tuple[str, ...], query_at: int
 ) -> list[Fault]:
-    """Let the ``late`` nodes join while ``side[0]`` is away. Cut ``side`` off before
-    ``query_at``."""
+    """Return faults that let the ``late`` nodes join while ``side[0]`` is partitioned from all
+    others. Just before ``query_at``, the whole of ``side`` is cut off instead."""
     away = side[0]
     cut = query_at - rng.choice((1, 5, 20, 60)) * MS
     faults = [Fault("start", "node", cut - 1400 * MS, node=node) for node in late]

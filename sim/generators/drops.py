@@ -55,7 +55,8 @@ def scenario(seed: int) -> Scenario:
 
 
 def _without_room(rng: Random, node: str) -> list[Fault]:
-    """A full disk is a good reason to drop a database."""
+    """Make rqlited fail on one node for lack of disk space, just before the drop. A full disk is a
+    common reason to drop a database."""
     return [
         Fault("fail", "start", ORDERED - 3 * SECOND, node, times=3, cause="disk"),
         Fault("kill", "rqlited", ORDERED - rng.choice((1, 2)) * SECOND, node, DATABASE),
@@ -65,7 +66,8 @@ def _without_room(rng: Random, node: str) -> list[Fault]:
 def _isolation(rng: Random, names: tuple[str, ...]) -> Fault:
     """Isolate one node, from all peers or from one, around the time the drop is first prepared."""
     node, other = rng.sample(names, 2)
-    node = rng.choice((node, names[0]))  # the first one usually coordinates the drop
+    # Prefer the first node, because it usually coordinates the drop.
+    node = rng.choice((node, names[0]))
     at = rng.choice((ORDERED - 100 * MS, *(Moment("Terminate", 1, n * MS) for n in (0, 0, 2))))
     lasts = rng.choice((8, 30, 35, 40)) * SECOND
     verb, way = rng.choice(("hold", "partition")), rng.choice(("both", "both", "out", "in"))

@@ -22,7 +22,7 @@ from sim.scenario.scenario import ALL, Fault, Machines, Moment, Scenario, Traffi
 
 DATABASE: Final = "shop/orders"
 FIRST_QUERY: Final = 4 * SECOND
-"""When the first clients come. By now the nodes have found each other."""
+"""The time at which the first clients come. By then the nodes have found each other."""
 CREATED: Final = FIRST_QUERY + 2 * SECOND
 ENDS: Final = 22 * SECOND
 NTH: Final = 3
@@ -55,7 +55,7 @@ def _machines(rng: Random, count: int, replicas: int) -> Machines:
 
 
 def _clients(rng: Random, nodes: list[str]) -> tuple[Traffic, ...]:
-    """On each of these nodes, a client that queries at the start and once more later."""
+    """Draw a client for each of these nodes. It queries at the start, and once more later."""
     return tuple(
         Traffic(DATABASE, at, node, queries=4, writes=0.7, strong=True)
         for node in nodes
@@ -135,8 +135,9 @@ def _ending(rng: Random, machines: Machines) -> Fault:
 
 
 def _failed_statements(rng: Random) -> Scenario:
-    """No process is killed here. If the diverged replica became the leader before the replicas are
-    compared, clients would read it: that is a known limitation."""
+    """Draw a scenario in which statements fail on one member only. No process is killed, because
+    clients would read the diverged replica if it became the leader before the replicas are
+    compared. That is a known limitation."""
     machines = _machines(rng, 3, 3)
     at, node = FIRST_QUERY + rng.randrange(3000) * MS, rng.choice(machines.names)
     return Scenario(

@@ -15,7 +15,7 @@ from sim.generators import cluster
 from sim.scenario.scenario import NOBODY, Scenario
 
 OTHERS: Final = 1_000_000
-"""Added to the seed, so that these scenarios differ from those of ``cluster``."""
+"""This offset is added to the seed, so that these scenarios differ from those of ``cluster``."""
 
 
 def scenario(seed: int) -> Scenario:

@@ -77,7 +77,8 @@ def _bucket(rng: Random) -> Fault:
 
 
 def _client(rng: Random, database: str, names: tuple[str, ...]) -> Traffic:
-    """A client of a fork's name creates an empty database if it comes first, so most come late."""
+    """Draw a client of the source or of a fork. Most clients of a fork come late, because a client
+    that comes before the fork creates an empty database under its name."""
     at = _when(rng) if database == DATABASE else max(_time(rng), _time(rng))
     if rng.random() < 0.25:
         return Traffic(database, at, rng.choice(names), writes=0.0, cold=True)

@@ -48,14 +48,15 @@ def scenario(seed: int) -> Scenario:
 
 
 def _sessions(rng: Random, node: str) -> Traffic:
-    """A query from time to time, with sleeps between."""
+    """Draw a client that queries from time to time, so that the database sleeps in between."""
     at = 4 * limits.SECOND + rng.randrange(0, 4000) * MS
     every = rng.choice((5, 9, 14, 20)) * limits.SECOND
     return Traffic("shop/orders", at, node, until=LASTS, every=every, writes=0.5)
 
 
 def _late(rng: Random, names: tuple[str, ...]) -> Fault:
-    """Hold one member's messages, just when something is decided there."""
+    """Draw a fault that holds one member's messages, from just when that member makes a decision or
+    runs an effect."""
     node = rng.choice(names)
     at = Moment(rng.choice(DECISIONS), rng.randrange(1, 12), rng.choice((0, 1, 2, 5, 50)) * MS)
     way = rng.choice(("out", "out", "in", "both"))

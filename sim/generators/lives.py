@@ -22,9 +22,10 @@ FAULTS: Final = (
     ("stop", "node"),
 )
 TIMES: Final = 24
-"""How often the fault occurs: more often than a store remembers processes (``limits.TRAIL``)."""
+"""How often the fault occurs. This exceeds the number of processes that a store remembers
+(``limits.TRAIL``)."""
 MAX_WAIT: Final = 4 * SECOND
-"""The longest wait for a client: enough for a start, an election and a replay."""
+"""The longest time that a client may wait. It is enough for a start, an election and a replay."""
 
 
 def scenario(seed: int) -> Scenario:

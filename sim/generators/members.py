@@ -69,8 +69,8 @@ def scenario(seed: int) -> Scenario:
 
 
 def _cold_readers(rng: Random, names: tuple[str, ...]) -> list[Traffic]:
-    """Readers that need current data without a wake (P35). A node that was cut off or replaced may
-    still have a sealed copy."""
+    """Draw readers that need current data without a wake (P35). They matter here because a node
+    that was cut off or replaced may still have a sealed copy."""
     after_a_sleep = [Moment("sleep sealed", n, rng.choice((0, 5, 900)) * MS) for n in (1, 4)]
     times = [*after_a_sleep, _step(rng), *(_some_time(rng) for _ in range(3))]
     return [Traffic(DATABASE, at, rng.choice(names), writes=0.0, cold=True) for at in times]
@@ -92,11 +92,13 @@ def _cut(rng: Random, names: tuple[str, ...]) -> Fault:
 
 
 def _change(rng: Random, names: tuple[str, ...], at: int) -> list[Fault]:
-    """Why the members change. A machine that comes back does so around its replacement."""
+    """Draw the faults or the command that cause the members to change. A machine that comes back
+    does so around the time of its replacement."""
     victim, other = rng.sample(names[:-1], 2)
     dies = Fault("crash", "machine", at, victim, back=None)
     back = rng.randrange(5000, 11_000) * MS
-    wiped = "disk" if back // MS % 3 else "databases"  # no draw of its own: old seeds keep theirs
+    # Derive this choice from ``back``. A new draw would change the scenarios of existing seeds.
+    wiped = "disk" if back // MS % 3 else "databases"
     return rng.choice(
         (
             [dies],
@@ -111,8 +113,8 @@ def _change(rng: Random, names: tuple[str, ...], at: int) -> list[Fault]:
 
 
 def _order(rng: Random, names: tuple[str, ...], at: int | Moment) -> Fault:
-    """An operator's command. It never reduces the replicas, which could not survive the lost
-    node."""
+    """Draw an operator's command. A resize never goes below ``REPLICAS``, because a database with
+    fewer replicas could not survive the lost node."""
     node, named = rng.choice(names), rng.choice(names)
     replicas = rng.randint(REPLICAS, len(names))
     return rng.choice(

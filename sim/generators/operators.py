@@ -70,8 +70,8 @@ def _when(rng: Random) -> int:
 
 
 def _retirement(rng: Random, names: tuple[str, ...]) -> list[Fault]:
-    """A machine dies for good, or only seems to. An operator retires it on a node that still runs,
-    and perhaps on another one as well."""
+    """Draw the retirement of a node. Its machine dies for good, or the operator only believes so.
+    The operator retires it through a node that still runs, and perhaps through a second one."""
     dead, *others = rng.sample(names, len(names))
     at = _when(rng)
     dies = [Fault("crash", "machine", at, node=dead, back=None)] if rng.random() < 0.7 else []
@@ -119,14 +119,14 @@ CUTS: Final = (
     *(("partition", "both"), ("partition", "in"), ("partition", "out"), ("hold", "out")),
     *(("kill", "node"), ("crash", "machine"), ("pause", "node"), ("pause", "rqlited")),
 )
-"""What may happen to a node while a database is being dropped."""
+"""The faults that may hit a node while a database is being dropped."""
 
 
 def drops(
     seed: str, names: tuple[str, ...], databases: tuple[str, ...], within: tuple[int, int]
 ) -> list[Fault]:
     """In half of the scenarios, drop databases, sometimes on two nodes at once or during a fault.
-    ``within``: the earliest time in µs, and the length of the window in ms."""
+    ``within`` is the window for the drops: its start in µs, and its length in ms."""
     rng = Random(f"torpor/drops/{seed}")
     found: list[Fault] = []
     for _ in range(rng.choice((0, 0, 0, 1, 2, 3))):
@@ -154,7 +154,8 @@ def _second_process(rng: Random, names: tuple[str, ...]) -> list[Fault]:
 
 
 def _keys(rng: Random, names: tuple[str, ...]) -> list[Fault]:
-    """Create keys on one node and revoke them on another, sometimes before that one knows them."""
+    """Create API keys on one node and revoke them on another, sometimes before the second node has
+    learned of them."""
     found: list[Fault] = []
     for number in range(rng.choice((0, 1, 3))):
         at = _when(rng)

@@ -1,7 +1,7 @@
 """Cluster scenarios in which machines stay down for longer than ``replace_after``.
 
-The member must be replaced (R44) even if its successor dies, it returns during the replacement, or
-a second member goes down.
+The member must be replaced (R44) even if its successor dies, if the member itself returns during
+the replacement, or if a second member goes down.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from sim.generators import cluster
 from sim.scenario.scenario import Fault, Scenario
 
 OTHERS: Final = 2_000_000
-"""Added to the seed, so that these scenarios differ from those of ``cluster``."""
+"""This offset is added to the seed, so that these scenarios differ from those of ``cluster``."""
 REPLICAS: Final = 3
 
 

@@ -1,7 +1,8 @@
 """Scenarios in which operators restore and recover a database while clients write to it.
 
 Faults hit the few milliseconds of a reconfiguration, and race it with wakes, drops, replacements
-and other restores (H4, H5). In one of four, most members are lost for good (P68).
+and other restores (H4, H5). In a quarter of the scenarios with several replicas, enough nodes are
+lost for good that the database may lose most of its members (P68).
 """
 
 from __future__ import annotations
@@ -106,7 +107,8 @@ def _nothing(_rng: Random, _names: tuple[str, ...]) -> list[Fault]:
 
 
 def _loss(rng: Random, names: tuple[str, ...]) -> list[Fault]:
-    """One node forgets its fence, its acceptance, or its log."""
+    """Draw a wipe or a rollback, through which one node forgets its fence, its acceptance, or its
+    log."""
     node, back = rng.choice(names), rng.choice((100, 500, 5000)) * MS
     at = rng.choice((_moment(rng, MOMENTS), _moment(rng, MOMENTS), 9500 * MS))
     if rng.random() < 0.5:
@@ -129,8 +131,8 @@ def _operation(rng: Random, names: tuple[str, ...]) -> list[Fault]:
 
 
 def _change(rng: Random, names: tuple[str, ...]) -> list[Fault]:
-    """The members change, and a restore begins at one of the steps, while the leader may be cut
-    off from members that know only the former list (P66)."""
+    """Draw a change of members, with a restore that begins at one of its steps. Meanwhile the
+    leader may be cut off from members that know only the former list of members (P66)."""
     node, at = rng.choice(names), rng.choice((6, 12)) * SECOND
     faults = [
         rng.choice(
@@ -153,7 +155,8 @@ def _change(rng: Random, names: tuple[str, ...]) -> list[Fault]:
 
 
 def _recovery(rng: Random, names: tuple[str, ...], replicas: int) -> list[Fault]:
-    """A minority of the nodes dies, which often is a majority of the members."""
+    """Crash a minority of the nodes for good, which is often a majority of the database's members.
+    Operators then try twice to retire those nodes and to recover the database."""
     dead = rng.sample(rng.choice((names, names[:replicas], names[:replicas])), replicas // 2 + 1)
     left = [name for name in names if name not in dead]
     at = rng.choice((9000, 10_003, 10_010, 10_030, 14_000)) * MS

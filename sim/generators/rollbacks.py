@@ -1,4 +1,4 @@
-"""A whole data directory is put back to a backup, while another member of its databases is away.
+"""Scenarios in which one member's whole data directory is rolled back while a second is away.
 
 The third member has writes that the other two lack. It stays up, or is down or cut off for a while,
 so the rollback is noticed before or after the others have elected a leader (P71).

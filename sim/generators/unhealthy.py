@@ -14,7 +14,7 @@ from sim.generators import cluster
 from sim.scenario.scenario import ALL, DIRECTIONS, Fault, Scenario
 
 OTHERS: Final = 7_000_000
-"""Added to the seed, so that these scenarios differ from those of ``cluster``."""
+"""This offset is added to the seed, so that these scenarios differ from those of ``cluster``."""
 CONDITIONS: Final = (
     *(("remove", "binary"), ("fill", "reserve")) * 2,
     *(("readdress", target) for target in ("machine", "port")),

@@ -1,7 +1,7 @@
-"""Nodes are upgraded one by one and rolled back, while an operator tries to finalize (P75).
+"""Scenarios of rolling upgrades and rollbacks, during which an operator tries to finalize (P75).
 
-Rollbacks, crashes, lost disks, partitions and a joining node come just before and after each try.
-At the end the operator installs the new release wherever it is missing.
+Rollbacks, crashes, lost disks, partitions and a joining node come just before and after each
+attempt. At the end the operator installs the new release wherever it is missing.
 """
 
 from __future__ import annotations
