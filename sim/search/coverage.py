@@ -22,8 +22,8 @@ SOURCE: Final = Path(protocol.__file__).parent
 
 
 def possible() -> frozenset[str]:
-    """Every possible path, as far as the code shows it. A decision whose name is computed is known
-    only once it was made."""
+    """Return every path that a run could take, as far as the source code shows it. A decision whose
+    name is computed is not included: it becomes known only when a run makes it."""
     return frozenset(
         {transition(declared) for chart in CHARTS for declared in chart.transitions}
         | {f"input {kind.__name__}" for kind in Input.__args__}
@@ -34,7 +34,8 @@ def possible() -> frozenset[str]:
 
 
 def _decisions(file: Path) -> set[str]:
-    """The decisions in a file's ``turn.decide(event, replica, because, invariant)`` calls."""
+    """Return the decisions that a source file makes in calls of the form ``turn.decide(event,
+    replica, because, invariant)``."""
     found: set[str] = set()
     for node in ast.walk(ast.parse(file.read_text(encoding="utf-8"))):
         if not (
@@ -54,8 +55,8 @@ def _literal(node: ast.expr) -> str | None:
 
 
 def lines(paths: Counter[str]) -> list[str]:
-    """All paths that were taken, with their counts, the rarest first; then those that were never
-    taken."""
+    """Return the lines of the report. It lists the paths that were taken with their counts, the
+    rarest first, and then the paths that were never taken."""
     never = sorted(possible() - paths.keys())
     taken = [
         f"  {count:>10,}  {path}"

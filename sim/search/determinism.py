@@ -19,7 +19,8 @@ HASH_SEEDS: Final = ("1", "4711")
 
 
 def divergence(scenario: Path) -> str | None:
-    """The first difference between two runs of this file, or None."""
+    """Run a scenario file twice, and describe the first difference between the traces. Return None
+    if they are equal."""
     with tempfile.TemporaryDirectory() as directory:
         traces = [Path(directory) / f"trace-{seed}" for seed in HASH_SEEDS]
         for seed, trace in zip(HASH_SEEDS, traces, strict=True):
@@ -39,5 +40,6 @@ def _play(scenario: Path, hash_seed: str, trace: Path) -> None:
         str(trace),
     ]
     environment = os.environ | {"PYTHONHASHSEED": hash_seed}
-    # It may fail: then both do.
+    # Ignore the exit code. A scenario that fails does so in both processes, and their traces can
+    # still be compared.
     subprocess.run(command, cwd=ROOT, env=environment, stdout=subprocess.DEVNULL, check=False)

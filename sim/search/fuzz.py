@@ -44,9 +44,10 @@ from sim.violation import place
 from sim.world.trace import NoTrace
 
 SHOWN_EVERY: Final = 2.0
-"""Seconds between two lines of progress."""
+"""The time between two lines of progress, in seconds."""
 SHRUNK: Final = 5
-"""How many failures of one search are shrunk. Each takes minutes, and one bug may cause many."""
+"""How many failures of one search are shrunk. There is a limit because shrinking a failure takes
+minutes, and one bug may cause many failures."""
 
 
 GENERATORS: Final[dict[str, Callable[[int], Scenario]]] = {
@@ -68,16 +69,18 @@ GENERATORS: Final[dict[str, Callable[[int], Scenario]]] = {
 }
 """The profiles that choose their own number of nodes."""
 SIZED: Final = ("mixed", "cluster", "creations")
-"""Profiles for which the command can choose the number of nodes."""
+"""The profiles for which the command line can set the number of nodes."""
 IN_TURN: Final = (*SIZED, *GENERATORS)
-"""The profiles through which the seeds of ``all`` go. ``make seeds`` runs that one."""
+"""The profiles through which the profile ``all`` cycles, one seed at a time. ``make seeds`` runs
+``all``."""
 PROFILES: Final = ("all", "one", *IN_TURN)
 
 
 def scenario(
     seed: int, profile: str = "mixed", nodes: int = 0, kinds: tuple[str, ...] = ()
 ) -> Scenario:
-    """The scenario of a seed. A generator does not know the run, so its faults are optional.
+    """Return the scenario of a seed. All its faults and clients are optional, because a generator
+    cannot know which moments will come in the run.
 
     Args:
         profile: One of :data:`PROFILES`. Of four ``mixed`` seeds, one has a single node, two have
@@ -104,11 +107,11 @@ def _generated(seed: int, profile: str, nodes: int, kinds: tuple[str, ...]) -> S
 
 
 Chosen = Callable[[int], Scenario]
-"""Makes the scenario of a seed."""
+"""A function that returns the scenario of a seed."""
 
 
 def run_seed(seed: int, chosen: Chosen = scenario, covering: bool = False) -> Verdict:
-    """Run one seed. ``covering``: also count its rare paths."""
+    """Run the scenario of one seed. With ``covering``, also count the rare paths that it takes."""
     paths: Counter[str] | None = Counter() if covering else None
     outcome = play(chosen(seed), trace=NoTrace(), paths=paths)
     return Verdict(seed, outcome.failure, outcome.events, dict(paths or {}))
@@ -135,7 +138,7 @@ class Found:
 
     @property
     def rate(self) -> float:
-        """Seeds per second."""
+        """The number of seeds finished per second since the search began."""
         return self.done / max(1e-9, time.monotonic() - self.begun)
 
     def so_far(self) -> str:
@@ -167,8 +170,9 @@ def run(
     chosen: Chosen = scenario,
     covering: bool = False,
 ) -> Found:
-    """Run all seeds in ``jobs`` processes, and save failing scenarios in the folder ``save``,
-    the first :data:`SHRUNK` of them shrunk. Ctrl-C returns the result so far."""
+    """Run all seeds in ``jobs`` processes, and save the failing scenarios in the folder ``save``.
+    The first :data:`SHRUNK` of them are then shrunk. After Ctrl-C, the result so far is
+    returned."""
     found = Found(len(seeds))
     shown = found.begun
     verdicts = workers.run_all(partial(run_seed, chosen=chosen, covering=covering), seeds, jobs)
@@ -180,7 +184,8 @@ def run(
             if time.monotonic() - shown > SHOWN_EVERY:
                 shown = time.monotonic()
                 echo(found.so_far())
-        # A run without events has hung or crashed the simulator, and would do so here too.
+        # Skip the failures without events. Such a run has hung or crashed the simulator, and
+        # shrinking it would do the same to this process.
         for verdict in [failure for failure in found.failures if failure.events][:SHRUNK]:
             _shrink(verdict.seed, chosen, save, echo)
     except KeyboardInterrupt:
@@ -203,8 +208,8 @@ def _shrink(seed: int, chosen: Chosen, save: Path, echo: Callable[[str], None]) 
 
 
 def _replay(verdict: Verdict, chosen: Chosen, save: Path) -> str:
-    """Save the scenario of a failing seed. Returns the text that says what happened and how to see
-    it again."""
+    """Save the scenario of a failing seed. Return a message that says what happened and how to
+    replay it."""
     failure = f"seed {verdict.seed}: {verdict.why}"
     try:
         text = writer.dumps(chosen(verdict.seed))

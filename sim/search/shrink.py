@@ -20,18 +20,20 @@ from sim.scenario.scenario import Fault, Machines, Scenario, Traffic
 from sim.world.trace import NoTrace
 
 PLAYS: Final = 500
-"""The default budget of runs: a minute or two."""
+"""The default limit on the number of runs. That many runs take a minute or two."""
 
 Echo = Callable[[str], None]
 
 
 ENDS: Final = re.compile(r"does not answer|does not sleep|answers a strong read[^:]*: [\w-]*")
-"""Ways in which a healed world may fail to work. A database that does not sleep is another bug than
-one that does not answer, and so is each code of an error."""
+"""Matches the ways in which a healed world may fail to work. They count as different bugs: a
+database that does not sleep differs from one that does not answer, and each error code differs from
+the others."""
 
 
 def kind_of(outcome: Outcome) -> str:
-    """The invariant, exception or expectation that failed, without details. Empty if none did."""
+    """Return the invariant, exception or expectation that failed, without its details. Return an
+    empty string if none failed."""
     if outcome.broken:
         invariant, _, what = outcome.broken.partition(":")
         return " ".join([invariant, *ENDS.findall(what)])
@@ -39,12 +41,13 @@ def kind_of(outcome: Outcome) -> str:
 
 
 class NothingToShrink(ValueError):
-    """The scenario holds, so there is no failure to keep."""
+    """The scenario passes, so there is no failure to shrink."""
 
 
 @define
 class Shrinking:
-    """``best``: the smallest scenario so far that fails in the same way."""
+    """The state of one search. ``best`` is the smallest scenario so far that fails in the way
+    described by ``kind``, and ``left`` is the number of runs that remain."""
 
     best: Scenario
     kind: str
@@ -52,7 +55,8 @@ class Shrinking:
     left: int = PLAYS
 
     def still(self, smaller: Scenario) -> bool:
-        """Whether this scenario fails in the same way. If so, it becomes the best."""
+        """Run a candidate, and return whether it still fails in the same way. If it does, it
+        becomes ``best``. Once the runs are used up, this always returns False."""
         if smaller == self.best or self.left == 0:
             return False
         self.left -= 1
@@ -63,14 +67,15 @@ class Shrinking:
 
 
 def shrink(scenario: Scenario, echo: Echo, plays: int = PLAYS) -> Scenario:
-    """The smallest scenario that was found within ``plays`` runs. Every fault and client in it that
-    fires is required to. Raises NothingToShrink."""
+    """Return the smallest scenario found within ``plays`` runs that fails in the same way. Every
+    fault and client that fires in the result is marked as required. Raises NothingToShrink if the
+    scenario passes."""
     first = play(scenario)
     kind = kind_of(first)
     if not kind:
         raise NothingToShrink("the scenario holds: there is nothing to shrink")
-    # The other expectations need not hold any more, unless the failure is one of them. A digest
-    # never would.
+    # A smaller scenario need not meet the expectations, so drop them unless the failure is one of
+    # them. Always drop the digest, which changes with any change to the scenario.
     expect = () if first.broken else scenario.expect
     work = Shrinking(evolve(scenario, digest="", lasts=scenario.end), kind, echo, plays)
     work.still(evolve(work.best, expect=expect))
@@ -111,8 +116,8 @@ def _say_progress(work: Shrinking) -> None:
 
 
 def _fewer(work: Shrinking, name: str) -> None:
-    """Leave out smaller and smaller parts of a list, as long as the scenario still fails without
-    them."""
+    """Remove ever smaller slices from the list ``name``, which is ``faults`` or ``workload``. A
+    removal is kept if the scenario still fails."""
     size = max(1, len(getattr(work.best, name)) // 2)
     while True:
         at = 0
@@ -145,8 +150,8 @@ def _plainer(work: Shrinking) -> None:
 
 
 def _worlds(work: Shrinking) -> Iterator[Scenario]:
-    """Variants of the best scenario at that time, each with one thing less about its machines or
-    its time."""
+    """Yield simpler variants of the current best scenario: each resets one setting of the machines,
+    or ends sooner. In between, remove as many nodes as the failure allows."""
     plain = Machines()
     for name in ("skew", "drift", "late", "workers", "stop_timeout", "heartbeat"):
         yield evolve(work.best, machines=evolve(work.best.machines, **{name: getattr(plain, name)}))
@@ -157,7 +162,8 @@ def _worlds(work: Shrinking) -> Iterator[Scenario]:
 
 
 def _one_node_less(scenario: Scenario) -> Scenario | None:
-    """The scenario without its last node, if nothing in it names that node."""
+    """Return the scenario without its last node. Return None if too few nodes would remain, or if a
+    fault, a client, an expectation or a setting of the machines names that node."""
     machines = scenario.machines
     count = machines.count - 1
     named = {item.node for item in (*scenario.faults, *scenario.workload, *scenario.expect)}
@@ -171,7 +177,7 @@ def _one_node_less(scenario: Scenario) -> Scenario | None:
 
 
 def _plain(item: Fault | Traffic) -> list[Callable[[Any], Any]]:
-    """Ways to make one fault or client plainer: each sets one field back to its default."""
+    """Return functions that simplify one fault or client. Each resets one field to its default."""
     kept = ("verb", "target", "at", "node", "database", "side", "source", "key", "replicas")
     kept += ("into", "optional")
     fields = [field for field in attrs.fields(type(item)) if field.name not in kept]
@@ -187,5 +193,6 @@ def _plain(item: Fault | Traffic) -> list[Callable[[Any], Any]]:
 
 def _setting(name: str, value: object) -> Callable[[Any], Any]:
     if name in ("every", "until"):
-        return lambda original: evolve(original, every=0, until=0)  # they belong together
+        # These two fields are only valid together, so reset both.
+        return lambda original: evolve(original, every=0, until=0)
     return lambda original: evolve(original, **{name: value})

@@ -21,8 +21,8 @@ VICTIMS: Final = ("rqlited", "worker", "node")
 
 
 def effects(scenario: Scenario) -> list[str]:
-    """The names of all effects of the scenario's first node, in order. ``Write`` is the commit of
-    one step."""
+    """Run the scenario, and return the names of all effects of its first node, in order. ``Write``
+    stands for the commit of all the rows of one step."""
     outcome = play(scenario, trace=Trace(keep=True), until=scenario.end - 1)
     name = scenario.machines.names[0]
     found: list[str] = []
@@ -40,10 +40,12 @@ def effects(scenario: Scenario) -> list[str]:
 
 
 def with_kill(scenario: Scenario, victim: str, number: int) -> Scenario:
-    """The same scenario, with ``victim`` killed at the ``number``-th effect (from 1)."""
+    """Return the same scenario, with ``victim`` killed at effect ``number``. Effects count from
+    1."""
     fault = Fault("kill", victim, Moment("", number), back=200 * MILLISECOND)
-    # The expectations of the undisturbed run need not hold, nor need its moments come, and the
-    # victim may not run just then. The invariants must hold.
+    # Only the invariants must hold. After the kill, the original expectations may fail and the
+    # original moments may never come. The kill is optional too, because the victim may not be
+    # running at that effect.
     title = f"{scenario.title}: {victim} killed at effect {number}"
     return evolve(
         scenario,
@@ -56,7 +58,8 @@ def with_kill(scenario: Scenario, victim: str, number: int) -> Scenario:
 
 
 def sweep(scenario: Scenario) -> Iterator[tuple[str, int, str, Outcome]]:
-    """For each run: the victim, the number and name of the effect, and the outcome."""
+    """Run the scenario once for each effect and each victim. For each run, yield the victim, the
+    number and the name of the effect, and the outcome."""
     for number, name in enumerate(effects(scenario), 1):
         for victim in VICTIMS:
             yield victim, number, name, play(with_kill(scenario, victim, number))

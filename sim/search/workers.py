@@ -1,7 +1,8 @@
 """A process pool for seeds that never loses one silently.
 
-If a process dies or hangs, the seed that it was running fails, and a new process takes over the
-rest. After Ctrl-C the verdicts so far still count. The standard pools offer neither.
+If a process dies or hangs, the seed that it was running fails, and a new process takes over its
+other seeds. After Ctrl-C the verdicts so far still count. The pools of the standard library offer
+neither of these.
 """
 
 from __future__ import annotations
@@ -21,16 +22,16 @@ from attrs import Factory, define, frozen
 from sim.violation import place
 
 TIMEOUT: Final = 300.0
-"""Seconds without a verdict after which a process is killed. A seed takes about 0.1 s."""
+"""A process that gives no verdict for this many seconds is killed. A seed takes about 0.1 s."""
 BATCH: Final = 4
-"""How many seeds a process gets at once: enough to keep it busy, few enough for all to end
-together."""
+"""How many seeds a process gets at once. That is enough to keep it busy, and few enough for all
+processes to finish at about the same time."""
 
 
 @frozen
 class Verdict:
-    """The outcome of one seed. ``why`` it failed, or empty. ``paths``: which rare paths it took,
-    and how often (``sim.world.paths``)."""
+    """The outcome of one seed. ``why`` is the reason for its failure, and is empty if it passed.
+    ``paths`` counts how often the run took each rare path (``sim.world.paths``)."""
 
     seed: int
     why: str = ""
@@ -58,18 +59,21 @@ def _run_guarded(run_seed: Runner, seed: int) -> Verdict:
 
 
 def _work(pipe: Connection, run_seed: Runner, inherited: list[Connection]) -> None:
-    """Run seeds until the pipe closes. ``inherited`` are the parent's pipe ends, copied by the
-    fork. They must be closed, or this process would never see EOF."""
+    """Run seeds in a child process until the pipe closes. ``inherited`` are the parent's ends of
+    the pipes, which the fork has copied. They must be closed, or this process would never see
+    EOF."""
     for other in inherited:
         other.close()
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C reaches all processes; the parent decides
+    # Ctrl-C reaches all processes. Ignore it here, so that the parent decides when to stop.
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
     tune_gc()
     try:
         while True:
             for seed in cast("list[int]", pipe.recv()):
                 pipe.send(_run_guarded(run_seed, seed))
     except (EOFError, BrokenPipeError):
-        return  # the parent has ended
+        # The parent has closed the pipe, or has exited.
+        return
 
 
 @define(eq=False)
@@ -77,7 +81,7 @@ class _Worker:
     process: BaseProcess
     pipe: Connection
     todo: deque[int] = Factory(deque[int])
-    """The seeds that it has not finished. It is running the first."""
+    """The seeds that the process has not finished. It is running the first of them."""
     last_result_at: float = Factory(time.monotonic)
 
 
@@ -134,7 +138,8 @@ def _feed(worker: _Worker, waiting: deque[int]) -> None:
 
 
 def _receive(worker: _Worker, waiting: deque[int]) -> Verdict | None:
-    """The next verdict of a process, or None if it has exited."""
+    """Return the next verdict of a process, or None if the process has exited. Send it more seeds
+    when it has few left."""
     try:
         verdict = cast("Verdict", worker.pipe.recv())
     except (EOFError, ConnectionResetError):
@@ -147,7 +152,8 @@ def _receive(worker: _Worker, waiting: deque[int]) -> Verdict | None:
 
 
 def _lost(worker: _Worker, timeout: float) -> Verdict:
-    """The process is dead, or gives no verdict: blame the seed that it was playing."""
+    """Return a failure for the seed that a dead or hung process was running. A hung process is
+    killed first."""
     worker.process.join(1.0)
     code = worker.process.exitcode
     if code is None:
