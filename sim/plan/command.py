@@ -1,4 +1,5 @@
-"""``python -m sim plan``, which ``torpor plan`` runs: its options, and the table that it prints."""
+"""The options of ``python -m sim plan``, and the table that it prints. ``torpor plan`` runs this
+command."""
 
 from __future__ import annotations
 
@@ -28,7 +29,8 @@ MEASURED: Final = (
 )
 MAX_AWAKE: Final = 2_000
 MAX_WAKES: Final = 50
-"""Limits on awake databases and on wakes per second. More would take too long to simulate."""
+"""The limits on awake databases and on wakes per second. A larger load would take too long to
+simulate."""
 
 Units = dict[str, float]
 COUNT: Final[Units] = {"": 1}
@@ -48,7 +50,7 @@ OPTIONS: Final[dict[str, tuple[str, str, str, Units, str]]] = {
     "cores": ("2", "1", "256", COUNT, "of each machine"),
     "workers": ("1", "1", "64", COUNT, "the setting gateway.workers"),
 }
-"""Name → its default, its least and its largest value, its units, and its help."""
+"""Maps the name of each option to its default, minimum, maximum, units and help text."""
 
 
 class PlanError(Exception):
@@ -64,7 +66,7 @@ def arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def _number(text: str, units: Units) -> float:
-    """The value of ``text`` in base units, or -1 if it is invalid."""
+    """Return the value of ``text`` in base units, or -1 if the text is invalid."""
     found = re.fullmatch(r"([0-9]+(?:\.[0-9]+)?)(.*)", text)
     if found is None or found[2] not in units or (units is COUNT and "." in text):
         return -1
@@ -111,7 +113,9 @@ def _load(given: dict[str, str]) -> Load:
 
 
 def run(given: argparse.Namespace, echo: Callable[[str], None]) -> int:
-    """The exit code is 0 whatever the verdict is. Raises :class:`PlanError`."""
+    """Simulate the load and print the plan. Return the exit code, which is 0 even if the load does
+    not fit. Raises :class:`PlanError` if the options are invalid or the load cannot be
+    simulated."""
     load = _load(vars(given))
     if sys.stderr.isatty():
         sys.stderr.write("Simulating. A large load takes some minutes.\n")

@@ -19,22 +19,24 @@ from sim.plan.trial import Load, Seen, Trial
 MIB: Final = 1 << 20
 NODE: Final = 107 * MIB
 WORKER: Final = 63 * MIB
-"""Including the process that validates its statements."""
+"""The memory of a gateway worker includes the process that validates its statements."""
 PROGRAM: Final = 21 * MIB
 """The pages of the rqlited binary, which all its processes share."""
 RQLITED: Final = 8 * MIB
 RECORD: Final = 6 << 10
-"""Resident memory of a node, a gateway worker, an awake replica, and a directory record."""
+"""``NODE``, ``WORKER``, ``RQLITED`` and ``RECORD`` are the resident memory, in bytes, of a node, a
+gateway worker, an awake replica, and a directory record."""
 EMPTY_REPLICA: Final = 160 << 10
-"""Disk space. The data adds to it twice: in the database file and in Raft's snapshot."""
+"""The disk space of an empty replica, in bytes. A replica's data is added to this twice, because it
+is in the database file and in Raft's snapshot."""
 DISK_RESERVE: Final = (256 + 64) * MIB
-"""What a node keeps free on its disk by default, and its flight recorder."""
+"""The space that a node keeps free on its disk by default, plus that of its flight recorder."""
 PORTS: Final = 999
 """How many loopback ports each of the default ranges has."""
 MAX_SIZE: Final = 10 << 30
-"""What one database may hold by default."""
+"""The default limit on the size of one database, in bytes."""
 BUSY: Final = 0.7
-"""A node that uses more of its cores than this has too little left for a peak."""
+"""A node that uses more than this fraction of its cores has too little left for a peak."""
 SLOW: Final = 250
 """A median latency above this many milliseconds means that queries are queueing."""
 
@@ -62,8 +64,9 @@ class Needs:
 
 
 def of(load: Load) -> dict[str, Needs]:
-    """The requirements in the case ``ALL``; if that fits, also in the first minute after a node has
-    died (``DEAD``) and after its replicas have moved (``REPLACED``), where these apply."""
+    """Simulate a load, and return the requirements for each case. The case ``ALL`` is always there.
+    If the load fits, there may be two more: ``DEAD`` is the first minute after one of several nodes
+    has died, and ``REPLACED`` is the time after its replicas have moved to the other nodes."""
     trial = Trial(load)
     seen = {ALL: trial.measure()}
     fits = not overloaded(load, _needs(load, seen[ALL]))
@@ -108,7 +111,7 @@ def overloaded(load: Load, needs: Needs) -> bool:
 
 
 def advice(load: Load, found: dict[str, Needs]) -> Iterator[str]:
-    """Sentences for the operator, beginning with the verdict."""
+    """Yield sentences of advice for the operator, beginning with whether the load fits."""
     if overloaded(load, found[ALL]):
         if found[ALL].cores > BUSY * load.cores:
             yield "This does not fit: the cores are too busy. Try more --cores or --nodes."

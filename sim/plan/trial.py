@@ -25,11 +25,12 @@ from sim.world.query import Query, QueryClient
 from sim.world.world import World
 
 FORMING: Final = 25 * SECOND
-"""By then the nodes have exchanged two heartbeats."""
+"""The time by which the nodes have exchanged two heartbeats."""
 WAKES: Final = 100
 QUERIES: Final = 40_000
 MEASURED_FOR: Final = (10 * SECOND, 600 * SECOND)
-"""A load is measured for ``WAKES`` wakes or ``QUERIES`` queries, within these limits."""
+"""The shortest and the longest time for a measurement. Within these limits, a load is measured for
+as long as ``WAKES`` wakes or ``QUERIES`` queries take, whichever is shorter."""
 
 
 @frozen
@@ -39,13 +40,13 @@ class Load:
     databases: int
     awake: int
     queries: int
-    """Each second."""
+    """The number of queries per second, to all databases together."""
     writes: float
-    """Their share of the queries."""
+    """The share of the queries that write."""
     visit: int
     sleep_after: int
     size: int
-    """Bytes in each database."""
+    """The size of each database, in bytes."""
     nodes: int
     replicas: int
     cores: int
@@ -58,12 +59,13 @@ class Load:
 
 @define
 class Seen:
-    """The measurements of one period. A query counts when it ends. Latencies are in µs."""
+    """The measurements of one period. A query counts in the period in which it ends. Latencies are
+    in µs."""
 
     cores: float = 0.0
-    """The mean use on the busiest node."""
+    """The mean number of cores in use on the busiest node."""
     processes: int = 0
-    """The most rqlited that ran on one node at one time."""
+    """The highest number of rqlited processes that ran on one node at one time."""
     wakes: list[int] = Factory(list[int])
     queries: list[int] = Factory(list[int])
     failed: int = 0
@@ -83,8 +85,8 @@ class _Stopwatch:
 
 
 class Trial:
-    """A cluster in which as many databases are awake as the load says. No setting limits their
-    number, so the trial shows how many are needed."""
+    """A simulated cluster in which as many databases are awake as the load specifies. No setting
+    limits the number of awake replicas, so the trial shows how many are needed."""
 
     def __init__(self, load: Load) -> None:
         machines = Machines(
@@ -104,9 +106,10 @@ class Trial:
         self._running = list(world.machines.values())
         self._next = cycle(self._rng.sample(range(load.databases), load.databases))
         self._visited: list[tuple[int, Query]] = []
-        """Each with the first query of its visit."""
+        """The numbers of the databases being visited, each with the first query of its visit."""
         self._last = 0
-        """The database that was used last. Between two visits queries go to it."""
+        """The number of the database that was used last. Queries go to it while no visit is being
+        served."""
         self._seen = Seen()
         self._over = False
         preload.put(world, self._running, load.databases)
@@ -151,7 +154,8 @@ class Trial:
             self._schedule.after(between, self._plan_visit)
 
     def _visit(self) -> None:
-        """Even without other queries the database stays awake until the end of the visit."""
+        """Begin a visit to the next database. The visit sends a few queries of its own, so that the
+        database stays awake until the visit ends even without other queries."""
         if self._over:
             return
         load, number = self._load, next(self._next)

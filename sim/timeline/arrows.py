@@ -17,13 +17,14 @@ from protocol.wire.messages import Message
 
 @define
 class Arrow:
-    """One message of one step. Times are in µs, each on the clock of its own node."""
+    """One message that one step has sent. Times are in µs. ``at`` is on the sender's clock, and
+    each time in ``arrived`` is on the clock of that receiver."""
 
     at: int
     sender: str
     message: Message
     to: tuple[str, ...]
-    """Empty: to all nodes."""
+    """The receivers. An empty tuple means a broadcast to all nodes."""
     arrived: dict[str, int] = Factory(dict[str, int])
 
 
@@ -43,8 +44,9 @@ class Arrows:
         return [sent for sent in equal if not sent.to or receiver in sent.to]
 
     def shifts(self, nodes: list[str]) -> dict[str, int]:
-        """The offset in µs to add to each node's times. Only messages sent and received exactly
-        once are used. If they contradict each other, a clock has jumped, and all offsets are 0."""
+        """Return the offset in µs to add to each node's times, so that no message arrives before it
+        was sent. Only messages that were sent and received exactly once are used. If they
+        contradict each other, a clock has jumped, and all offsets are 0."""
         fastest: dict[tuple[str, str], int] = {}
         for (sender, message, receiver), times in self._arrived.items():
             arrows = self._towards(sender, message, receiver)
@@ -61,8 +63,8 @@ class Arrows:
         return dict.fromkeys(nodes, 0)
 
     def match(self, shifts: dict[str, int]) -> Iterator[tuple[int, str, Message, str]]:
-        """Note each arrival in its arrow. Yields those that have none, as :meth:`arrived` got
-        them."""
+        """Record each arrival in the arrow of its message. Yield the arrivals that match no arrow,
+        in the form in which :meth:`arrived` got them."""
         for (sender, message, receiver), times in self._arrived.items():
             under_way = sorted(self._towards(sender, message, receiver), key=lambda sent: sent.at)
             ahead = shifts[receiver] - shifts[sender]

@@ -1,4 +1,5 @@
-"""``python -m sim timeline``, which ``torpor inspect --html`` runs, and ``scenario --html``."""
+"""Builds the pages for ``python -m sim timeline`` and for ``python -m sim scenario --html``.
+``torpor inspect --html`` runs the first of these commands."""
 
 from __future__ import annotations
 
@@ -14,7 +15,7 @@ from sim.timeline.page import Page
 from sim.timeline.story import Row, Story
 
 SHORT: Final = 8
-"""So many characters from the end of its peer id stand for a node without a name."""
+"""A node without a name is shown as this many characters from the end of its peer id."""
 
 
 class TimelineError(Exception):
@@ -38,8 +39,9 @@ def arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def of_recordings(places: list[Path], database: str, names: dict[str, str]) -> Page:
-    """The page for the recordings in ``places``, limited to ``database`` unless that is empty.
-    ``names`` maps peer ids to display names. Raises :class:`TimelineError`."""
+    """Return the page for the recordings in ``places``, limited to ``database`` unless that is
+    empty. ``names`` maps peer ids to display names. Raises :class:`TimelineError` if a place has no
+    readable recording, or nothing is recorded about the database."""
     try:
         story = recordings.read(places)
     except (RecordingError, OSError) as error:
@@ -60,8 +62,8 @@ def of_recordings(places: list[Path], database: str, names: dict[str, str]) -> P
 
 
 def of_scenario(story: Story, outcome: Outcome) -> Page:
-    """``story`` has got the steps of the run. The checks after the scenario's end are only shown if
-    they found something."""
+    """Return the page for a simulated run, whose steps ``story`` has collected. What happened
+    during the checks after the scenario's end is shown only if an invariant was violated."""
     scenario = outcome.scenario
     for line, count in report.grouped(outcome.story):
         if line.kind != "decision":
@@ -91,8 +93,9 @@ def of_scenario(story: Story, outcome: Outcome) -> Page:
 
 
 def write(page: Page, path: Path) -> None:
-    """Write the page, but only to an HTML file name, so that a recording is never overwritten by
-    mistake. Raises :class:`TimelineError`."""
+    """Write the page to ``path``, which must be the name of an HTML file, so that a recording is
+    never overwritten by mistake. Raises :class:`TimelineError` for any other name, or if the file
+    cannot be written."""
     if path.suffix not in (".html", ".htm"):
         raise TimelineError(
             f"--html names the page to write, which has to end in .html; {path} does not"

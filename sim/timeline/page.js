@@ -1,8 +1,12 @@
-// Draws the rows of page.py. Texts of the data only ever become text nodes.
+// Draws the rows that page.py has embedded in the page. Recordings are untrusted, so their texts
+// only ever become text nodes, never markup.
 
-const AT_ONCE = 250; // rows that are added to the page at one time
-const PAUSE = 2e6; // µs between two rows from which on the pause gets a row
-const TICKS = 600; // places for events in a track of the overview
+// The number of rows that are added to the page at one time.
+const AT_ONCE = 250;
+// A pause of at least this many µs between two rows gets a row of its own.
+const PAUSE = 2e6;
+// The number of positions at which a track of the overview can mark an event.
+const TICKS = 600;
 
 const part = (id) => document.getElementById(id);
 const page = JSON.parse(part("data").textContent);
@@ -10,8 +14,10 @@ const peers = Object.keys(page.lanes);
 const first = page.dated ? (page.rows[0]?.at ?? 0) : 0;
 const span = Math.max(1, (page.rows.at(-1)?.at ?? 0) - first);
 const databases = [...new Set(page.rows.map((row) => row.database))].filter(Boolean).sort();
-let chosen = []; // the rows that the controls let pass
-let [from, until] = [0, 0]; // which of them are on the page
+// The rows that match the filters.
+let chosen = [];
+// The range of the chosen rows that is on the page.
+let [from, until] = [0, 0];
 
 function element(tag, className, ...children) {
   const made = Object.assign(document.createElement(tag), { className });
@@ -19,7 +25,7 @@ function element(tag, className, ...children) {
   return made;
 }
 
-/** A shape whose place and width are shares of its parent's width. */
+/** Returns a shape whose position and width are fractions of its parent's width. */
 function shape(className, left, width) {
   const made = element("i", className);
   made.style.left = `${100 * left}%`;
@@ -69,7 +75,8 @@ function track(rows, peer, lane) {
   }
   made.onclick = (click) => {
     const box = made.getBoundingClientRect();
-    // A mark is wider than the gap to other events, so it leads to its own.
+    // A mark can be wider than the gap between two events. So a click on a mark goes to the time
+    // of that mark's event, and not to the time under the pointer.
     goTo(click.target.at ?? first + (span * (click.clientX - box.left)) / box.width);
   };
   return made;
@@ -85,7 +92,7 @@ function drawOverview(rows) {
   );
 }
 
-/** What a row says, as [tag, class, text]. The search looks at the same words. */
+/** Returns the texts of a row, each as [tag, class, text]. The search matches the same texts. */
 function words(row) {
   const outcomes = Object.entries(row.to).map(([peer, outcome]) =>
     outcome === "lost"
@@ -135,7 +142,7 @@ function show(begin, end) {
   part("later").hidden = until === chosen.length;
 }
 
-/** Shows the rows around this one, with itself at the top. */
+/** Shows the rows around the chosen row with this index, and scrolls that row to the top. */
 function turnTo(number) {
   show(number - AT_ONCE, number + AT_ONCE);
   chosen[number]?.element.scrollIntoView();

@@ -15,7 +15,8 @@ from attrs import Factory, asdict, evolve, frozen
 from sim.timeline.story import Row
 
 MAX_ROWS: Final = 50_000
-"""About 15 MB, which a browser opens in a moment."""
+"""The limit on the rows of a page. That many rows are about 15 MB, which a browser opens in a
+moment."""
 
 
 @frozen
@@ -23,10 +24,11 @@ class Page:
     title: str
     text: str
     lanes: dict[str, str]
-    """Peer id → the name that is shown, in texts too."""
+    """Maps each peer id to the name that is shown for it, both above its lane and in the texts."""
     rows: list[Row]
     dated: bool = False
-    """The times are Unix times."""
+    """Whether the times of the rows are Unix times, as opposed to times since a simulation
+    began."""
     notes: list[str] = Factory(list[str])
 
     def html(self) -> str:
@@ -44,7 +46,8 @@ class Page:
 
 
 def _running(rows: list[Row]) -> list[Row]:
-    """The starts of the processes that still run after these rows. The lanes need them."""
+    """Return the rows that start the processes that are still running after ``rows``. They are kept
+    when the other rows are left out, because the lanes show which processes run."""
     running: dict[str, dict[str, Row]] = {}
     for row in rows:
         here = running.setdefault(row.node, {})

@@ -15,8 +15,9 @@ from sim.timeline.story import Row, Story
 
 
 def read(places: list[Path]) -> Story:
-    """Each place is a file, a directory of them, or a node's data directory. Times are Unix times.
-    Raises :class:`RecordingError` if nothing can be read at one of the places."""
+    """Read the recordings at ``places`` into one story, whose times are Unix times in µs. Each
+    place is a segment, a directory of segments, or a node's data directory. Raises
+    :class:`RecordingError` if nothing can be read at one of the places."""
     story = Story()
     seen: set[tuple[recording.Header, bytes]] = set()
     newest: dict[str, str] = {}
@@ -42,7 +43,8 @@ def read(places: list[Path]) -> Story:
 
 
 def _take(story: Story, segment: Segment, name: str, newest: dict[str, str]) -> None:
-    """``newest``: node → the name of its last file that was read."""
+    """Add the steps of one segment to the story. ``newest`` maps each node to the name of the last
+    segment that was read for it, which shows whether this segment continues that one."""
     header, state = segment.header, recording.restored(segment.state).state
     node = state.config.peer
     spans = story.spans.setdefault(node, [])

@@ -20,7 +20,7 @@ from protocol.wire.messages import Heartbeat, Message
 from sim.timeline.arrows import Arrow, Arrows
 
 LATE: Final = 250 * MILLISECOND
-"""A message that took longer gets a second row where it arrived."""
+"""A message that took longer than this gets a second row at the time of its arrival."""
 
 
 @define
@@ -28,32 +28,36 @@ class Row:
     at: int
     node: str
     kind: Literal["decision", "message", "start", "exit", "boot", "end", "fault", "client"]
-    """``start`` and ``exit`` are those of an rqlited, ``boot`` and ``end`` those of a node."""
+    """``start`` and ``exit`` refer to an rqlited process, and ``boot`` and ``end`` to a node's
+    process."""
     event: str
     database: str = ""
     because: str = ""
     invariant: str = ""
     fields: dict[str, Any] = Factory(dict[str, Any])
     to: dict[str, int | str] = Factory(dict[str, int | str])
-    """For a message: receiver → how many µs it took, or ``lost``, or ``unknown``."""
+    """For a message, this maps each receiver to how many µs the message took, or to ``lost`` or
+    ``unknown``."""
 
 
 class Story:
-    """Nodes are known by their peer ids. Times are in µs."""
+    """Collects the events of several nodes, and turns them into rows. Nodes are identified by their
+    peer ids, and times are in µs."""
 
     def __init__(self) -> None:
         self.spans: dict[str, list[list[int]]] = {}
-        """Node → from when until when it was recorded. Others are known from messages alone."""
+        """Maps each node to the periods in which it was recorded, each as ``[first, last]``. A node
+        that is known only from messages has no periods."""
         self.notes: list[str] = []
         """Caveats for the reader, such as missing recordings or shifted clocks."""
         self._entries: list[Row | Arrow] = []
         self._arrows = Arrows()
         self._last: dict[str, int] = {}
-        """Node → the time of its newest step."""
+        """Maps each node to the time of its latest step."""
         self._internal: dict[str, str] = {}
-        """Incarnation → internal name."""
+        """Maps each incarnation to the internal name of its database."""
         self._names: dict[str, str] = {}
-        """Internal name → ``app/name``."""
+        """Maps each internal name to ``app/name``."""
 
     def add(self, row: Row) -> None:
         self._entries.append(row)
@@ -105,13 +109,15 @@ class Story:
                 self.database(message)
 
     def end(self, node: str) -> None:
-        """The steps of this node's process end here."""
+        """Add a row that marks the last recorded step of this node's process, if it has made
+        any."""
         if node in self._last:
             self.add(Row(self._last.pop(node), node, "end", "last recorded step of this process"))
 
     def database(self, value: Any) -> str:
-        """The internal name of the database that a message, an input or a record is about, or an
-        empty text. Most name only an incarnation, so the names in the others are remembered."""
+        """Return the internal name of the database that a message, an input or a record is about,
+        or an empty string. Most values name only an incarnation, so this remembers the names that
+        it sees in the others. An incarnation whose name is still unknown is returned as it is."""
         for inner in ("record", "creation", "outcome"):
             value = getattr(value, inner, None) or value
         incarnation = getattr(value, "incarnation", "")
@@ -127,7 +133,8 @@ class Story:
         return internal
 
     def align(self) -> dict[str, int]:
-        """How far the times of each node have to be moved, where each has its own clock."""
+        """Return how many µs to add to the times of each node, for nodes that have their own
+        clocks. Each shift of a millisecond or more is mentioned in ``notes``."""
         shifts = self._arrows.shifts(list(self.spans))
         self.notes += [
             f"The clock of {node} was behind. Its times are moved by {shift / 1000:,.0f} ms."
@@ -137,7 +144,8 @@ class Story:
         return shifts
 
     def rows(self, shifts: dict[str, int]) -> list[Row]:
-        """All rows in the order of time, with the names that clients have for the databases."""
+        """Return all rows in order of time, after adding ``shifts`` to the times of each node.
+        Databases are named ``app/name``, as clients know them."""
         shifts = defaultdict(int, shifts)
         rows = [
             self._message(at + shifts[receiver], sender, message, {receiver: "unknown"}, "arrives")
@@ -160,7 +168,8 @@ class Story:
             if node in arrow.arrived:
                 took = outcomes[node] = arrow.arrived[node] - there
                 if took > LATE:
-                    # One µs earlier, so that it stands before what the message led to.
+                    # Put the row one µs earlier, so that it comes before the rows that the message
+                    # caused.
                     late = sent + took - 1, arrow.sender, arrow.message
                     yield self._message(*late, {node: took}, "arrives late")
             else:
