@@ -52,7 +52,7 @@ def _scenario(arguments: argparse.Namespace) -> int:
         print(error, file=sys.stderr)
         return 2
     if arguments.seed is not None and arguments.seed != scenario.seed:
-        # The file's digest belongs to the file's seed.
+        # Drop the digest in the file, because it holds only for the seed in the file.
         scenario = evolve(scenario, seed=arguments.seed, digest="")
     keep = arguments.trace is not None
     story = Story()

@@ -24,19 +24,20 @@ from sim.world.world import World
 
 NODES: Final = 5
 SEEDS: Final = 40
-"""Seeds of the cluster mix in one round."""
+"""The number of seeds in one round of the cluster mix."""
 MACHINES: Final = 8
 DATABASES: Final = 40
-"""Databases on each machine."""
+"""The number of databases on each machine of the alone mix."""
 LASTS: Final = 120 * SECOND
 ROUNDS: Final = 5
 ACCEPTED: Final = 100_000
-"""The target for the cluster mix: events per second on one idle core."""
+"""The target for the cluster mix, in events per second on one idle core."""
 
 
 @frozen
 class Measured:
-    """One round of one mix. ``seconds`` is CPU time, ``simulated`` is simulated seconds."""
+    """The result of one round of one mix. ``seconds`` is the CPU time that the round took, and
+    ``simulated`` is the simulated time that it covered. Both are in seconds."""
 
     seeds: int
     events: int
@@ -58,7 +59,8 @@ class Measured:
 
 
 def clusters(seed: int) -> Measured:
-    """Run ``SEEDS`` consecutive seeds."""
+    """Measure one round of the cluster mix: ``SEEDS`` consecutive seeds, beginning with
+    ``seed``."""
     gc.collect()
     begun = time.process_time()
     events = now = 0
@@ -72,7 +74,8 @@ def clusters(seed: int) -> Measured:
 
 
 def world(seed: int) -> World:
-    """Independent nodes whose clients query for ten seconds, then pause for a hibernation."""
+    """Build and start the world of the alone mix. Its nodes are independent. Their clients query a
+    database for ten seconds, and then pause long enough for it to hibernate."""
     machines = Machines(hibernation_timeout=5 * SECOND)
     built = World(
         seed,
@@ -107,8 +110,8 @@ def alone(seed: int) -> Measured:
 
 
 def best(seed: int) -> dict[str, Measured]:
-    """The fastest round of each mix. The mixes alternate, because load on the host comes and
-    goes."""
+    """Return the fastest round of each mix, by the name of the mix. The mixes alternate, so that a
+    passing load on the host does not slow down all rounds of one mix."""
     rounds = [{mix.__name__: mix(seed) for mix in (clusters, alone)} for _ in range(ROUNDS)]
     for mix in rounds[0]:
         assert len({results[mix].digest for results in rounds}) == 1, "rounds of one seed differ"
@@ -119,7 +122,7 @@ def best(seed: int) -> dict[str, Measured]:
 
 
 def as_json(found: dict[str, Measured]) -> dict[str, Any]:
-    """The result in the format that all benchmarks share."""
+    """Return the result in the JSON format that all benchmarks share."""
     first, second = found["clusters"], found["alone"]
     return {
         "bench": "sim",

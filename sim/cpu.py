@@ -16,9 +16,10 @@ from sim import timings
 from sim.schedule import Call, Schedule
 
 ROUNDING: Final = 0.001
-"""µs. Sums of shares are not exact."""
+"""The tolerance, in µs, within which work counts as finished. It is needed because sums of
+floating-point shares are not exact."""
 Work = tuple[float, int, object, Call, tuple[Any, ...]]
-"""(virtual finish time, sequence number, process, callback, arguments)."""
+"""A piece of work: its virtual finish time, sequence number, process, callback and arguments."""
 
 
 class Cpu:
@@ -27,15 +28,15 @@ class Cpu:
         self._schedule = schedule
         self._order = count()
         self._served = 0.0
-        """Virtual time: the CPU time, in µs, that an always busy process would have received. A
-        finish time on this scale does not change when other work arrives."""
+        """The virtual time, which is the CPU time in µs that an always busy process would have
+        received. A finish time on this scale does not change when other work arrives."""
         self._used = 0.0
         self._at = 0
         """The time up to which ``_served`` and ``_used`` are accounted."""
         self._work: list[Work] = []
-        """A heap."""
+        """The unfinished work, as a heap with the earliest finish time first."""
         self._busy: dict[object, float] = {}
-        """Busy process → the virtual time at which it finishes all its work."""
+        """Maps each busy process to the virtual time at which it finishes all its work."""
         self._databases: set[object] = set()
         """The running rqlited processes."""
         self._next_check: int | None = None
@@ -54,7 +55,7 @@ class Cpu:
         self._plan()
 
     def ended(self, process: object) -> list[tuple[Call, tuple[Any, ...]]]:
-        """Remove a process that has exited. Returns its unfinished calls, in order."""
+        """Remove a process that has exited, and return its unfinished calls in order."""
         self._serve()
         self._databases.discard(process)
         left: list[Work] = []
@@ -66,7 +67,7 @@ class Cpu:
         return [(call, arguments) for *_, call, arguments in left]
 
     def used(self) -> float:
-        """The CPU time used so far by all cores together, in µs."""
+        """Return the CPU time that all cores together have used so far, in µs."""
         self._serve()
         return self._used
 
@@ -98,7 +99,8 @@ class Cpu:
 
     def _check(self, at: int) -> None:
         if at != self._next_check:
-            return  # superseded by an earlier check
+            # This check is obsolete: a check for an earlier time has replaced it.
+            return
         self._serve()
         while self._work and self._work[0][0] <= self._served + ROUNDING:
             end, _, process, call, arguments = heappop(self._work)

@@ -29,12 +29,12 @@ SUFFIX: Final = ".rec"
 
 
 class Diverged(Exception):
-    """The replay differs from the recording; the text shows both."""
+    """The replay differs from the recording. The message shows both versions."""
 
 
 def files(where: Path) -> list[Path]:
-    """The file ``where``, or the segments in that directory, oldest first. Raises RecordingError if
-    there are none."""
+    """Return ``where`` if it is a file, or else the segments in that directory, oldest first.
+    Raises RecordingError if the directory has no segments."""
     if not where.is_dir():
         return [where]
     found = sorted(
@@ -95,8 +95,8 @@ class Replay:
                     )
 
     def _begin(self, path: Path, segment: Segment) -> None:
-        """Load a segment's checkpoint. If it continues the previous segment, the states must
-        match."""
+        """Load a segment's checkpoint. If the segment continues the previous one, the checkpoint
+        must equal the state that the replay has reached. Raises Diverged if it does not."""
         before, header = self._last, segment.header
         continues = (
             before is not None and header.follows > 0 and int(before[0].stem) == header.follows
@@ -182,7 +182,7 @@ def _date(wall: int) -> str:
 
 
 def _lines(given: Input, effects: bytes | None, error: str, at: str = "") -> list[str]:
-    """The outcome of a step, a line for each effect, as in a trace."""
+    """Format the outcome of a step as a trace does, with a line for each effect."""
     if effects is None:
         return [f"raised {error}" + (f" [{at}]" if at else "")]
     trace = Trace(keep=True)
@@ -191,7 +191,7 @@ def _lines(given: Input, effects: bytes | None, error: str, at: str = "") -> lis
 
 
 def _facts(name: str, value: Any) -> Iterator[str]:
-    """A state, a line for each of its values."""
+    """Yield a line for each value in an engine's state, so that two states can be compared."""
     kind = cast("type[Any]", type(value))
     if attrs.has(kind):
         for field in [field for field in attrs.fields(kind) if field.init]:
@@ -206,5 +206,5 @@ def _facts(name: str, value: Any) -> Iterator[str]:
 
 
 def _diff(then: list[str], now: list[str]) -> list[str]:
-    """A line diff: ``-`` marks the recording, ``+`` the replay."""
+    """Return a line diff, in which ``-`` marks the recording and ``+`` marks the replay."""
     return [line for line in difflib.ndiff(then, now) if not line.startswith("?")]

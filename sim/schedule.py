@@ -18,21 +18,23 @@ Call = Callable[..., object]
 
 
 class Schedule:
-    """The time, in integer microseconds since the world began, and all future events."""
+    """The simulated clock and all future events. ``now`` is the time in integer microseconds since
+    the world began."""
 
     __slots__ = ("_calls", "_times", "events", "now")
 
     def __init__(self) -> None:
         self.now = 0
         self.events = 0
-        """How many events have happened."""
+        """The number of events that have run so far."""
         self._times: list[int] = []
-        """Negated, so that the next event is the last entry."""
+        """The times of the pending events. They are negated, so that the next event is the last
+        entry."""
         self._calls: list[tuple[Call, tuple[Any, ...]]] = []
 
     def at(self, time: int, call: Call, *arguments: object) -> None:
-        """Call ``call(*arguments)`` at ``time`` µs. If that is in the past, it happens now, after
-        the present event."""
+        """Call ``call(*arguments)`` at ``time`` µs. If that time is in the past, the call is made
+        at the present time, after the events that are already due."""
         key = -time if time > self.now else -self.now
         place = bisect_left(self._times, key)
         self._times.insert(place, key)
@@ -46,7 +48,8 @@ class Schedule:
         self._calls.insert(place, (call, arguments))
 
     def run(self, until: int) -> None:
-        """Run all events up to and including ``until`` µs. An event's exception ends the run."""
+        """Run all events up to and including ``until`` µs. An exception that an event raises ends
+        the run, and propagates to the caller."""
         times, calls, last = self._times, self._calls, -until
         while times and times[-1] >= last:
             self.now = -times.pop()

@@ -1,7 +1,7 @@
 """Random number streams, one for each subsystem, all derived from one seed.
 
-A draw in one subsystem never shifts another. So changing a fault or a client leaves the rest of a
-run as it was, which makes shrinking possible.
+A draw in one subsystem never changes the numbers that another subsystem gets. So changing a fault
+or a client leaves the rest of a run as it was, which makes shrinking possible.
 """
 
 from __future__ import annotations
@@ -10,8 +10,9 @@ import random
 
 
 class Streams:
-    """Named streams. They are seeded with strings, which gives the same numbers on every CPython
-    since 3.9, whatever PYTHONHASHSEED is. Renaming a stream changes every run."""
+    """The random streams of one run, looked up by name. Each stream is seeded with a string, which
+    gives the same numbers on every CPython since 3.9, whatever PYTHONHASHSEED is. The name is part
+    of that string, so renaming a stream changes every run."""
 
     def __init__(self, seed: int) -> None:
         self.seed = seed
@@ -25,6 +26,7 @@ class Streams:
 
 
 def between(stream: random.Random, bounds: tuple[int, int]) -> int:
-    """A random integer within ``bounds``, inclusive. Ten times faster than ``randint``."""
+    """Return a random integer within ``bounds``, inclusive. This is ten times faster than
+    ``randint``."""
     low, high = bounds
     return low + int(stream.random() * (high - low + 1))

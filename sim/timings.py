@@ -14,131 +14,143 @@ Range = tuple[int, int]
 
 # rqlited.
 PROCESS_UP: Final[Range] = (30 * MILLISECOND, 50 * MILLISECOND)
-"""From exec until HTTP and Raft are bound (/readyz?noleader: 37-46 ms)."""
+"""The time from exec until rqlited has bound its HTTP and Raft ports. It was measured with
+/readyz?noleader, at 37-46 ms."""
 HEARTBEAT: Final = 1 * SECOND
-"""-raft-timeout, unless a scenario sets another one. Raft's own timer starts an election after one
-to two of them."""
+"""The value of -raft-timeout, unless a scenario sets another one. Raft's own timer starts an
+election after one to two such timeouts."""
 HANDSHAKE: Final[Range] = (2 * MILLISECOND, 6 * MILLISECOND)
-"""A TLS connection to a Raft port."""
+"""The time to open a TLS connection to a Raft port."""
 ELECTION: Final[Range] = (5 * MILLISECOND, 15 * MILLISECOND)
-"""From ``TimeoutNow`` until the votes are synced and counted."""
+"""The time from ``TimeoutNow`` until the votes are synced and counted."""
 SUSPECT_AFTER: Final = 100 * MILLISECOND
 SUSPECT_EVERY: Final = 500 * MILLISECOND
-"""A gateway reports a query that has waited so long for a leader, at most so often."""
+"""A gateway notifies its node when a query has waited ``SUSPECT_AFTER`` for a leader. It does so at
+most once in ``SUSPECT_EVERY`` for each database."""
 REPLAY: Final[Range] = (1 * MILLISECOND, 8 * MILLISECOND)
-"""From a known leader until the log is applied. Until then a weak read sees only the last
-snapshot."""
+"""The time from when a leader is known until the log is applied. Until then a weak read sees only
+the last snapshot."""
 WEAK_READ: Final[Range] = (200, 450)
 WRITE: Final[Range] = (2 * MILLISECOND, 4 * MILLISECOND)
-"""Append, fsync, apply. A strong read goes through the log in the same way."""
+"""The time to append, fsync and apply a write. A strong read goes through the log in the same
+way."""
 EXIT: Final[Range] = (10 * MILLISECOND, 20 * MILLISECOND)
-"""From SIGTERM to the end of the process, once HTTP has drained."""
+"""The time from SIGTERM until the process exits, once its HTTP requests have drained."""
 SNAPSHOT: Final[Range] = (5 * MILLISECOND, 30 * MILLISECOND)
 BOUNDS_POLL: Final = 250 * MILLISECOND
 """The interval at which a node polls its free disk space."""
 BUSY: Final = 5 * SECOND
 """How long a snapshot waits for running reads before it fails."""
 READ_CONTENTS: Final[Range] = (1 * MILLISECOND, 20 * MILLISECOND)
-"""Hashing a small database, and reading its index before and after."""
+"""The time to hash a small database, and to read its index before and after."""
 SYNC_FILE: Final = 20 * MILLISECOND
-"""The fsync of a small database's file after a clean stop. An estimate."""
+"""The time to fsync a small database's file after a clean stop. This is an estimate."""
 ARCHIVE: Final[Range] = (2 * MILLISECOND, 20 * MILLISECOND)
 FETCH: Final[Range] = (2 * MILLISECOND, 60 * MILLISECOND)
-"""Reading a small log into history; copying a small history from other nodes. Estimates."""
+"""``ARCHIVE`` is the time to read a small log into the history, and ``FETCH`` is the time to copy a
+small history from other nodes. Both are estimates."""
 UPLOAD: Final[Range] = (20 * MILLISECOND, 200 * MILLISECOND)
-"""Putting a small segment into a bucket. An estimate."""
+"""The time to put a small segment into a bucket. This is an estimate."""
 PROGRESS: Final = 500 * MILLISECOND
 """The interval at which the progress of a start is polled."""
 READY_POLL: Final[Range] = (1 * MILLISECOND, 10 * MILLISECOND)
-"""From when rqlited serves requests until its supervisor notices."""
+"""The time from when rqlited serves requests until its supervisor notices that."""
 JOIN_INTERVAL: Final[Range] = (10 * MILLISECOND, 15 * MILLISECOND)
 JOIN_SLOWLY: Final[Range] = (200 * MILLISECOND, 200 * MILLISECOND)
 JOIN_QUICK_ATTEMPTS: Final = 10
 JOIN_ATTEMPTS: Final = 60
-"""-join-interval, and the attempts of ten seconds. To save events, the model tries less often after
-the first ones. A process that has used up its attempts ends."""
+"""``JOIN_INTERVAL`` models -join-interval. To save events, the model waits ``JOIN_SLOWLY`` instead
+after the first ``JOIN_QUICK_ATTEMPTS``. All ``JOIN_ATTEMPTS`` together take about ten seconds, and
+a process that has used them up exits."""
 RAFT_RETRY: Final = 50 * MILLISECOND
 """The interval at which a leader without a quorum retries the requests that it holds."""
 BOOTSTRAP: Final[Range] = (2 * MILLISECOND, 8 * MILLISECOND)
-"""Writing and syncing the directory from which a member first starts."""
+"""The time to write and sync the directory from which a member first starts."""
 HEAD_START: Final = 40 * MILLISECOND
-"""Of the node that a scenario names as ``leader``: more than the starts of two members differ."""
+"""The head start of the node that a scenario names as ``leader``. It is longer than the difference
+between the start times of any two members."""
 EXIT_SEEN: Final[Range] = (200, 2 * MILLISECOND)
 PROBE_TIMEOUT: Final = 2 * SECOND
 
-# CPU costs, for scenarios that set ``cores`` (``sim.cpu``). Measured while
-# three nodes created, woke and put to sleep databases of three replicas.
+# The CPU costs apply to scenarios that set ``cores`` (``sim.cpu``). They were measured while three
+# nodes created, woke and hibernated databases of three replicas.
 IDLE_SHARE: Final = 0.012
-"""The part of a core that an awake rqlited needs without any request: 3.6 % for three replicas."""
+"""The fraction of a core that an awake rqlited needs without any request. Three replicas together
+need 3.6 %."""
 REQUEST_WORK: Final = 300
-"""A request in rqlited."""
+"""The CPU time that rqlited needs for one request."""
 TIMER_WORK: Final = 100
-"""A timer in rqlited."""
+"""The CPU time that rqlited needs when one of its timers fires."""
 STEP_WORK: Final = 4 * MILLISECOND
-"""One input of a node, including libp2p and its effects. A wake and a sleep cost three nodes 380 ms
-for 100 inputs."""
+"""The CPU time that a node needs for one input, including libp2p and the effects of the step. A
+wake and a sleep cost three nodes 380 ms for 100 inputs."""
 QUERY_WORK: Final = 1 * MILLISECOND
-"""A query in a gateway worker: 0.3 ms if there are many, 2 ms if it comes alone."""
+"""The CPU time that a gateway worker needs for one query. A real query takes 0.3 ms if there are
+many, and 2 ms if it comes alone."""
 WORKER_WORK: Final = 100
-"""A message of its node, in a gateway worker."""
+"""The CPU time that a gateway worker needs for one message from its node."""
 
 # The node's process.
 HOUR: Final = 3600 * SECOND
 """The interval at which a node scans its data directory."""
 NODE_UP: Final[Range] = (150 * MILLISECOND, 350 * MILLISECOND)
-"""From exec until the engine boots: interpreter, store, and the end of what an earlier process
-left."""
+"""The time from exec until the engine boots. In this time the node starts the interpreter, opens
+the store, and ends whatever an earlier process has left behind."""
 STORE_COMMIT: Final[Range] = (300, 3 * MILLISECOND)
-"""One transaction of the store, with its fsync."""
+"""The time for one transaction of the store, including its fsync."""
 
 # Gateway workers.
 CHANNEL: Final[Range] = (40, 150)
-"""One message over the channel (0.15 ms there and back)."""
+"""The time for one message over the channel between a node and a worker. A round trip takes 0.15
+ms."""
 WORKER_UP: Final[Range] = (220 * MILLISECOND, 650 * MILLISECOND)
 WORKER_EOF: Final[Range] = (125 * MILLISECOND, 310 * MILLISECOND)
-"""From a node's SIGKILL until its workers have seen EOF on their channel and exited."""
+"""The time from a node's SIGKILL until its workers have seen EOF on their channel and exited."""
 WORKER_DRAIN: Final = 2 * SECOND
 CHANNEL_LEASE: Final = 5 * SECOND
-"""An end of the channel that sends nothing for this long counts as dead (SIGSTOP closes
-nothing)."""
+"""An end of the channel that sends nothing for this long counts as dead. EOF alone is not enough,
+because a process that is paused by SIGSTOP closes nothing."""
 USED_EVERY: Final = 1 * SECOND
 """A worker reports a database's queries at most this often."""
 SEALED_READ: Final[Range] = (1 * MILLISECOND, 4 * MILLISECOND)
-"""A read of a sleeping database's file, from opening to closing it."""
+"""The time to read a sleeping database's file, from opening it to closing it."""
 INTERRUPT: Final[Range] = (50, 3 * MILLISECOND)
-"""From the order to end such a read until its connection is closed."""
+"""The time from the order to interrupt a read of a sealed copy until its connection is closed."""
 SEALED_TIMEOUT: Final = 500 * MILLISECOND
 """How long a worker waits for its node's permit to read a sealed copy."""
 SEALED_RETRY: Final[Range] = (5 * MILLISECOND, 160 * MILLISECOND)
-"""The shortest and longest backoff before it repeats that request while a start is imminent."""
+"""The shortest and the longest backoff before a worker requests that permit again, while a start is
+imminent."""
 REVOKE: Final[Range] = (1 * SECOND, 2 * SECOND)
 """How long a worker has to close a sealed copy before its node kills it to unblock a start."""
 QUERY_TIMEOUT: Final = 30 * SECOND
 """The time limit of a query (R37)."""
 GATE_TIMEOUT: Final = 15 * SECOND
-"""How long a query waits at a closed gate: longer than a creation (R40) or a wake (R43) may
+"""How long a query waits at a closed gate. This is longer than a creation (R40) or a wake (R43) may
 take."""
 
 LEADER_TIMEOUT: Final = 15 * SECOND
 """How long a gateway searches for a member that runs a query."""
 DETOUR_AFTER: Final = 500 * MILLISECOND
-"""When no gateway has answered as the leader for so long, a follower relays the query, or else runs
-it."""
+"""When no gateway has answered as the leader for this long, a follower relays the query, or else
+runs the query itself."""
 RELAY_TTL: Final = 30 * SECOND
 """How long a gateway sends queries through a relay before it tries the leader again."""
 DIVERT_AFTER: Final = 500 * MILLISECOND
 """How long writes queue behind a batch whose outcome is unknown, before they go elsewhere."""
 STAND_IN_TTL: Final = 5 * SECOND
-"""How long a gateway sends queries to that follower before it searches for the leader again."""
+"""How long a gateway sends queries to a follower that stands in for the leader, before it searches
+for the leader again."""
 APPLY_TIMEOUT: Final = 1 * SECOND
-"""How long a member waits for its replica to apply a committed entry. An estimate."""
+"""How long a member waits for its replica to apply a committed entry. This is an estimate."""
 STALL_TIMEOUT: Final = 1 * SECOND
-"""A local rqlited that does not respond for so long is stalled."""
+"""A local rqlited that does not respond for this long counts as stalled."""
 
 # Clients and the network between machines.
 TO_GATEWAY: Final[Range] = (50, 150)
 LOOPBACK: Final[Range] = (40, 120)
-"""Each is the time of one way. A weak read takes 0.97 ms through a gateway, and 0.46 ms without
+"""``TO_GATEWAY`` is the one-way time between a client and a gateway, and ``LOOPBACK`` is that
+between a gateway and its rqlited. A weak read takes 0.97 ms through a gateway, and 0.46 ms without
 one."""
 CLIENT_TIMEOUT: Final = 500 * MILLISECOND
 """A client that cannot connect for this long tries another node."""
@@ -152,17 +164,21 @@ HOP_AVOID: Final = 5 * SECOND
 ROUTE_TTL: Final = 5 * SECOND
 """How long a worker caches the members that its node named."""
 CONNECT: Final[Range] = (20 * MILLISECOND, 200 * MILLISECOND)
-"""From the start of a node, or the repair of a link, until the connection is there."""
+"""The time from the start of a node, or the repair of a link, until the connection is
+established."""
 
 
 def leader_lease(heartbeat: int) -> int:
-    """-raft-leader-lease-timeout for this -raft-timeout, as a real node sets it."""
+    """Return the -raft-leader-lease-timeout that a real node sets when its -raft-timeout is
+    ``heartbeat``. Both are in µs."""
     return min(heartbeat, max(250 * MILLISECOND, heartbeat * 2 // 5))
 
 
 HEALTH_POLL: Final = 1_000_000
-"""Until a node notices that its rqlited has gone, or is back."""
+"""The time until a node notices that its rqlited binary cannot be executed, or that it can
+again."""
 RAFT_CHECK: Final[Range] = (500_000, 4_000_000)
-"""Until a node notices that another one's Raft port has closed, or opened."""
+"""The time until a node notices that another node's Raft port has closed, or opened."""
 SPAWN: Final = 2_000
-"""Until a new rqlited is tied to the life of its node."""
+"""The time until a new rqlited is tied to the life of its node. If the node is killed sooner, the
+process is left as an orphan."""

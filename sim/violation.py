@@ -21,6 +21,6 @@ class Violation(Exception):
 
 
 def place(error: BaseException) -> str:
-    """The file and line at which an exception was raised."""
+    """Return the place at which an exception was raised, as ``file:line``."""
     frame = traceback.extract_tb(error.__traceback__)[-1]
     return f"{Path(frame.filename).name}:{frame.lineno}"
