@@ -214,6 +214,7 @@ def _sweep(arguments: argparse.Namespace) -> int:
         if not outcome.held:
             failures += 1
             path = Path(arguments.save) / f"{Path(arguments.name).stem}-{victim}-{number}.yaml"
+            path.parent.mkdir(parents=True, exist_ok=True)
             path.write_text(writer.dumps(outcome.scenario), encoding="utf-8")
             print(f"{victim} killed at effect {number} ({effect}): {outcome.broken}", flush=True)
             print(f"  replay: python -m sim scenario {path}", flush=True)

@@ -78,7 +78,7 @@ def lifecycle() -> str:
             f"<!-- {NOTICE} -->",
             "# State machines",
             "",
-            "Each replica has these four. They are declared in `protocol/charts/`.",
+            "Each replica has these state machines. They are declared in `protocol/charts/`.",
             "",
             *(line for chart in CHARTS for line in _chart(chart)),
             "## Guards and actions of the lifecycle",

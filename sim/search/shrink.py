@@ -168,6 +168,7 @@ def _one_node_less(scenario: Scenario) -> Scenario | None:
     count = machines.count - 1
     named = {item.node for item in (*scenario.faults, *scenario.workload, *scenario.expect)}
     named |= {name for fault in scenario.faults for name in (*fault.side, fault.source)} | {
+        *scenario.final_clients,
         *machines.late,
         machines.leader,
     }

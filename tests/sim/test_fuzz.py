@@ -12,7 +12,7 @@ from protocol.limits import SECOND
 from sim.generators import basic, cluster
 from sim.scenario import loader, writer
 from sim.scenario.play import play
-from sim.scenario.scenario import Expect, Fault, Moment, Scenario, Traffic
+from sim.scenario.scenario import Expect, Fault, Machines, Moment, Scenario, Traffic
 from sim.search import coverage, fuzz, shrink
 from sim.world import moments
 from tests.sim.command import ROOT, command
@@ -212,6 +212,8 @@ def test_shrunk_scenario_round_trips_through_yaml() -> None:
     scenario = Scenario(
         "a key", lasts=9 * SECOND, faults=(made,), expect=(Expect("never", "key created"),)
     )
+    # The last node has to stay, although only the final queries name it.
+    scenario = evolve(scenario, machines=Machines(("n1", "n2"), count=2), final_clients=("n2",))
     small = shrink.shrink(scenario, lambda _: None)
     assert small.faults == (made,)
     assert loader.loads(writer.dumps(small)) == small
