@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from attrs import field, frozen
 
 from runtime.credentials import TokenKey
-from runtime.gateway.sql.messages import Limits
+from runtime.gateway.sql_limits import Limits
 from runtime.machine.quota import AppLimits, Full
 
 

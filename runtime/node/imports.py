@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
+from typing import Any, Protocol
 
 from attrs import frozen
 
@@ -13,8 +13,16 @@ from runtime import operations
 from runtime.history.service import Histories
 from runtime.machine import uploads
 from runtime.node.dropped import STAGED_FOR
-from runtime.node.migrations import Migrations
 from runtime.node.origins import Contents, Origins, explained, internal_of
+
+
+class MigrationCheck(Protocol):
+    """What an import needs from :class:`runtime.node.migrations.Migrations`, which in turn depends
+    on history."""
+
+    async def check_import(self, database: DatabaseName, file: Path) -> None:
+        """Reject the file if the migrations of the database's set cannot be applied to it."""
+        ...
 
 
 @frozen
@@ -24,7 +32,7 @@ class Imports:
     data_dir: Path
     histories: Histories
     origins: Origins
-    migrations: Migrations
+    migrations: MigrationCheck
 
     async def stage(self, given: operations.Stage) -> dict[str, Any]:
         """Make a built file an origin. Returns the members of :class:`operations.Import` for it."""

@@ -41,8 +41,9 @@ from runtime.gateway.file_stat import is_sealed
 from runtime.gateway.sandbox.child import STARTS_S
 from runtime.gateway.sandbox.framing import LENGTH, framed
 from runtime.gateway.sandbox.limits import environment
-from runtime.gateway.sql.messages import Limits, decode, encode
+from runtime.gateway.sql.messages import decode, encode
 from runtime.gateway.sql.plans import LARGEST, Finding, Folder, Parsed, Task
+from runtime.gateway.sql_limits import Limits
 from runtime.history.errors import HistoryError
 from runtime.history.service import Histories
 from runtime.machine import priority

@@ -21,8 +21,9 @@ from attrs import evolve
 from runtime.gateway.node_side.settings import worker_config
 from runtime.gateway.routing.sandboxes import Sandboxes, Source
 from runtime.gateway.sandbox import files, limits, processes
-from runtime.gateway.sql.messages import Limits, Run
+from runtime.gateway.sql.messages import Run
 from runtime.gateway.sql.plans import Plan, Task
+from runtime.gateway.sql_limits import Limits
 from runtime.history.replay import replay
 from runtime.machine import landlock, seccomp, uploads
 from runtime.monitoring import status

@@ -15,16 +15,8 @@ from runtime.gateway.sandbox.export import export
 from runtime.gateway.session.connection import Connection
 from runtime.gateway.session.runner import Runner
 from runtime.gateway.sql import batch, lexer
-from runtime.gateway.sql.messages import (
-    Form,
-    Limits,
-    Position,
-    Reply,
-    Request,
-    Run,
-    Statement,
-    encode,
-)
+from runtime.gateway.sql.messages import Form, Position, Reply, Request, Run, Statement, encode
+from runtime.gateway.sql_limits import Limits
 from runtime.pages import layout, outer
 
 LIMITS = Limits(

@@ -71,6 +71,10 @@ class DivergenceCheck:
         except ApiError:
             return ()
 
+    async def others_take_writes(self, gate: Gate, deadline: float) -> bool:
+        """Whether healthy members take the writes while this node is short of disk space."""
+        return await self.queues.others_take_writes(gate.app, gate.name, deadline)
+
     async def _fetch(
         self, hop: Hop, call: Call, request: PositionRequest
     ) -> tuple[int, int] | None:

@@ -28,8 +28,8 @@ import orjson
 from runtime.gateway.calls import Call
 from runtime.gateway.frames import Gate
 from runtime.gateway.problems import ApiError, Retry
-from runtime.gateway.routing.divergence import DivergenceCheck
 from runtime.gateway.routing.gates import Gates, Permit
+from runtime.gateway.routing.peers import Peers
 from runtime.gateway.routing.reads import Reads
 from runtime.gateway.routing.sandboxes import Sandboxes, Source
 from runtime.gateway.sql import batch
@@ -66,7 +66,7 @@ class Replica:
         gate: Gate,
         gates: Gates,
         upstream: Upstream,
-        peers: DivergenceCheck,
+        peers: Peers,
         sandboxes: Sandboxes,
     ) -> None:
         self.gate, self._gates, self._upstream, self._peers = gate, gates, upstream, peers

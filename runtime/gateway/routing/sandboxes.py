@@ -24,7 +24,8 @@ from runtime.gateway.problems import ApiError, Retry
 from runtime.gateway.routing.stages import Stages
 from runtime.gateway.sandbox.child import Ended
 from runtime.gateway.sandbox.processes import Confined, Processes
-from runtime.gateway.sql.messages import Limits, Reply, Request, Run, decode, encode
+from runtime.gateway.sql.messages import Reply, Request, Run, decode, encode
+from runtime.gateway.sql_limits import Limits
 
 REQUESTS: Final = 32
 """How many sandboxes of a worker run requests without a session."""

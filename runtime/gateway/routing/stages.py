@@ -13,7 +13,7 @@ from typing import IO
 
 from runtime.gateway.problems import ApiError
 from runtime.gateway.routing.storage import Storage
-from runtime.gateway.sql.messages import Limits
+from runtime.gateway.sql_limits import Limits
 from runtime.pages.layout import PAGE
 from runtime.pages.vfs import STEP
 

@@ -35,8 +35,8 @@ from attrs import define, frozen
 from runtime.compression import decompress
 from runtime.gateway.calls import Call
 from runtime.gateway.problems import ApiError, Retry
-from runtime.gateway.routing.divergence import DivergenceCheck
 from runtime.gateway.routing.gates import Gates, Permit
+from runtime.gateway.routing.peers import Peers
 from runtime.gateway.routing.replica import Replica, not_leading
 from runtime.gateway.routing.sandboxes import Crashed, Sandboxes, restrict, seconds_until
 from runtime.gateway.routing.stages import Stages
@@ -109,7 +109,7 @@ class Services:
     gates: Gates
     sandboxes: Sandboxes
     storage: Storage
-    peers: DivergenceCheck
+    peers: Peers
     key_ttl_s: int
 
 
@@ -222,7 +222,7 @@ class Writer:
         services, gate = self._services, self._replica.gate
         if services.storage.takes_writes or not gate.replicated:
             return
-        if await services.peers.queues.others_take_writes(gate.app, gate.name, deadline):
+        if await services.peers.others_take_writes(gate, deadline):
             raise not_leading()
 
     # Requests without a session.

@@ -26,7 +26,7 @@ from typing import Final
 
 from attrs import frozen
 
-from runtime.gateway.sql.messages import Limits
+from runtime.gateway.sql_limits import Limits
 from runtime.machine import landlock, seccomp
 from runtime.machine.seccomp import Only
 

@@ -36,12 +36,12 @@ from runtime.gateway.sql.messages import (
     ChangeSet,
     Failure,
     Form,
-    Limits,
     Position,
     State,
     Statement,
 )
 from runtime.gateway.sql.plans import Plan
+from runtime.gateway.sql_limits import Limits
 from runtime.pages import layout
 from runtime.pages.convert import reserve_bytes
 from runtime.pages.inner import InnerFile, cost

@@ -22,7 +22,8 @@ from runtime.gateway.sandbox.framing import receive, send
 from runtime.gateway.sandbox.limits import WITHOUT_PATHS, Allowance, confine
 from runtime.gateway.session.connection import Connection
 from runtime.gateway.session.runner import Runner
-from runtime.gateway.sql.messages import Limits, Position, Reply, Request, Run, Statement, encode
+from runtime.gateway.sql.messages import Position, Reply, Request, Run, Statement, encode
+from runtime.gateway.sql_limits import Limits
 from runtime.machine import seccomp
 from runtime.pages.layout import Edits
 from runtime.pages.snapshot import FilesReplaced

@@ -26,8 +26,9 @@ from runtime.gateway.session.connection import Connection
 from runtime.gateway.session.errors import NO_MEMORY, Failed, no_room
 from runtime.gateway.session.migration import Migrator
 from runtime.gateway.session.standing import Schema, differences
-from runtime.gateway.sql.messages import Limits, encode
+from runtime.gateway.sql.messages import encode
 from runtime.gateway.sql.plans import LARGEST, Finding, Folder, Parsed, Plan, Task
+from runtime.gateway.sql_limits import Limits
 from runtime.pages.inner import cost
 from runtime.pages.outer import Damaged
 from runtime.pages.snapshot import FilesReplaced, SnapshotLost

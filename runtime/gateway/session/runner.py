@@ -35,7 +35,6 @@ from runtime.gateway.sql.messages import (
     QUICK_S,
     Failure,
     Form,
-    Limits,
     Outcome,
     Reply,
     Request,
@@ -46,6 +45,7 @@ from runtime.gateway.sql.messages import (
     encode,
     verb_of,
 )
+from runtime.gateway.sql_limits import Limits
 from runtime.pages.layout import Edits
 from runtime.pages.outer import Damaged
 from runtime.pages.snapshot import FilesReplaced, SnapshotLost

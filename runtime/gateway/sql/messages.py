@@ -39,30 +39,6 @@ Consistency = Literal["weak", "strong", "none"]
 _Short = Annotated[str, Meta(max_length=PRAGMA_CHARACTERS)]
 
 
-class Limits(Struct, frozen=True):
-    """The limits of every sandbox of a worker. Sizes are in bytes."""
-
-    rows: int
-    """Of one result."""
-    result_bytes: int
-    """Of all results of one request, as JSON."""
-    memory_bytes: int
-    database_bytes: int
-    """Of a database file; 0: no limit."""
-    depth: int
-    parameters: int
-    scratch: str = ""
-    """The directory for temporary files. If it is empty, a sandbox keeps them in memory."""
-    keep_free: int = 0
-    """What temporary files must leave free on their disk."""
-
-    @property
-    def scratch_bytes(self) -> int:
-        """The limit for the temporary files of one connection; 0: none. VACUUM needs most: a copy
-        of the database, a journal and the written pages."""
-        return 4 * self.database_bytes
-
-
 class Statement(Struct, frozen=True, array_like=True):
     """One statement. ``verb``: see :func:`runtime.gateway.sql.lexer.verb`. ``entry``: the index of
     the client's text that it is part of; -1 if the gateway has added it."""

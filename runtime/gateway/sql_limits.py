@@ -1,0 +1,29 @@
+"""The limits on SQL that a node gives to its workers, and that they pass on to their sandboxes."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+
+class Limits(Struct, frozen=True):
+    """The limits of every sandbox of a worker. Sizes are in bytes."""
+
+    rows: int
+    """Of one result."""
+    result_bytes: int
+    """Of all results of one request, as JSON."""
+    memory_bytes: int
+    database_bytes: int
+    """Of a database file; 0: no limit."""
+    depth: int
+    parameters: int
+    scratch: str = ""
+    """The directory for temporary files. If it is empty, a sandbox keeps them in memory."""
+    keep_free: int = 0
+    """What temporary files must leave free on their disk."""
+
+    @property
+    def scratch_bytes(self) -> int:
+        """The limit for the temporary files of one connection; 0: none. VACUUM needs most: a copy
+        of the database, a journal and the written pages."""
+        return 4 * self.database_bytes
