@@ -1,11 +1,28 @@
 """Runs the engine on real machines: feeds it inputs and executes its effects, with trio.
 
-- :mod:`node` is the node process. It uses :mod:`transport` (to other nodes), :mod:`rqlited` (the
-  databases), :mod:`gateway` (client requests), :mod:`join` (new machines), :mod:`machine` and
-  :mod:`settings`.
-- :mod:`pages` stores a tenant's database in the file that rqlited replicates.
-- :mod:`monitoring` and :mod:`metrics` observe it. ``console/`` has the web console's files.
-- :mod:`cli` is the command ``torpor``, and :mod:`demo` is ``make run``.
-- ``client/`` is a distribution of its own, with the package ``torpor``."""
+Each feature has one folder, whose ``__init__.py`` says where to start reading. The folders are
+listed from the top down. Each imports only those below it, which ``make lint`` checks.
+
+- ``demo/`` is ``make run``, and ``cli/`` is the command ``torpor``.
+- ``node/`` is the node process. It builds all other parts, and steps the engine.
+- ``admin/`` runs the management operations, and reports the status and the metrics.
+- ``migrations/`` applies one change of schema to many databases.
+- ``history/`` archives every write, and restores, forks and imports databases.
+- ``gateway/`` is the HTTP server. It authenticates a request, and routes it to the leader.
+- ``sql/`` runs statements in sandboxes, and replicates the pages that they change.
+- ``rqlited/`` supervises the rqlited processes, one for each awake replica.
+- ``statistics/`` counts requests by database and by statement.
+- ``network/`` connects the nodes, and lets new machines join.
+- ``channel/`` has the messages between a node and its gateway workers.
+- ``pages/`` stores a tenant's database in the file that rqlited replicates.
+- ``settings/`` declares and loads the settings, and ``machine/`` wraps the operating system.
+
+The files beside this one are shared by several features. The most important are ``operations``,
+which declares the management operations, ``problems``, which lists the ways in which a request can
+fail, and ``calls``, which describes a request while it is served.
+
+``console/`` has the files of the web console. ``client/`` is a distribution of its own, with the
+package ``torpor``.
+"""
 
 __version__ = "0.3.0"

@@ -1,6 +1,6 @@
 """The management operations: the name, arguments and result of each, and who may call it (R70).
 
-This table serves the control socket (:mod:`runtime.node.control`), the endpoints below
+This table serves the control socket (:mod:`runtime.admin.control`), the endpoints below
 ``/v1/admin/`` with their OpenAPI description, and the ``torpor`` command. Whichever way a request
 comes, the node checks it with :func:`authorized`, and writes each change to the audit log.
 
@@ -41,7 +41,7 @@ FIGURES: Final[tuple[Figure, ...]] = get_args(Figure)
 
 class Rejected(Exception):
     """The request cannot be done. The text is one line that names the cause. ``problem`` is its
-    type in :mod:`runtime.gateway.problems`."""
+    type in :mod:`runtime.problems`."""
 
     def __init__(self, detail: str, problem: str = "rejected") -> None:
         super().__init__(detail)
@@ -253,7 +253,7 @@ class Fault(Struct, frozen=True, omit_defaults=True):
     is stored outside that database and outlives its erasure, and a message may quote a row."""
 
     problem: Annotated[str, Meta(pattern="^[a-z-]{1,32}$")]
-    """A problem type, or one of :data:`runtime.node.undo.REASONS`."""
+    """A problem type, or one of :data:`runtime.migrations.undo.REASONS`."""
     number: int = 0
     """The schema whose migration has failed; 0 if none has run."""
     code: Annotated[str, Meta(pattern="^(SQLITE_[A-Z_]{1,32})?$")] = ""

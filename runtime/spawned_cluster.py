@@ -10,7 +10,8 @@ from typing import Any, Final
 
 import trio
 
-from runtime.node.rpc import request
+from runtime.admin.rpc import request
+from runtime.network.identity import DIRECTORY, SECRET
 from runtime.spawned import (
     NodeDidNotStart,
     PortBlock,
@@ -20,7 +21,6 @@ from runtime.spawned import (
     spawned,
     write_settings,
 )
-from runtime.transport.identity import DIRECTORY, SECRET
 
 FORMED_WITHIN: Final = 60.0
 _POLL_INTERVAL: Final = 0.05

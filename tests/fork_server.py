@@ -28,7 +28,7 @@ NODE, COMMAND = "runtime.node.command", "runtime.cli.torpor"
 """The modules whose ``main`` a fork can run."""
 
 _SERVER = multiprocessing.get_context("forkserver")
-_SERVER.set_forkserver_preload([NODE, "runtime.transport.session", COMMAND, __name__])
+_SERVER.set_forkserver_preload([NODE, "runtime.network.session", COMMAND, __name__])
 
 # The server imports this module, so its forks inherit the binary's digest and need not compute it.
 with suppress(RqlitedMissing):

@@ -33,10 +33,10 @@ from attrs import define, field
 from protocol.limits import REPLICA_COUNTS
 from runtime.gateway.callers.key_ring import new_key
 from runtime.history import replay
+from runtime.network import identity
 from runtime.node.recorder import DIRECTORY as RECORDINGS
 from runtime.spawned import SpawnedNode, Start, children, command, sections, spawn, write_settings
 from runtime.spawned_cluster import formed, node_rpc
-from runtime.transport import identity
 from sim.replay import Replay, files
 from tests.fork_server import fork
 from tests.harness import network
@@ -405,7 +405,7 @@ async def _check_nothing_is_left(node: Node) -> None:
 
 
 def _ends_by_itself(command_line: str) -> bool:
-    return replay.__name__ in command_line or "runtime.gateway.session.process" in command_line
+    return replay.__name__ in command_line or "runtime.sql.session.process" in command_line
 
 
 def check_recording(node: Node) -> None:

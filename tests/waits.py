@@ -15,7 +15,7 @@ from typing import Any, TypeAlias, TypeVar
 import psutil
 import trio
 
-from runtime.node.rpc import Rejected
+from runtime.admin.rpc import Rejected
 from runtime.spawned_cluster import node_rpc
 from tests.launcher import POLL_INTERVAL, WAIT_TIMEOUT, Node
 

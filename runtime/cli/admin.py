@@ -17,9 +17,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from runtime.admin import rpc
 from runtime.cli import profiles
 from runtime.cli.profiles import Profile
-from runtime.node import rpc
 
 if TYPE_CHECKING:
     from rich.table import Table
@@ -95,7 +95,8 @@ class Admin:
             )
 
     def request(self, do: str, **arguments: object) -> Answered:
-        """Run one of :data:`runtime.operations.OPERATIONS`, as :func:`runtime.node.rpc.request`."""
+        """Run one of :data:`runtime.operations.OPERATIONS`, in the same way as
+        :func:`runtime.admin.rpc.request`."""
         if self.remote:
             from runtime.cli import remote
 

@@ -8,8 +8,8 @@ from typing import Any
 
 import click
 
+from runtime.admin.rpc import all_pages
 from runtime.cli.profiles import Profile, Unusable
-from runtime.node.rpc import all_pages
 from runtime.operations import OPERATIONS, timeout_of
 from torpor import Client, Forbidden, TorporError, Unauthorized, Unreachable, calls
 
@@ -23,7 +23,7 @@ def trusting(ca: str) -> ssl.SSLContext | None:
 
 
 def request(profile: Profile, do: str, arguments: dict[str, object]) -> Any:
-    """As :func:`runtime.node.rpc.request`. Raises ClickException."""
+    """As :func:`runtime.admin.rpc.request`. Raises ClickException."""
     operation = OPERATIONS[do]
     if not profile.key:
         raise Unusable(f"no key for {profile.url}: set TORPOR_KEY, or use torpor login URL")

@@ -20,10 +20,10 @@ import click
 from attrs import field, frozen
 
 from protocol.ids import DatabaseName, InvalidName
+from runtime.admin import rpc
 from runtime.cli import profiles
 from runtime.cli.admin import Admin
 from runtime.cli.remote import trusting
-from runtime.node import rpc
 from torpor import (
     Client,
     Database,

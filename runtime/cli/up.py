@@ -22,10 +22,11 @@ from typing import Any, Final
 import trio
 
 from protocol.limits import REPLICA_COUNTS
+from runtime.admin.rpc import Rejected, Unreachable
 from runtime.gateway.callers.key_ring import digest_of, new_key
 from runtime.machine.directories import write_atomic
 from runtime.machine.ports import can_bind
-from runtime.node.rpc import Rejected, Unreachable
+from runtime.network.identity import DIRECTORY, SECRET
 from runtime.settings.load import SettingsError, load
 from runtime.spawned import (
     NodeDidNotStart,
@@ -39,7 +40,6 @@ from runtime.spawned import (
     write_settings,
 )
 from runtime.spawned_cluster import formed, join, node_rpc
-from runtime.transport.identity import DIRECTORY, SECRET
 
 APP: Final = "app"
 """The application of the key. ``torpor key create`` makes keys for others."""

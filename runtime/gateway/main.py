@@ -23,24 +23,8 @@ from typing import Final, cast
 
 import uvloop
 
-from runtime.gateway import tls
-from runtime.gateway.api.app import Gateway
-from runtime.gateway.api.handlers import Handlers
-from runtime.gateway.api.metrics import RequestMetrics
-from runtime.gateway.api.past import Past
-from runtime.gateway.api.transfers import Exports
-from runtime.gateway.callers.authentication import Callers
-from runtime.gateway.callers.rate_limits import RateLimits
-from runtime.gateway.callers.scheduler import Scheduler, Slots
-from runtime.gateway.calls import Call
-from runtime.gateway.edge.accepted import Owner
-from runtime.gateway.edge.asgi import with_cors
-from runtime.gateway.edge.connection import Connection
-from runtime.gateway.edge.exchange import Handler
-from runtime.gateway.edge.listener import Listener
-from runtime.gateway.edge.member_port import MemberConnection, MemberPort
-from runtime.gateway.edge.server import Server
-from runtime.gateway.frames import (
+from runtime.calls import Call
+from runtime.channel.frames import (
     SNAPSHOT_WAIT_S,
     Alive,
     Answer,
@@ -74,28 +58,44 @@ from runtime.gateway.frames import (
     Writes,
     pack,
 )
+from runtime.channel.worker_config import WorkerConfig
+from runtime.gateway import tls
+from runtime.gateway.api.app import Gateway
+from runtime.gateway.api.handlers import Handlers
+from runtime.gateway.api.metrics import RequestMetrics
+from runtime.gateway.api.past import Past
+from runtime.gateway.api.transfers import Exports
+from runtime.gateway.callers.authentication import Callers
+from runtime.gateway.callers.rate_limits import RateLimits
+from runtime.gateway.callers.scheduler import Scheduler, Slots
+from runtime.gateway.edge.accepted import Owner
+from runtime.gateway.edge.asgi import with_cors
+from runtime.gateway.edge.connection import Connection
+from runtime.gateway.edge.exchange import Handler
+from runtime.gateway.edge.listener import Listener
+from runtime.gateway.edge.member_port import MemberConnection, MemberPort
+from runtime.gateway.edge.server import Server
 from runtime.gateway.log import Log
 from runtime.gateway.routing.divergence import DivergenceCheck
 from runtime.gateway.routing.executor import Executor
 from runtime.gateway.routing.forwarding import Forwarding
-from runtime.gateway.routing.gates import REPORT_S, Gates
 from runtime.gateway.routing.messages import Work
 from runtime.gateway.routing.queues import Queues
 from runtime.gateway.routing.router import Router
 from runtime.gateway.routing.routes import Routes
-from runtime.gateway.routing.sandboxes import Sandboxes
 from runtime.gateway.routing.schema_gate import KnownSets, SchemaGate
 from runtime.gateway.routing.sealed import SealedReader
 from runtime.gateway.routing.sessions import Sessions
 from runtime.gateway.routing.siblings import Siblings
 from runtime.gateway.routing.stalls import StallDetector
-from runtime.gateway.routing.storage import Storage
-from runtime.gateway.routing.write_lock import Services
-from runtime.gateway.upstream.client import Upstream
-from runtime.gateway.worker_config import WorkerConfig
 from runtime.machine.quota import AppLimits, Full
 from runtime.machine.saturation import CpuSaturation
 from runtime.settings import tls_pair
+from runtime.sql.gates import REPORT_S, Gates
+from runtime.sql.sandboxes import Sandboxes
+from runtime.sql.storage import Storage
+from runtime.sql.upstream.client import Upstream
+from runtime.sql.write_lock import Services
 
 
 class Components:

@@ -1,5 +1,15 @@
 """The history of databases: each member's Raft log, archived, with checkpoints (decision 0059).
 
-From the ground up: ``segment`` is the file format, ``timeline`` plans over file names, ``replay``
-applies writes, ``directory`` is one history on one disk, ``peers`` reads those of other nodes, and
-``service`` is the node's interface to all of them."""
+To follow a restore or a fork, start with ``operations/past.py``. To learn how history is stored,
+read from the ground up:
+
+- ``segment`` is the file format, and ``timeline`` plans over the names of those files.
+- ``commands`` decodes the entries of a Raft log, and ``replay`` applies them to a file.
+- ``directory`` is one history on one disk. ``archiver`` adds to it, and ``retention`` deletes from
+  it. ``cut_off`` keeps the writes that a rollback has cut off.
+- ``peers`` reads the histories of other nodes, ``transfer`` copies their segments, and ``search``
+  finds writes in them.
+- ``service`` is the node's interface to all of these.
+- ``bucket/`` keeps an encrypted copy outside the cluster.
+- ``operations/`` has what users do with history: restore, fork, import, undrop, erase and recover.
+"""

@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 import orjson
 
 from runtime.compression import decompress
-from runtime.gateway.sql.batch import LARGEST
+from runtime.sql.batch import LARGEST
 
 Value = int | float | str | bytes | None
 
@@ -46,7 +46,7 @@ def request(command: bytes) -> Request:
 
 def origins(command: bytes) -> list[dict[str, Any]]:
     """What the gateway has noted of the requests in a batch; see
-    :class:`runtime.gateway.sql.batch.Batch`. Empty for a write that changes no row: a takeover, a
+    :class:`runtime.sql.batch.Batch`. Empty for a write that changes no row: a takeover, a
     stage, or a batch that has only its fence."""
     statements = request(command).statements
     match statement(statements[0])[1] if len(statements) > 1 else []:

@@ -18,8 +18,8 @@ from runtime.history import segment as segments
 from runtime.history.archiver import Archiver, Progress
 from runtime.history.errors import HistoryError, Unavailable
 from runtime.history.segment import Segment
-from runtime.transport import bounds
-from runtime.transport.rpc import Handler, PeerRejected, PeerUnreachable
+from runtime.network import bounds
+from runtime.network.rpc import Handler, PeerRejected, PeerUnreachable
 
 T = TypeVar("T")
 
@@ -45,7 +45,7 @@ class Source(Protocol):
 
 
 class Network(Protocol):
-    """See :class:`runtime.transport.network.Network`."""
+    """See :class:`runtime.network.network.Network`."""
 
     def serve(self, kind: str, handler: Handler) -> None: ...
 

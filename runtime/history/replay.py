@@ -1,6 +1,6 @@
 """Applies archived writes to a SQLite file, as rqlited did.
 
-The log holds edits of pages (:mod:`runtime.gateway.sql.batch`), so the result does not depend on
+The log holds edits of pages (:mod:`runtime.sql.batch`), so the result does not depend on
 the time or on chance. A batch that was fenced in rqlited changes nothing here either. The work is
 done by a process that can reach only the file's directory: ``python -m runtime.history.replay
 FILE``. That reads commands from its standard input, each after its length, until one has the length
@@ -19,10 +19,10 @@ from typing import Any, BinaryIO, Final
 
 import apsw
 
-from runtime.gateway.sandbox import limits
 from runtime.history import commands
 from runtime.history.errors import ReplayFailed
 from runtime.machine import priority
+from runtime.sql.sandbox import limits
 
 _MEMORY: Final = 2 << 30
 """Bytes of address space. One batch has to fit, several times."""

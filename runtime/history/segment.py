@@ -34,9 +34,9 @@ from attrs import evolve, frozen
 
 from protocol.wire.records import EMPTY, LogEnd, Origin, Position
 from runtime.compression import decompress
-from runtime.gateway.sql import batch
 from runtime.history.errors import Damaged
 from runtime.machine.directories import sync_directory
+from runtime.sql import batch
 
 Kind = Literal["writes", "idle", "tail", "checkpoint", "link", "pin"]
 

@@ -53,7 +53,7 @@ class ReplicaFiles:
 
     @property
     def seal(self) -> Path:
-        """Which file the last clean stop left; see :mod:`runtime.node.sealed_files`."""
+        """Which file the last clean stop left; see :mod:`runtime.rqlited.sealed_files`."""
         return self.path / "seal.json"
 
     @property

@@ -1,11 +1,15 @@
 """Fleet migrations: one change of schema for many databases.
 
-- ``report``: the result of a rehearsal, which ``runtime/node/rehearsals.py`` runs.
-- ``store``: where the sets are, and how all nodes learn of a change. ``changes``: their states.
+Start with ``commands``, which has the operations behind ``torpor migrate``.
 
-The commands are in ``runtime/node/migrations.py``, and the waves in ``runtime/node/rollouts.py``.
-A gateway migrates a database for its client (``runtime/gateway/routing/schema_gate.py``).
-A sandbox reads what migration tools write (``runtime/gateway/session/folders.py``), decides which
-migrations a database has (``runtime/gateway/session/standing.py``), and applies the others
-(``runtime/gateway/session/migration.py``).
+- ``store`` keeps the migration sets, and lets all nodes learn of a change. ``changes`` computes
+  what each command makes of a set.
+- ``rehearsals`` tries migrations without changing a database, and ``report`` is its result.
+  ``sandbox/`` is the confined program that does so.
+- ``rollouts`` migrates the databases in waves, and ``undo`` restores one to its earlier state.
+
+Two steps are on the path of a client's statement, and so are in lower folders. A gateway migrates a
+database that is behind (``runtime/gateway/routing/schema_gate.py``). Its sandbox decides which
+migrations the database has (``runtime/sql/session/standing.py``), and applies the others
+(``runtime/sql/session/migration.py``).
 """

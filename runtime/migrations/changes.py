@@ -18,9 +18,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from runtime.gateway.sql.plans import NO_MIGRATION, Migration, Plan, Squash, numbered, repetition
-from runtime.gateway.sql.sets import MigrationSet
 from runtime.operations import Fault, Rejected, Wave
+from runtime.sql.plans import NO_MIGRATION, Migration, Plan, Squash, numbered, repetition
+from runtime.sql.sets import MigrationSet
 
 SETS: Final = 32
 """Of one application."""

@@ -1,10 +1,10 @@
-"""The result of a rehearsal (:mod:`runtime.node.rehearsals`)."""
+"""The result of a rehearsal (:mod:`runtime.migrations.rehearsals`)."""
 
 from __future__ import annotations
 
 from msgspec import Struct
 
-from runtime.gateway.sql.plans import Finding
+from runtime.sql.plans import Finding
 
 __all__ = ["Finding", "Report"]
 

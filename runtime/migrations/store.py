@@ -25,15 +25,15 @@ from protocol.cluster import directory
 from protocol.ids import DatabaseName
 from protocol.report.advice import Finding
 from protocol.state.node import NodeState
-from runtime.gateway.frames import MigrationSets, SetsLoaded
+from runtime.channel.frames import MigrationSets, SetsLoaded
 from runtime.gateway.node_side.workers import GatewayHost
-from runtime.gateway.problems import ApiError
-from runtime.gateway.sql import sets
-from runtime.gateway.sql.plans import LARGEST, TOO_LARGE
-from runtime.gateway.sql.sets import SYSTEM_APP, MigrationSet
-from runtime.monitoring.peer_query import PeerQuery
+from runtime.network.network import Network
+from runtime.network.peer_query import PeerQuery
 from runtime.operations import Rejected
-from runtime.transport.network import Network
+from runtime.problems import ApiError
+from runtime.sql import sets
+from runtime.sql.plans import LARGEST, TOO_LARGE
+from runtime.sql.sets import SYSTEM_APP, MigrationSet
 
 DATABASE: Final = DatabaseName(SYSTEM_APP, "migrations")
 GOSSIP_S: Final = 2.0

@@ -1,4 +1,11 @@
-"""The process of a node.
+"""The process of a node, which builds all features, steps the engine and runs its effects.
 
-``python -m runtime.node`` starts it. It steps the engine and runs its effects. Read
-``assembly`` first, then ``driver`` and ``execute``."""
+``python -m runtime.node`` starts it. Read ``assembly`` first, then ``driver`` and ``execute``.
+
+- ``command`` parses the arguments, and ``life`` orders the start and the end of the process.
+  ``setup`` makes the data directory of a new node.
+- ``store`` keeps what must survive a restart, and ``version_file`` says which releases may use it.
+- ``recorder`` and ``checkpoints`` are the flight recorder.
+- ``housekeeping`` and ``leftovers`` find and delete data that no database uses.
+- ``collector`` keeps the pauses of Python's garbage collector short.
+"""

@@ -39,52 +39,55 @@ from protocol.report import views
 from protocol.wire import codec
 from protocol.wire.records import Record
 from runtime import __version__, logs
-from runtime.gateway.frames import FromWorker, NewLeader
-from runtime.gateway.node_side import certificates
+from runtime.admin.control import Control
+from runtime.admin.health import Consumption, live
+from runtime.admin.metrics.supervisor import MetricsHost
+from runtime.admin.monitor import Monitor
+from runtime.admin.raft_ports import RaftPorts
+from runtime.admin.rotation import Rotation, credentials
+from runtime.audit import AuditLog
+from runtime.channel.frames import FromWorker, NewLeader
 from runtime.gateway.node_side.bind import bound, reached_at
-from runtime.gateway.node_side.cluster_ca import ClusterCa, IssuedTls
 from runtime.gateway.node_side.public_tls import PublicTls
 from runtime.gateway.node_side.settings import worker_config
 from runtime.gateway.node_side.workers import GatewayHost
-from runtime.gateway.sandbox.limits import shortfall
 from runtime.history.bucket.catalog import Profile
 from runtime.history.bucket.encryption import Secret
 from runtime.history.bucket.objects import Objects
 from runtime.history.bucket.service import DIRECTORY as BUCKET
 from runtime.history.bucket.service import Bucket, Schedule, place
+from runtime.history.operations.backups import Backups
+from runtime.history.operations.dropped import Dropped
+from runtime.history.operations.erasure import Erasures
+from runtime.history.operations.imports import Imports
+from runtime.history.operations.origins import Origins
+from runtime.history.operations.past import Past
+from runtime.history.operations.rebuild import Successors
+from runtime.history.operations.recovery import Recovery
 from runtime.history.segment import Segment
 from runtime.history.service import Histories
-from runtime.join.server import JoinServer, Welcome
 from runtime.machine import uploads
 from runtime.machine.directories import Directories
 from runtime.machine.ports import Ports
 from runtime.machine.quota import AT_ITS_LIMIT, Quota
 from runtime.machine.reserve import DiskReserve
+from runtime.migrations.commands import Migrations
+from runtime.migrations.rehearsals import Rehearsals
+from runtime.migrations.rollouts import Rollouts
 from runtime.migrations.store import SetStore
-from runtime.monitoring.backups import Backups
-from runtime.monitoring.health import Consumption, live
-from runtime.monitoring.monitor import Monitor
-from runtime.monitoring.peer_query import PeerQuery
-from runtime.monitoring.raft_ports import RaftPorts
-from runtime.node.audit import AuditLog
-from runtime.node.control import Control
+from runtime.network import certificates
+from runtime.network.addresses import PeerAddress, advertised, advertised_host
+from runtime.network.book import FILE, AddressBook
+from runtime.network.cluster_ca import ClusterCa, IssuedTls
+from runtime.network.identity import DIRECTORY, Identity
+from runtime.network.join.server import JoinServer, Welcome
+from runtime.network.network import Network
+from runtime.network.peer_query import PeerQuery
 from runtime.node.driver import Driver, monotonic
-from runtime.node.dropped import Dropped
-from runtime.node.erasure import Erasures
 from runtime.node.execute import Executor
-from runtime.node.imports import Imports
 from runtime.node.leftovers import Leftovers
-from runtime.node.metrics import MetricsHost
-from runtime.node.migrations import Migrations
-from runtime.node.origins import Origins
-from runtime.node.past import Past
-from runtime.node.rebuild import Successors
 from runtime.node.recorder import DIRECTORY as RECORDINGS
 from runtime.node.recorder import Recorder
-from runtime.node.recovery import Recovery
-from runtime.node.rehearsals import Rehearsals
-from runtime.node.rollouts import Rollouts
-from runtime.node.rotation import Rotation, credentials
 from runtime.node.store import Store
 from runtime.node_names import name_of
 from runtime.operations import Identity as Caller
@@ -104,10 +107,7 @@ from runtime.settings import saved
 from runtime.settings.kinds import Address
 from runtime.settings.load import Settings
 from runtime.settings.sections import GatewaySettings
-from runtime.transport.addresses import PeerAddress, advertised, advertised_host
-from runtime.transport.book import FILE, AddressBook
-from runtime.transport.identity import DIRECTORY, Identity
-from runtime.transport.network import Network
+from runtime.sql.sandbox.limits import shortfall
 
 WAKE_BEHIND: Final = 1.0
 """Seconds from a read that was answered from a sealed replica to the wake of its database. A client

@@ -26,9 +26,12 @@ from runtime import logs
 from runtime.gateway.node_side import bind
 from runtime.gateway.node_side.bind import GatewayFailed
 from runtime.history.bucket.encryption import BucketError, Secret
-from runtime.join.client import NotJoined
+from runtime.history.operations.backups import WAIVER
 from runtime.machine.directories import Directories, DirectoryUnusable
-from runtime.monitoring.backups import WAIVER
+from runtime.network import identity
+from runtime.network.addresses import CannotListen, advertised_host, check_listen, check_own
+from runtime.network.identity import IdentityUnusable
+from runtime.network.join.client import NotJoined
 from runtime.node import life, version_file
 from runtime.node.assembly import Prerequisites
 from runtime.node.execute import Halted
@@ -38,9 +41,6 @@ from runtime.rqlited.binary import Binary, RqlitedMissing, find_binary
 from runtime.rqlited.confinement import CannotConfine
 from runtime.settings.kinds import Address
 from runtime.settings.load import Settings, SettingsError, load
-from runtime.transport import identity
-from runtime.transport.addresses import CannotListen, advertised_host, check_listen, check_own
-from runtime.transport.identity import IdentityUnusable
 
 CLUSTER: Final = "cluster"
 """The cluster's id, as a fact of the store."""

@@ -23,7 +23,7 @@ import trio
 from protocol import effects, inputs
 from protocol.wire.messages import Heartbeat, Message
 from protocol.wire.records import Position
-from runtime.gateway import frames
+from runtime.channel import frames
 from runtime.gateway.node_side.workers import GatewayHost
 from runtime.history.bucket.service import Bucket
 from runtime.history.errors import HistoryError
@@ -31,9 +31,8 @@ from runtime.history.service import Histories
 from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.machine.ports import Ports, PortsExhausted
 from runtime.machine.quota import AppLimits
-from runtime.node import sealed_files
 from runtime.node.driver import monotonic
-from runtime.rqlited import contents
+from runtime.rqlited import contents, sealed_files
 from runtime.rqlited.bootstrap import OriginMissing
 from runtime.rqlited.supervisor import Exit, Ready, StartSpec, Supervisor
 

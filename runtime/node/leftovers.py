@@ -27,11 +27,11 @@ from protocol.ids import DatabaseName, InvalidName
 from protocol.report import views
 from protocol.state.node import NodeState
 from runtime.history.errors import HistoryError
+from runtime.history.operations.dropped import Dropped
 from runtime.history.service import Histories
 from runtime.machine.directories import Aside, Directories
 from runtime.machine.reserve import DiskReserve
 from runtime.node.driver import monotonic
-from runtime.node.dropped import Dropped
 from runtime.rqlited import wal
 from runtime.rqlited.monitors.sizes import MIN_BYTES
 

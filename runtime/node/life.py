@@ -26,13 +26,13 @@ import trio
 
 from protocol.inputs import Stopping
 from runtime.gateway.node_side.workers import NotRestarted
-from runtime.join.server import instructions
+from runtime.history.operations.rebuild import place_all
 from runtime.machine.directories import write_atomic
+from runtime.network.join.server import instructions
 from runtime.node import housekeeping
 from runtime.node.assembly import Parts, Prerequisites, assemble
 from runtime.node.collector import short_pauses
 from runtime.node.execute import Halted
-from runtime.node.rebuild import place_all
 from runtime.rqlited.supervisor import Supervisor
 from runtime.settings.kinds import Address
 

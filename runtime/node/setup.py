@@ -16,31 +16,32 @@ from typing import Final
 from attrs import Factory, define, evolve, frozen
 
 from protocol.state.founding import Founding
-from runtime.gateway.node_side.cluster_ca import ClusterCa
+from runtime.admin.rotation import credentials
 from runtime.history.bucket import backup
 from runtime.history.bucket.catalog import Catalog, Profile
 from runtime.history.bucket.encryption import Secret
 from runtime.history.bucket.objects import Objects
 from runtime.history.bucket.prefix import Prefix
 from runtime.history.errors import HistoryError
-from runtime.join import client
-from runtime.join.client import NotJoined
-from runtime.join.server import NEW_TOKEN, instructions, invitation
-from runtime.join.tokens import Token
+from runtime.history.operations import rebuild
+from runtime.history.operations.backups import WAIVER
+from runtime.history.operations.past import moment
 from runtime.machine.directories import write_atomic
-from runtime.monitoring.backups import WAIVER
-from runtime.node import command, rebuild
+from runtime.network import identity
+from runtime.network.addresses import advertised_host, parse
+from runtime.network.cluster_ca import ClusterCa
+from runtime.network.join import client
+from runtime.network.join.client import NotJoined
+from runtime.network.join.server import NEW_TOKEN, instructions, invitation
+from runtime.network.join.tokens import Token
+from runtime.network.keyring import Keyring
+from runtime.node import command
 from runtime.node.command import NotFounded
-from runtime.node.past import moment
-from runtime.node.rotation import credentials
 from runtime.node.store import FILE
 from runtime.operations import Rejected
 from runtime.settings import saved
 from runtime.settings.kinds import Address, InvalidValue, bucket_url
 from runtime.settings.load import SAVED, Settings, load
-from runtime.transport import identity
-from runtime.transport.addresses import advertised_host, parse
-from runtime.transport.keyring import Keyring
 
 PEER_PORT: Final = 4001
 PORTS: Final = {"gateway.listen": 9443, "gateway.internal_listen": 8443, "node.join_listen": 9345}

@@ -8,5 +8,5 @@ Read ``layout`` first. The other modules build on it in this order:
 - ``inner``: the tenant's database as one connection sees it, and the edits that it has made.
 - ``convert``: turns a plain SQLite file into an outer file, and back.
 
-:mod:`runtime.gateway.sql.batch` writes the requests with which rqlited applies edits.
+:mod:`runtime.sql.batch` writes the requests with which rqlited applies edits.
 """

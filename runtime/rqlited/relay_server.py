@@ -32,7 +32,7 @@ from typing import Final, NamedTuple
 
 from runtime.machine import landlock, seccomp
 from runtime.machine.ports import LOOPBACK
-from runtime.transport.admission import Pending
+from runtime.network.admission import Pending
 
 HANDSHAKE_TIMEOUT: Final = 5.0
 """Seconds from a new connection until both of its handshakes are complete."""

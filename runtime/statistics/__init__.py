@@ -1,9 +1,9 @@
 """Requests, errors and time by database and by normalized statement (decision 0081).
 
-- ``normalization``: removes the values from a statement.
-- ``tally``: the counts, which a gateway worker collects and reports to its node.
-- ``store``: what a node keeps of them, within a bound. :mod:`runtime.monitoring.top` sums up the
-  stores of all nodes.
+Read the files in the order in which a count passes through them:
 
-A worker imports the first two, so they load nothing that is slow to import.
+- ``normalization`` removes the values from a statement. A worker imports it, so it loads nothing
+  that is slow to import. The worker then reports a :mod:`runtime.channel.tally` to its node.
+- ``usage`` receives those reports in the node, and ``store`` keeps them within a bound.
+- ``top`` sums up the stores of all nodes.
 """

@@ -23,7 +23,7 @@ from typing import Final, Protocol
 
 from attrs import frozen
 
-from runtime.statistics.tally import NO_STATEMENT
+from runtime.channel.tally import NO_STATEMENT
 
 READ: Final = 4096
 """So many characters of a statement are read. No further statement of a request is read once the

@@ -16,7 +16,7 @@ from typing import Final
 
 from attrs import define, field
 
-from runtime.statistics.tally import NO_STATEMENT, DatabaseTallies, Tally
+from runtime.channel.tally import NO_STATEMENT, DatabaseTallies, Tally
 
 OF_DATABASE: Final = 100
 OF_NODE: Final = 10_000

@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from protocol import limits
-from runtime.node import rpc
+from runtime.admin import rpc
 from tests.cli.command import answer, torpor
 from tests.launcher import APP, event, single_node
 from tests.node import features

@@ -17,11 +17,11 @@ import pytest
 import trio
 from attrs import evolve
 
+from runtime.admin import rpc
 from runtime.cli.target import Target
 from runtime.cli.transfers import export
 from runtime.machine import uploads
 from runtime.machine.directories import matching
-from runtime.node import rpc
 from tests.fork_server import run_command
 from tests.gateway.odd_file import contents, the_file
 from tests.launcher import APP, cluster

@@ -14,7 +14,7 @@ import pytest
 
 from runtime.cli.importing.sources import Trust, opened
 from runtime.cli.target import Failed
-from runtime.gateway.sandbox.import_check import definitions
+from runtime.sql.sandbox.import_check import definitions
 from tests.gateway.gateway_world import Rqlited
 
 

@@ -13,9 +13,9 @@ import pytest
 import trio
 from click.testing import CliRunner
 
+from runtime.admin.control import LINE
+from runtime.admin.rpc import SOCKET, short
 from runtime.cli.torpor import main
-from runtime.node.control import LINE
-from runtime.node.rpc import SOCKET, short
 from runtime.spawned_cluster import node_rpc
 from tests.cli.command import answer, torpor
 from tests.launcher import APP, Node, cluster, event, single_node

@@ -14,7 +14,7 @@ import httpx
 import pytest
 import trio
 
-from runtime.node.rpc import Rejected, Unreachable
+from runtime.admin.rpc import Rejected, Unreachable
 from runtime.spawned import NodeDidNotStart
 from runtime.spawned_cluster import node_rpc
 from tests.cluster.actions import die

@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 import trio
 
+from runtime.network.identity import DIRECTORY, SECRET, IdentityUnusable, cluster_id, load
 from runtime.node.command import found_cluster, join_cluster
 from runtime.node.store import FILE, Store
 from runtime.spawned import sections, write_settings
 from runtime.spawned_cluster import node_rpc
-from runtime.transport.identity import DIRECTORY, SECRET, IdentityUnusable, cluster_id, load
 from tests.launcher import cluster
 
 

@@ -15,7 +15,7 @@ import pytest
 import trio
 from attrs import Factory, define
 
-from runtime.gateway.routing.write_lock import RESOLVE_S
+from runtime.sql.write_lock import RESOLVE_S
 from tests.gateway.transaction import Transaction
 from tests.harness.network import Cable, cable, switch
 from tests.launcher import Node, cluster

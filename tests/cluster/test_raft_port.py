@@ -14,11 +14,11 @@ import psutil
 import pytest
 import trio
 
+from runtime.network import identity
 from runtime.rqlited import relay_server, tls
 from runtime.rqlited.raft import TIMEOUT_NOW
 from runtime.spawned import NodeDidNotStart, children
 from runtime.spawned_cluster import node_rpc
-from runtime.transport import identity
 from tests.cluster.actions import until_written, write_on
 from tests.harness.network import Cable, cable, switch
 from tests.launcher import APP, Node, cluster, single_node

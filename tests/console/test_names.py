@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from runtime.node.rpc import Rejected
+from runtime.admin.rpc import Rejected
 from runtime.node_names import with_names
 from runtime.spawned_cluster import node_rpc
 from tests.launcher import cluster

@@ -18,25 +18,30 @@ import msgspec
 from protocol.wire import codec
 from protocol.wire.versions import Since
 from runtime.gateway.api.hrana import stream
-from runtime.gateway.sql import messages
+from runtime.network import direct, gossip, rpc
 from runtime.pages import layout
-from runtime.transport import direct, gossip, rpc
+from runtime.sql import messages
 from tests.formats import ROOT
 
 LOCAL: Final = (
+    "runtime.admin.metrics",
+    "runtime.calls",
+    "runtime.channel",
     "runtime.cli",
     "runtime.client",
     "runtime.demo",
     "runtime.gateway",
-    "runtime.metrics",
+    "runtime.migrations.sandbox",
     "runtime.operations",
+    "runtime.problems",
     "runtime.rqlited",
     "runtime.settings",
+    "runtime.sql",
 )
 """The structs of these modules stay within the processes of one node, or belong to other programs."""
 SHARED: Final = (
     "runtime.gateway.routing.messages",
-    "runtime.gateway.sql.sets",
+    "runtime.sql.sets",
 )
 """Exceptions: these travel between gateways, or are stored."""
 _STORED: Final = (messages.Outcome, stream.Saved)

@@ -17,7 +17,7 @@ from typing import Any
 import uvloop
 from attrs import define
 
-from runtime.gateway.calls import Caller
+from runtime.calls import Caller
 from runtime.gateway.edge import asgi
 from runtime.gateway.edge.connection import Connection
 from runtime.gateway.edge.listener import Listener

@@ -13,9 +13,9 @@ import psutil
 import structlog
 import trio
 
-from runtime.gateway.frames import Answer, DatabaseRequest, FromWorker, Gate, WorkerJoined
+from runtime.channel.frames import Answer, DatabaseRequest, FromWorker, Gate, WorkerJoined
+from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.node_side.workers import GatewayHost
-from runtime.gateway.worker_config import WorkerConfig
 
 
 async def main(listen: str, lease_s: str, url: str, file: str, digest: str) -> None:

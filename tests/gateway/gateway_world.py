@@ -24,15 +24,8 @@ import psutil
 import trio
 from attrs import define, evolve, field, frozen
 
-from runtime.credentials import TokenKey
-from runtime.gateway.api.handlers import Handlers
-from runtime.gateway.api.openapi import KEYED
-from runtime.gateway.api.past import Past
-from runtime.gateway.api.routes import endpoints_of, history_endpoints
-from runtime.gateway.api.tokens import TokenEndpoints
-from runtime.gateway.callers.key_ring import new_key
-from runtime.gateway.calls import public_path
-from runtime.gateway.frames import (
+from runtime.calls import public_path
+from runtime.channel.frames import (
     Answer,
     Audited,
     DatabaseRequest,
@@ -56,12 +49,19 @@ from runtime.gateway.frames import (
     Used,
     WorkerJoined,
 )
+from runtime.channel.worker_config import WorkerConfig
+from runtime.credentials import TokenKey
+from runtime.gateway.api.handlers import Handlers
+from runtime.gateway.api.openapi import KEYED
+from runtime.gateway.api.past import Past
+from runtime.gateway.api.routes import endpoints_of, history_endpoints
+from runtime.gateway.api.tokens import TokenEndpoints
+from runtime.gateway.callers.key_ring import new_key
 from runtime.gateway.node_side.bind import bound, reached_at
-from runtime.gateway.node_side.certificates import Certificate
 from runtime.gateway.node_side.public_tls import PublicTls
 from runtime.gateway.node_side.workers import GatewayHost
-from runtime.gateway.worker_config import WorkerConfig
 from runtime.machine.directories import Directories
+from runtime.network.certificates import Certificate
 from runtime.rqlited import bootstrap
 from runtime.rqlited.binary import find_binary
 from runtime.rqlited.preparation import StartSpec
@@ -218,7 +218,7 @@ class FakeEngine:
     host: GatewayHost | None = None
 
     def managed(self, frame: Operate | Audited) -> None:
-        """It has no history. tests/cluster/test_undo.py has real nodes for that."""
+        """It has no history. tests/migrations/test_undo.py has real nodes for that."""
         assert self.host is not None
         if isinstance(frame, Operate):
             self.frames.append(frame)
@@ -366,8 +366,8 @@ class World:
         """The processes that run SQL for its workers, without the fork servers."""
         found: list[psutil.Process] = []
         for worker in self.workers():
-            for server in children(worker.pid, "runtime.gateway.session.process"):
-                found += children(server.pid, "runtime.gateway.session.process")
+            for server in children(worker.pid, "runtime.sql.session.process"):
+                found += children(server.pid, "runtime.sql.session.process")
         return found
 
     def workers(self) -> list[psutil.Process]:

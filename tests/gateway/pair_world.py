@@ -10,11 +10,11 @@ from pathlib import Path
 
 from attrs import frozen
 
-from runtime.gateway.calls import Call, Caller
-from runtime.gateway.frames import Hop, Trusted
-from runtime.gateway.node_side.certificates import Certificate, provide
+from runtime.calls import Call, Caller
+from runtime.channel.frames import Hop, Trusted
 from runtime.gateway.routing import link, messages
-from runtime.gateway.sql.messages import Request, Statement
+from runtime.network.certificates import Certificate, provide
+from runtime.sql.messages import Request, Statement
 from tests.gateway.gateway_world import World, gateway
 from tests.ports import free_port
 

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import attrs
 
-from runtime.gateway.file_stat import FileStat
-from runtime.gateway.frames import SealedReplica
+from runtime.channel.frames import SealedReplica
 from runtime.machine import clock as since_boot
+from runtime.machine.file_stat import FileStat
 from tests.gateway.gateway_world import Problem
 from tests.page_file.replica import stored
 

@@ -15,15 +15,15 @@ import pytest
 import trio
 import uvloop
 
+from runtime.channel.frames import Gate
+from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.callers.key_ring import new_key
 from runtime.gateway.edge.connection import Connection
 from runtime.gateway.edge.listener import Listener
-from runtime.gateway.frames import Gate
 from runtime.gateway.log import Log
 from runtime.gateway.main import Components
 from runtime.gateway.routing.schema_gate import KnownSets
-from runtime.gateway.routing.storage import Storage
-from runtime.gateway.worker_config import WorkerConfig
+from runtime.sql.storage import Storage
 from tests.gateway.edge_world import answer
 from tests.gateway.gateway_world import databases, rqliteds
 

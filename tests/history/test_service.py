@@ -33,8 +33,6 @@ from protocol.wire.records import (
     Record,
     initial_record,
 )
-from runtime.gateway.sql import batch
-from runtime.gateway.sql.messages import Position as WriterPosition
 from runtime.history import segment as segments
 from runtime.history.directory import History
 from runtime.history.errors import Expired, Gap, NotYet, Unavailable
@@ -42,9 +40,11 @@ from runtime.history.segment import Segment, Write
 from runtime.history.service import Histories
 from runtime.machine.directories import Directories
 from runtime.machine.reserve import DiskReserve
+from runtime.network import bounds
+from runtime.network.rpc import Handler, PeerUnreachable
 from runtime.pages import outer
-from runtime.transport import bounds
-from runtime.transport.rpc import Handler, PeerUnreachable
+from runtime.sql import batch
+from runtime.sql.messages import Position as WriterPosition
 from tests.page_file.replica import replica_with_sandbox, request, rows_of, stored
 
 ID, FORK = "s1-1-aa", "s1-2-bb"

@@ -16,14 +16,14 @@ from typing import Any
 import apsw
 import msgspec
 
-from runtime.gateway.sandbox import import_build
-from runtime.gateway.session import folders
-from runtime.gateway.session.rehearsal import Rehearsal
-from runtime.gateway.sql.messages import Outcome, Request, Statement
-from runtime.gateway.sql.plans import Finding, Plan, Task
 from runtime.migrations import changes
+from runtime.migrations.sandbox import folders
+from runtime.migrations.sandbox.rehearsal import Rehearsal
 from runtime.pages import convert, outer
 from runtime.pages.layout import AppliedMigration
+from runtime.sql.messages import Outcome, Request, Statement
+from runtime.sql.plans import Finding, Plan, Task
+from runtime.sql.sandbox import import_build
 from tests.page_file.replica import LIMITS, Replica, replica_with_sandbox
 from torpor.managed import migration_files
 

@@ -8,10 +8,10 @@ from itertools import product
 
 import pytest
 
-from runtime.gateway.sql.plans import Migration
-from runtime.gateway.sql.sets import MigrationSet
 from runtime.migrations import changes
 from runtime.operations import Fault, Rejected
+from runtime.sql.plans import Migration
+from runtime.sql.sets import MigrationSet
 
 ALL = tuple(Migration(f"m{number}", str(number), ()) for number in range(1, 5))
 

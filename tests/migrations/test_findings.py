@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from runtime.gateway.sql.messages import Request
 from runtime.pages.inner import cost
+from runtime.sql.messages import Request
 from tests.migrations.sandbox import (
     DATABASE,
     FOLDERS,

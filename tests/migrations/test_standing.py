@@ -11,13 +11,13 @@ import pytest
 import trio
 
 from protocol.ids import DatabaseName
-from runtime.gateway.session.folders import FolderError, parse
-from runtime.gateway.session.rehearsal import Rehearsal
-from runtime.gateway.sql.plans import Finding, Plan, Squash, Task
-from runtime.gateway.sql.sets import MigrationSet
 from runtime.migrations import changes
-from runtime.node.migrations import Migrations
+from runtime.migrations.commands import Migrations
+from runtime.migrations.sandbox.folders import FolderError, parse
+from runtime.migrations.sandbox.rehearsal import Rehearsal
 from runtime.operations import Rejected
+from runtime.sql.plans import Finding, Plan, Squash, Task
+from runtime.sql.sets import MigrationSet
 from tests.migrations.sandbox import (
     delete_record,
     plan_of,

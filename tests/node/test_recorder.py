@@ -22,10 +22,10 @@ from protocol.inputs import Boot, DatabaseRequest, Input, Probed, Tick
 from protocol.limits import SECOND
 from protocol.node import Config, Node
 from protocol.wire import codec
+from runtime.network import identity
 from runtime.node.driver import Driver, EngineFailed
 from runtime.node.recorder import LAST_FLUSH, PAUSE, Recorder
 from runtime.node.store import Store
-from runtime.transport import identity
 from tests.launcher import action, event, single_node
 from tests.protocol.rules.nodes.bench import replica_rows
 from tests.sim.command import command, in_new_process

@@ -21,13 +21,13 @@ from protocol.cluster import upgrade
 from protocol.effects import Write
 from protocol.wire import codec
 from protocol.wire.versions import NEWEST, ClusterVersion, Versions
-from runtime.gateway.node_side import certificates
+from runtime.network import certificates
+from runtime.network.identity import DIRECTORY, KEY, SECRET
 from runtime.node import version_file
 from runtime.node.command import main
 from runtime.node.store import FILE, Store
 from runtime.rqlited.binary import VARIABLE
 from runtime.spawned import sections, spawned, write_settings
-from runtime.transport.identity import DIRECTORY, KEY, SECRET
 from tests import formats
 from tests.formats import directory
 from tests.launcher import single_node

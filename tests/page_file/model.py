@@ -17,10 +17,10 @@ from unittest import mock
 import apsw
 from msgspec.structs import replace
 
-from runtime.gateway.session import connection, runner
-from runtime.gateway.sql import batch
-from runtime.gateway.sql.messages import Position, Reply, Run
 from runtime.pages import layout, outer, vfs
+from runtime.sql import batch
+from runtime.sql.messages import Position, Reply, Run
+from runtime.sql.session import connection, runner
 from tests.page_file.replica import LIMITS, Replica, Sandbox, request, rows_of
 
 STEPS = 40

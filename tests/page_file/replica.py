@@ -11,13 +11,13 @@ from typing import Any
 import apsw
 import msgspec
 
-from runtime.gateway.sandbox.export import export
-from runtime.gateway.session.connection import Connection
-from runtime.gateway.session.runner import Runner
-from runtime.gateway.sql import batch, lexer
-from runtime.gateway.sql.messages import Form, Position, Reply, Request, Run, Statement, encode
-from runtime.gateway.sql_limits import Limits
+from runtime.channel.sql_limits import Limits
 from runtime.pages import layout, outer
+from runtime.sql import batch, lexer
+from runtime.sql.messages import Form, Position, Reply, Request, Run, Statement, encode
+from runtime.sql.sandbox.export import export
+from runtime.sql.session.connection import Connection
+from runtime.sql.session.runner import Runner
 
 LIMITS = Limits(
     rows=100_000,

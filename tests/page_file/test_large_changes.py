@@ -14,13 +14,13 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from runtime.gateway.problems import ApiError
-from runtime.gateway.routing.stages import Stages
-from runtime.gateway.routing.storage import Storage
-from runtime.gateway.sql import batch
-from runtime.gateway.sql.messages import ChangeSet, Position, Run, encode
 from runtime.pages import convert, outer
 from runtime.pages.layout import PAGE, STORED, USABLE
+from runtime.problems import ApiError
+from runtime.sql import batch
+from runtime.sql.messages import ChangeSet, Position, Run, encode
+from runtime.sql.stages import Stages
+from runtime.sql.storage import Storage
 from tests.page_file.model import series
 from tests.page_file.replica import LIMITS, replica_with_sandbox, request, rows_of
 
@@ -30,10 +30,10 @@ WITHIN_MEMORY = """
 import resource, sys
 from pathlib import Path
 from msgspec.structs import replace
-from runtime.gateway.sandbox.limits import _address_space
-from runtime.gateway.session.connection import Connection
-from runtime.gateway.session.runner import Runner
-from runtime.gateway.sql.messages import Position, Run
+from runtime.sql.sandbox.limits import _address_space
+from runtime.sql.session.connection import Connection
+from runtime.sql.session.runner import Runner
+from runtime.sql.messages import Position, Run
 from tests.page_file.replica import LIMITS, request
 
 limits = replace(LIMITS, scratch=sys.argv[1])

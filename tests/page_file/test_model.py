@@ -15,9 +15,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from runtime.gateway.session import connection
-from runtime.gateway.sql import batch
 from runtime.pages import inner, layout, outer, snapshot, vfs
+from runtime.sql import batch
+from runtime.sql.session import connection
 from tests.page_file.model import play
 
 pytestmark = pytest.mark.slow

@@ -22,9 +22,9 @@ EXAMPLES: Final = [
 ]
 """The pages about the programs in ``specs/examples``."""
 BUCKET_PAGE: Final = "specs/guide/cluster-backup.md"
-"""Its commands need a bucket, and a cluster to lose: ``tests/bucket/test_real_nodes.py``."""
+"""Its commands need a bucket, and a cluster to lose: ``tests/history/bucket/test_real_nodes.py``."""
 EXTRACT_PAGE: Final = "specs/guide/extract.md"
-"""Its commands need a node that has stopped, and a bucket: ``tests/bucket/test_extract.py``."""
+"""Its commands need a node that has stopped, and a bucket: ``tests/history/bucket/test_extract.py``."""
 MACHINES_PAGE: Final = "specs/guide/three-machines.md"
 """Its commands need four machines: ``tests/wheels/hosts.py``."""
 

@@ -30,11 +30,18 @@ from runtime.gateway.api.hrana import http, messages, stream
 from runtime.gateway.api.hrana import socket as hrana_socket
 from runtime.gateway.callers import authentication
 from runtime.gateway.callers.tokens import Tokens, UnknownSecret
-from runtime.gateway.node_side.cluster_ca import ClusterCa, ca_key
-from runtime.gateway.problems import ApiError
-from runtime.gateway.routing import sessions, write_lock
-from runtime.gateway.sql import batch
-from runtime.gateway.sql.messages import (
+from runtime.gateway.routing import sessions
+from runtime.history import commands, segment
+from runtime.history.bucket import encryption, prefix
+from runtime.history.bucket.catalog import Catalog
+from runtime.history.bucket.objects import Stored
+from runtime.history.errors import Damaged
+from runtime.network.cluster_ca import ClusterCa, ca_key
+from runtime.network.join.server import JoinServer
+from runtime.pages.layout import PAGE, AppliedMigration
+from runtime.problems import ApiError
+from runtime.sql import batch, write_lock
+from runtime.sql.messages import (
     ChangeSet,
     Failure,
     Outcome,
@@ -46,13 +53,6 @@ from runtime.gateway.sql.messages import (
     decode,
     encode,
 )
-from runtime.history import commands, segment
-from runtime.history.bucket import encryption, prefix
-from runtime.history.bucket.catalog import Catalog
-from runtime.history.bucket.objects import Stored
-from runtime.history.errors import Damaged
-from runtime.join.server import JoinServer
-from runtime.pages.layout import PAGE, AppliedMigration
 from runtime.statistics.normalization import normalized
 from tests.formats import samples
 from tests.parsers.cost import Parser

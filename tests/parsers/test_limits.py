@@ -16,10 +16,10 @@ import zstandard
 from runtime.compression import decompress
 from runtime.gateway.api import bodies
 from runtime.gateway.callers import scheduler
-from runtime.gateway.problems import ApiError
-from runtime.gateway.sql import batch
-from runtime.gateway.sql.messages import STAGE_BYTES, Position, encode
 from runtime.pages.layout import PAGE
+from runtime.problems import ApiError
+from runtime.sql import batch
+from runtime.sql.messages import STAGE_BYTES, Position, encode
 from tests.parsers.worker import Worker
 
 COMPRESS = {"zlib": zlib.compress, "gzip": gzip.compress, "zstd": zstandard.compress}

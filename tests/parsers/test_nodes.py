@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from runtime.gateway.sql.messages import Failure, decode, encode
+from runtime.sql.messages import Failure, decode, encode
 from tests.launcher import Node
 from tests.sql.database import Database
 from tests.sql.hrana import Failed, Stream, answers_of, stmt

@@ -14,6 +14,8 @@ from itertools import takewhile
 from typing import Any
 from urllib.parse import parse_qsl
 
+from runtime.calls import Call, Caller
+from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.api import sessions
 from runtime.gateway.api.endpoint import Bounds, Endpoint
 from runtime.gateway.api.handlers import Handlers
@@ -21,11 +23,9 @@ from runtime.gateway.api.hrana import baton, http
 from runtime.gateway.api.hrana.runs import Runs
 from runtime.gateway.api.rqlite_interface import RqliteInterface
 from runtime.gateway.callers.scheduler import Scheduler
-from runtime.gateway.calls import Call, Caller
 from runtime.gateway.edge.exchange import Exchange
-from runtime.gateway.sql import lexer
-from runtime.gateway.sql.messages import Failure, Outcome, Request, Result, State, encode
-from runtime.gateway.worker_config import WorkerConfig
+from runtime.sql import lexer
+from runtime.sql.messages import Failure, Outcome, Request, Result, State, encode
 
 CONFIG = WorkerConfig({}, body_bytes=32 << 20, sql_bytes=1 << 20)
 """With the default settings of a node."""

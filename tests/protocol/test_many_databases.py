@@ -20,7 +20,7 @@ from protocol.state.catalog import Catalog, SortedSet
 from protocol.wire import codec, rows
 from protocol.wire import messages as ms
 from protocol.wire.records import Attempt, Record
-from runtime.monitoring import health
+from runtime.admin import health
 from tests.protocol.rules.nodes.bench import JOINING, Bench, record, replica_rows
 from tests.protocol.several import Several
 

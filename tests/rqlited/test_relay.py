@@ -19,11 +19,11 @@ import trio.testing
 from attrs import Factory, define
 
 from runtime.machine.ports import LOOPBACK
+from runtime.network.bounds import PENDING
 from runtime.rqlited import relay_server, tls
 from runtime.rqlited.relay import Relay
 from runtime.rqlited.relay_server import Route
 from runtime.spawned import children
-from runtime.transport.bounds import PENDING
 from tests.ports import free_port, port_block
 from tests.rqlited.attacker import client
 

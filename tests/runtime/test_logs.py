@@ -138,7 +138,7 @@ def test_R60_importing_libp2p_does_not_override_the_logging_settings(
         "runtime.settings.sections import LoggingSettings; "
         f"logs.configure(LoggingSettings(format='json', level={level!r}, "
         f"file=Path({str(file)!r}))); "
-        "import runtime.transport.host; "
+        "import runtime.network.host; "
         "logging.getLogger('libp2p.transport.tcp').error('Failed to open TCP stream')"
     )
     done = subprocess.run(

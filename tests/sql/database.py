@@ -16,12 +16,12 @@ from typing import Any, TypeVar
 import apsw
 import httpx
 
-from runtime.gateway.sql.functions import add_functions
-from runtime.gateway.sql.lexer import quoted
 from runtime.pages import convert, outer
 from runtime.pages.layout import State
 from runtime.pages.snapshot import FilesReplaced, SnapshotLost
 from runtime.spawned_cluster import node_rpc
+from runtime.sql.functions import add_functions
+from runtime.sql.lexer import quoted
 from tests.launcher import Node, blocking, event
 from tests.waits import until_all, until_asleep
 

@@ -1,4 +1,4 @@
-"""Each rule of the fence (:mod:`runtime.gateway.sql.batch`), on replicas without a cluster.
+"""Each rule of the fence (:mod:`runtime.sql.batch`), on replicas without a cluster.
 
 Each test runs with its rule, and again with the rule cut out of the batches' SQL, where it shows the
 damage that the rule prevents."""
@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from runtime.gateway.sql import batch
-from runtime.gateway.sql.batch import Sql
+from runtime.sql import batch
+from runtime.sql.batch import Sql
 from tests.page_file.replica import Replica, Sandbox, replica_with_sandbox, request, rows_of
 from tests.sql.scripts import COUNTER, INCREMENT, INCREMENT_TWIN
 

@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 from wsproto import events
 
-from runtime.gateway.routing.sandboxes import SESSIONS
+from runtime.sql.sandboxes import SESSIONS
 from tests.cli.command import answer
 from tests.cluster.actions import die
 from tests.launcher import APP, Node, blocking, blocking_cluster

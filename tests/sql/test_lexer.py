@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from runtime.gateway.sql import lexer
+from runtime.sql import lexer
 from tests.sql.database import plain
 
 STATEMENTS = [

@@ -6,11 +6,11 @@ import re
 
 import pytest
 
-from runtime.gateway.sql import batch
-from runtime.gateway.sql.messages import ChangeSet, Position, encode
 from runtime.history import commands
 from runtime.pages.layout import PAGE
 from runtime.rqlited.boltdb import between
+from runtime.sql import batch
+from runtime.sql.messages import ChangeSet, Position, encode
 from tests.sql.database import Database, Session
 from tests.sql.hrana import Stream
 from tests.waits import until

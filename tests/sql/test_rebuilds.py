@@ -9,8 +9,8 @@ from typing import Any
 import libsql
 import pytest
 
-from runtime.gateway.sql import lexer
-from runtime.gateway.sql.messages import Reply, Request, Statement
+from runtime.sql import lexer
+from runtime.sql.messages import Reply, Request, Statement
 from tests.page_file.replica import replica_with_sandbox
 from tests.sql import hrana
 from tests.sql.database import Database, Problem, Session

@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 
 from runtime.gateway.api.hrana import baton
-from runtime.gateway.sql import lexer
 from runtime.pages import convert
 from runtime.pages.layout import AppliedMigration
 from runtime.spawned_cluster import node_rpc
+from runtime.sql import lexer
 from tests.launcher import blocking
 from tests.sql import hrana
 from tests.sql.database import Database, Problem, Session, Step, plain

@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from runtime.gateway.sql import lexer
-from runtime.gateway.sql.messages import Statement
+from runtime.sql import lexer
+from runtime.sql.messages import Statement
 from runtime.statistics.normalization import TEXT_BYTES, Normalized, normalized
 
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import time
 from collections import Counter
 
-from runtime.gateway.frames import Served
+from runtime.channel.frames import Served
+from runtime.channel.tally import NO_STATEMENT, DatabaseTallies, Tally
 from runtime.histogram import Histogram
-from runtime.monitoring.usage import Usage
 from runtime.statistics.store import OF_DATABASE, OF_NODE, Store
-from runtime.statistics.tally import NO_STATEMENT, DatabaseTallies, Tally
+from runtime.statistics.usage import Usage
 from tests.protocol.solo import Solo
 
 

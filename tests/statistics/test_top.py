@@ -7,9 +7,9 @@ from contextlib import closing
 
 import pytest
 
-from runtime.monitoring.top import CANDIDATES
 from runtime.spawned_cluster import node_rpc
 from runtime.statistics.store import OF_DATABASE
+from runtime.statistics.top import CANDIDATES
 from tests import waits
 from tests.cli.command import torpor
 from tests.cluster.actions import die

@@ -25,12 +25,12 @@ import pytest
 import yaml
 from attrs import define
 
-from runtime.join import client as joining
-from runtime.join.client import NotJoined
-from runtime.join.tokens import Token
-from runtime.node import rpc
+from runtime.admin import rpc
+from runtime.network import identity
+from runtime.network.join import client as joining
+from runtime.network.join.client import NotJoined
+from runtime.network.join.tokens import Token
 from runtime.rqlited.binary import VARIABLE
-from runtime.transport import identity
 from tests.examples.project import GO, TOOLS
 from tests.harness.network import Cable, cable, switch
 from tests.pages.blocks import MACHINES_PAGE, ROOT, blocks

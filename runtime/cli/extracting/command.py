@@ -18,8 +18,6 @@ import click
 
 from runtime.cli.extracting import sources
 from runtime.cli.extracting.sources import Built, Failed, Source
-from runtime.gateway.problems import ApiError
-from runtime.gateway.sandbox.files import exported
 from runtime.history.bucket import backup
 from runtime.history.bucket.encryption import Secret
 from runtime.history.errors import HistoryError
@@ -27,7 +25,9 @@ from runtime.machine.directories import sync_directory
 from runtime.node.version_file import WrongRelease
 from runtime.operations import Rejected
 from runtime.pages.outer import Damaged
+from runtime.problems import ApiError
 from runtime.settings.kinds import InvalidValue, bucket_url
+from runtime.sql.sandbox.files import exported
 
 _ERRORS: Final = (Failed, HistoryError, apsw.Error, OSError)
 _SCRATCH: Final = ".extracting-"
@@ -89,7 +89,7 @@ def _moment(at: str | None) -> int | None:
     if at is None:
         return None
     # This module is imported only here, because it takes long to load.
-    from runtime.node.past import moment
+    from runtime.history.operations.past import moment
 
     try:
         return moment(at, time.time_ns())

@@ -13,8 +13,8 @@ from runtime.cli.importing.sources import Source, Trust, count, opened
 from runtime.cli.progress import progress
 from runtime.cli.target import Failed, Target, failed, options, target
 from runtime.cli.transfers import LONGEST_S
-from runtime.gateway.sandbox.import_build import build
-from runtime.gateway.sandbox.import_check import definitions
+from runtime.sql.sandbox.import_build import build
+from runtime.sql.sandbox.import_check import definitions
 from torpor import TorporError
 
 _THERE: Final = "SELECT type, name FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*'"

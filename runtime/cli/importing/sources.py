@@ -21,15 +21,15 @@ import apsw
 from attrs import frozen
 
 from runtime.cli.target import Failed
-from runtime.gateway.problems import ApiError
-from runtime.gateway.sandbox.export import export
-from runtime.gateway.sandbox.import_check import check_whole
-from runtime.gateway.sandbox.sqlite_file import HEADER, MAGIC, Database, connected, immutable
-from runtime.gateway.sql.lexer import quoted
 from runtime.pages import outer
 from runtime.pages.layout import is_outer_file
+from runtime.problems import ApiError
 from runtime.rqlited.binary import RqlitedMissing, find_binary
 from runtime.rqlited.salvage import RAFT_LOG, SalvageFailed, replay, stopped
+from runtime.sql.lexer import quoted
+from runtime.sql.sandbox.export import export
+from runtime.sql.sandbox.import_check import check_whole
+from runtime.sql.sandbox.sqlite_file import HEADER, MAGIC, Database, connected, immutable
 
 _RQLITES: Final = "db.sqlite"
 _LOGS: Final = ("-wal", "-journal")

@@ -22,6 +22,9 @@ from starlette.exceptions import HTTPException
 from starlette.routing import Route, Router
 
 from runtime import operations
+from runtime.calls import NO_APP, Call, Caller, checked, public_path
+from runtime.channel.frames import Audited, Submit, Submitted
+from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.api import bodies, console, platform, rqlite_interface
 from runtime.gateway.api.endpoint import Bounds, Endpoint, Identify, SendError, error_headers
 from runtime.gateway.api.handlers import Handlers
@@ -37,18 +40,15 @@ from runtime.gateway.api.tokens import TokenEndpoints
 from runtime.gateway.callers.authentication import Callers, check_application
 from runtime.gateway.callers.rate_limits import RateLimits
 from runtime.gateway.callers.scheduler import ANONYMOUS
-from runtime.gateway.calls import NO_APP, Call, Caller, checked, public_path
 from runtime.gateway.edge import asgi
 from runtime.gateway.edge.exchange import ClientRequest, Exchange, Handler, new_request_id
-from runtime.gateway.frames import Audited, Submit, Submitted
 from runtime.gateway.log import Log
-from runtime.gateway.problems import PROBLEM, ApiError
 from runtime.gateway.routing import schema_gate
-from runtime.gateway.routing.gates import Gates
 from runtime.gateway.routing.messages import Export, Migrate, Work
-from runtime.gateway.routing.sandboxes import Slots
-from runtime.gateway.sql.messages import Request
-from runtime.gateway.worker_config import WorkerConfig
+from runtime.problems import PROBLEM, ApiError
+from runtime.sql.gates import Gates
+from runtime.sql.messages import Request
+from runtime.sql.sandboxes import Slots
 
 _ANONYMOUS_CALLER: Final = Caller(ANONYMOUS)
 _SESSION: Final = public_path("session")

@@ -15,8 +15,8 @@ from typing import Annotated, Any, Final, Literal, TypeVar
 import msgspec
 from msgspec import Meta, Struct
 
-from runtime.gateway.problems import ApiError
-from runtime.gateway.sql.messages import Failure, State
+from runtime.problems import ApiError
+from runtime.sql.messages import Failure, State
 
 Integer = Annotated[int, Meta(ge=-(2**63), le=2**63 - 1)]
 
@@ -48,7 +48,7 @@ Name = Annotated[
         }
     ),
 ]
-"""This only describes a name. :mod:`runtime.gateway.calls` checks it."""
+"""This only describes a name. :mod:`runtime.calls` checks it."""
 Reading = Annotated[str, Meta(extra_json_schema={"minLength": 1, "examples": ["SELECT 1 AS x"]})]
 Writing = Annotated[
     str, Meta(extra_json_schema={"minLength": 1, "examples": ["CREATE TABLE IF NOT EXISTS t (x)"]})

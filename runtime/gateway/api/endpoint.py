@@ -18,10 +18,10 @@ from attrs import frozen
 from msgspec.structs import replace
 from starlette.datastructures import QueryParams
 
+from runtime.calls import IDEMPOTENCY_KEY, ByName, Call, Caller
 from runtime.gateway.callers.scheduler import Slots
-from runtime.gateway.calls import IDEMPOTENCY_KEY, ByName, Call, Caller
 from runtime.gateway.edge.exchange import ClientRequest, Exchange, Headers
-from runtime.gateway.problems import RETRY_AFTER, ApiError
+from runtime.problems import RETRY_AFTER, ApiError
 
 R = TypeVar("R", bound=ClientRequest)
 Identify = Callable[[R], Awaitable[tuple[Caller, Callable[[R], Awaitable[None]]]]]

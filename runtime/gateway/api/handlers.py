@@ -16,20 +16,20 @@ from attrs import frozen
 from msgspec.structs import replace
 
 from runtime import durations
+from runtime.calls import Call, checked
+from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.api import bodies, statements
 from runtime.gateway.api.past import Past
 from runtime.gateway.api.transfers import Exports
 from runtime.gateway.callers.scheduler import Scheduler
 from runtime.gateway.callers.tokens import DROPPED, unauthorized
-from runtime.gateway.calls import Call, checked
-from runtime.gateway.problems import ApiError
 from runtime.gateway.routing.executor import Executor
 from runtime.gateway.routing.messages import PositionRequest, SetForeignKeys
 from runtime.gateway.routing.queues import Queues
-from runtime.gateway.routing.storage import Storage
-from runtime.gateway.sql import lexer
-from runtime.gateway.sql.messages import Form, Outcome, Request, Statement, writes
-from runtime.gateway.worker_config import WorkerConfig
+from runtime.problems import ApiError
+from runtime.sql import lexer
+from runtime.sql.messages import Form, Outcome, Request, Statement, writes
+from runtime.sql.storage import Storage
 
 _TABLES: Final = """
     SELECT m.name, m.sql, (SELECT json_group_array(name) FROM pragma_table_info(m.name))

@@ -25,13 +25,13 @@ import orjson
 from attrs import evolve, frozen
 
 from runtime import operations
+from runtime.calls import Call, Caller, checked
 from runtime.gateway.api import bodies
 from runtime.gateway.api.handlers import Handlers
-from runtime.gateway.calls import Call, Caller, checked
-from runtime.gateway.problems import ApiError
-from runtime.gateway.sandbox import files
-from runtime.gateway.sql.messages import BEHIND
 from runtime.machine import uploads
+from runtime.problems import ApiError
+from runtime.sql.messages import BEHIND
+from runtime.sql.sandbox import files
 
 _TRIES: Final = 3
 """A log also grows without a write, for example by an election."""

@@ -14,13 +14,13 @@ from typing import Final
 import msgspec
 
 from runtime import operations
+from runtime.calls import Call
 from runtime.gateway.api import bodies
 from runtime.gateway.api.endpoint import Bounds, Endpoint
 from runtime.gateway.api.routes import DATABASE
-from runtime.gateway.calls import Call
-from runtime.gateway.problems import ApiError
 from runtime.gateway.routing.queues import Queues
 from runtime.operations import OPERATIONS, Operation
+from runtime.problems import ApiError
 
 BODY_BYTES: Final = 16 << 10
 LONGEST_REST_S: Final = 0.25

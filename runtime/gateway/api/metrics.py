@@ -11,15 +11,15 @@ from collections import Counter, defaultdict
 from collections.abc import Callable
 from typing import Final
 
-from runtime.gateway.calls import Call
-from runtime.gateway.frames import Served
+from runtime.calls import Call
+from runtime.channel.frames import Served
+from runtime.channel.tally import NO_STATEMENT, DatabaseTallies, Tally
+from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.log import Log
-from runtime.gateway.sql.messages import Statement
-from runtime.gateway.worker_config import WorkerConfig
 from runtime.histogram import Histogram
 from runtime.rates import Rates
+from runtime.sql.messages import Statement
 from runtime.statistics.normalization import UNKNOWN, normalized
-from runtime.statistics.tally import NO_STATEMENT, DatabaseTallies, Tally
 
 STATEMENTS_OF_DATABASE: Final = 64
 """In one report. The requests with further statements count only towards their database."""

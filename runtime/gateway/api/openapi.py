@@ -13,12 +13,12 @@ from typing import Any, Final
 
 import orjson
 
+from runtime.calls import Call, public_path
 from runtime.gateway.api.bodies import Export, Import, Listing, Problem, Resolve, Search
 from runtime.gateway.api.endpoint import Bounds, Endpoint, File, Page
 from runtime.gateway.api.examples import EXAMPLES
-from runtime.gateway.calls import Call, public_path
-from runtime.gateway.problems import PREFIX, status_and_title
 from runtime.operations import OPERATIONS
+from runtime.problems import PREFIX, status_and_title
 
 _REF: Final = "#/components/schemas/{name}"
 _SQLITE: Final = "application/vnd.sqlite3"

@@ -1,7 +1,8 @@
 """Endpoints for a database's history: its log, bookmarks, forks, restores and reads with ``at``.
 
-The gateway authorizes a request, and its own node does the work (:mod:`runtime.node.past`). So no
-request is forwarded, and none needs a database that is awake.
+The gateway authorizes a request, and its own node does the work
+(:mod:`runtime.history.operations.past`). So no request is forwarded, and none needs a database that
+is awake.
 
 All that shows the past needs the scope ``admin``, because it shows deleted rows. A fork of the
 present needs what a read of its source and the creation of its name need.
@@ -19,15 +20,15 @@ import orjson
 from attrs import define, field
 
 from runtime import durations
+from runtime.calls import Call, checked
 from runtime.gateway.api import bodies
 from runtime.gateway.callers.scheduler import Slots
-from runtime.gateway.calls import Call, checked
-from runtime.gateway.problems import ApiError
 from runtime.gateway.routing.queues import Queues
-from runtime.gateway.routing.sandboxes import Source
-from runtime.gateway.routing.storage import Storage
-from runtime.gateway.sandbox import files
 from runtime.operations import NOW, OPERATIONS
+from runtime.problems import ApiError
+from runtime.sql.sandbox import files
+from runtime.sql.sandboxes import Source
+from runtime.sql.storage import Storage
 
 KEPT_S: Final = 10.0
 """How long a worker keeps the file of a query with ``at``, for further queries of that position."""

@@ -20,17 +20,17 @@ from starlette.routing import Route, Router
 from starlette.types import Receive, Scope, Send
 
 from runtime import durations
+from runtime.calls import JSON, Call, Caller, checked
+from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.api import bodies
 from runtime.gateway.api.endpoint import Endpoint, Run, begin_call, error_headers, query_as_json
 from runtime.gateway.api.imports import NODE_ITSELF
 from runtime.gateway.callers.authentication import Callers, presented
-from runtime.gateway.calls import JSON, Call, Caller, checked
 from runtime.gateway.edge import asgi
 from runtime.gateway.edge.exchange import Exchange, Handler
-from runtime.gateway.problems import ApiError
 from runtime.gateway.routing.queues import Queues
-from runtime.gateway.worker_config import WorkerConfig
 from runtime.operations import NOW, OPERATIONS
+from runtime.problems import ApiError
 
 PREFIX: Final = "/v1/organizations/"
 GROUP: Final = "default"

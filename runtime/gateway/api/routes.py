@@ -13,7 +13,7 @@ from runtime.gateway.api.endpoint import Bounds, Endpoint, File, Run
 from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.api.imports import Imports
 from runtime.gateway.callers.scheduler import Slots
-from runtime.gateway.problems import NODE
+from runtime.problems import NODE
 
 DATABASE: Final = (
     "bad-request",

@@ -24,15 +24,15 @@ from typing import Any, Final, cast
 import orjson
 from starlette.datastructures import QueryParams
 
+from runtime.calls import ByName, Call, Caller, checked
 from runtime.gateway.api import bodies, statements
 from runtime.gateway.api.endpoint import begin_call, error_headers
 from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.callers.authentication import Callers, check_application
-from runtime.gateway.calls import ByName, Call, Caller, checked
 from runtime.gateway.edge.exchange import Exchange, Handler
-from runtime.gateway.problems import ApiError, shortened
-from runtime.gateway.sql import lexer
-from runtime.gateway.sql.messages import Consistency, Form, Outcome, Request, Statement, writes
+from runtime.problems import ApiError, shortened
+from runtime.sql import lexer
+from runtime.sql.messages import Consistency, Form, Outcome, Request, Statement, writes
 
 _JSON: Final = "application/json; charset=utf-8"
 _TEXT: Final = "text/plain; charset=utf-8"

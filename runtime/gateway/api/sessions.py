@@ -12,13 +12,13 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from runtime.calls import Call, checked
 from runtime.gateway.api import bodies, statements
 from runtime.gateway.api.handlers import Handlers
-from runtime.gateway.calls import Call, checked
-from runtime.gateway.problems import ApiError
 from runtime.gateway.routing.sessions import GONE
-from runtime.gateway.sql import lexer
-from runtime.gateway.sql.messages import Outcome, Request, State, Statement, Step, writes
+from runtime.problems import ApiError
+from runtime.sql import lexer
+from runtime.sql.messages import Outcome, Request, State, Statement, Step, writes
 
 _HOLDING: Final = lexer.CONTROL | {"create temp"}
 """After one of these, a session may hold something."""

@@ -10,13 +10,13 @@ from typing import Any, Final
 
 import msgspec
 
+from runtime.calls import Call
+from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.api import bodies
 from runtime.gateway.callers.scheduler import Scheduler
-from runtime.gateway.calls import Call
-from runtime.gateway.problems import ApiError
-from runtime.gateway.sql import lexer
-from runtime.gateway.sql.messages import Failure, Form, Outcome, Request, Result, Statement
-from runtime.gateway.worker_config import WorkerConfig
+from runtime.problems import ApiError
+from runtime.sql import lexer
+from runtime.sql.messages import Failure, Form, Outcome, Request, Result, Statement
 
 BEGIN: Final = Statement("BEGIN", "begin")
 COMMIT: Final = Statement("COMMIT", "commit")

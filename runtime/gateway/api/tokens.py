@@ -14,15 +14,15 @@ import orjson
 from attrs import frozen
 
 from runtime import durations
+from runtime.calls import Call, checked
+from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.api import bodies
 from runtime.gateway.api.endpoint import Bounds, Endpoint
 from runtime.gateway.api.routes import DIRECTORY
 from runtime.gateway.callers.authentication import Callers
 from runtime.gateway.callers.tokens import BY_TOKEN
-from runtime.gateway.calls import Call, checked
-from runtime.gateway.problems import ApiError
 from runtime.gateway.routing.queues import Queues
-from runtime.gateway.worker_config import WorkerConfig
+from runtime.problems import ApiError
 
 LONGEST_S: Final = 100 * 365 * 86400.0
 

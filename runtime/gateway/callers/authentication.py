@@ -22,6 +22,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from protocol.ids import DatabaseName, InvalidName
+from runtime.calls import APPLICATION, NO_APP, ByName, Caller
+from runtime.channel.frames import Described, Key, Keys
+from runtime.channel.worker_config import WorkerConfig
 from runtime.credentials import TokenKey
 from runtime.gateway.callers.key_ring import KeyRing, digest_of, id_of
 from runtime.gateway.callers.tokens import (
@@ -32,12 +35,9 @@ from runtime.gateway.callers.tokens import (
     is_token,
     unauthorized,
 )
-from runtime.gateway.calls import APPLICATION, NO_APP, ByName, Caller
-from runtime.gateway.frames import Described, Key, Keys
-from runtime.gateway.problems import ApiError
-from runtime.gateway.sql.sets import SYSTEM_APP
-from runtime.gateway.worker_config import WorkerConfig
 from runtime.operations import LOCAL
+from runtime.problems import ApiError
+from runtime.sql.sets import SYSTEM_APP
 
 KEYS_WITHIN_S: Final = 5.0
 """How long a new worker waits for its keys, on an unknown key or a readiness check."""

@@ -14,7 +14,7 @@ import secrets
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-from runtime.gateway.frames import Key
+from runtime.channel.frames import Key
 
 _KEY: Final = re.compile(r"torpor_([0-9a-f]{8})_[A-Za-z0-9_-]{22,128}")
 _INDEXED: Final = 4

@@ -17,8 +17,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from runtime.gateway.calls import Caller
-from runtime.gateway.problems import ApiError
+from runtime.calls import Caller
+from runtime.problems import ApiError
 from runtime.rates import FairRate, Rates
 
 KEYS: Final = 10_000

@@ -25,8 +25,8 @@ from typing import Final, Literal
 
 from attrs import Factory, define
 
-from runtime.gateway.calls import Call
-from runtime.gateway.problems import ApiError
+from runtime.calls import Call
+from runtime.problems import ApiError
 from runtime.rates import Rates
 
 ALONE_AFTER_S: Final = 2.0

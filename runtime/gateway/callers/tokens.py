@@ -25,11 +25,11 @@ from attrs import evolve, frozen
 
 from protocol.ids import DatabaseName, InvalidName, check_pattern
 from protocol.wire.records import SCOPES
+from runtime.calls import Caller
+from runtime.channel.frames import Described
+from runtime.channel.worker_config import Issuer
 from runtime.credentials import TokenKey
-from runtime.gateway.calls import Caller
-from runtime.gateway.frames import Described
-from runtime.gateway.problems import ApiError
-from runtime.gateway.worker_config import Issuer
+from runtime.problems import ApiError
 
 if TYPE_CHECKING:
     import jwt

@@ -1,7 +1,9 @@
 """The node's side of the gateway, on trio.
 
-- ``workers``: supervises the workers, and exchanges frames with them. ``process``: one of them.
-- ``bind``: listening sockets. ``settings``: a worker's configuration.
-- ``certificates``: TLS between gateways. ``public_tls``: reloads the operator's certificate for
-  clients. ``cluster_ca``: issues one otherwise.
+Start with ``workers``, which supervises the workers and exchanges frames with them.
+
+- ``process`` starts and ends one worker, and ``settings`` makes its configuration.
+- ``bind`` opens the listening sockets.
+- ``public_tls`` reloads the operator's certificate for clients. The certificates that the cluster
+  issues itself are made in :mod:`runtime.network`.
 """

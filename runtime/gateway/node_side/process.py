@@ -15,7 +15,7 @@ import structlog
 import trio
 from attrs import define, field
 
-from runtime.gateway.frames import ChannelBroken, FrameReader, Lease, SealedAck, SealedReplica, pack
+from runtime.channel.frames import ChannelBroken, FrameReader, Lease, SealedAck, SealedReplica, pack
 from runtime.loading import same_release
 
 QUEUE: Final = 10_000

@@ -11,9 +11,9 @@ import os
 import stat
 from typing import Final
 
+from runtime.channel.worker_config import Issuer, WorkerConfig
 from runtime.gateway.callers.tokens import BadKey, verification_key
 from runtime.gateway.node_side.bind import GatewayFailed
-from runtime.gateway.worker_config import Issuer, WorkerConfig
 from runtime.machine.quota import SLACK
 from runtime.settings.load import JwtIssuer, Settings
 

@@ -26,9 +26,7 @@ import trio
 from attrs import define, field
 
 from protocol.wire.versions import OLDEST
-from runtime.credentials import TokenKey
-from runtime.gateway.callers.key_ring import new_key
-from runtime.gateway.frames import (
+from runtime.channel.frames import (
     SNAPSHOT_WAIT_S,
     Alive,
     Audited,
@@ -55,8 +53,10 @@ from runtime.gateway.frames import (
     Writes,
     pack,
 )
+from runtime.channel.worker_config import WorkerConfig
+from runtime.credentials import TokenKey
+from runtime.gateway.callers.key_ring import new_key
 from runtime.gateway.node_side.bind import bound
-from runtime.gateway.node_side.cluster_ca import IssuedTls
 from runtime.gateway.node_side.process import (
     KILL_MARGIN_S,
     STARTUP_S,
@@ -67,9 +67,9 @@ from runtime.gateway.node_side.process import (
     start,
 )
 from runtime.gateway.node_side.public_tls import PublicTls
-from runtime.gateway.problems import ApiError
-from runtime.gateway.worker_config import WorkerConfig
 from runtime.machine.quota import AppLimits, Full
+from runtime.network.cluster_ca import IssuedTls
+from runtime.problems import ApiError
 from runtime.settings.load import Address
 from runtime.settings.tls_pair import Pair
 

@@ -13,13 +13,13 @@ from typing import Final
 
 from attrs import Factory, frozen
 
-from runtime.gateway.calls import Call, Caller
-from runtime.gateway.frames import Gate, Hop, ReplicaDamaged
+from runtime.calls import Call, Caller
+from runtime.channel.frames import Gate, Hop, ReplicaDamaged
 from runtime.gateway.log import Log
-from runtime.gateway.problems import ApiError, Retry
 from runtime.gateway.routing.forwarding import Forwarding
 from runtime.gateway.routing.messages import PositionRequest
 from runtime.gateway.routing.queues import Queues
+from runtime.problems import ApiError, Retry
 
 WAIT_S: Final = 2.0
 """How long a leader waits for another member's gateway."""

@@ -21,18 +21,18 @@ from typing import Final
 from attrs import frozen
 from msgspec.structs import replace
 
-from runtime.gateway.calls import Call
-from runtime.gateway.problems import ApiError, Retry
-from runtime.gateway.routing.gates import Permit
+from runtime.calls import Call
+from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.routing.messages import Migrate, PositionRequest, SetForeignKeys
 from runtime.gateway.routing.queues import Queues
 from runtime.gateway.routing.router import Local, Router
-from runtime.gateway.routing.sandboxes import Sandboxes, Source
 from runtime.gateway.routing.schema_gate import SchemaGate
 from runtime.gateway.routing.sealed import SealedReader
 from runtime.gateway.routing.sessions import Sessions
-from runtime.gateway.sql.messages import Outcome, Request, Statement, writes
-from runtime.gateway.worker_config import WorkerConfig
+from runtime.problems import ApiError, Retry
+from runtime.sql.gates import Permit
+from runtime.sql.messages import Outcome, Request, Statement, writes
+from runtime.sql.sandboxes import Sandboxes, Source
 
 _POLL_S: Final = 0.003
 _MARGIN_S: Final = 0.1

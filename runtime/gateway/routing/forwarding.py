@@ -21,13 +21,13 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from runtime.gateway.calls import Call
-from runtime.gateway.frames import Hop
-from runtime.gateway.problems import ApiError, Retry
+from runtime.calls import Call
+from runtime.channel.frames import Hop
 from runtime.gateway.routing.link import Abandoned, Link, interrupted
 from runtime.gateway.routing.messages import Work
 from runtime.gateway.tls import fingerprint_of
-from runtime.gateway.upstream.connection import Broken, NotSent
+from runtime.problems import ApiError, Retry
+from runtime.sql.upstream.connection import Broken, NotSent
 
 AVOID_S: Final = 15.0
 """How long a failed gateway is tried last. By then the node has missed a dead machine's heartbeat,

@@ -26,12 +26,12 @@ from typing import Any, Final, cast
 import msgspec
 from attrs import define
 
-from runtime.gateway.calls import Call, Sink
-from runtime.gateway.problems import ApiError
+from runtime.calls import Call, Sink
 from runtime.gateway.routing import messages
 from runtime.gateway.routing.messages import Export, Problem, Work
-from runtime.gateway.sql.messages import encode
-from runtime.gateway.upstream.connection import Broken, NotSent
+from runtime.problems import ApiError
+from runtime.sql.messages import encode
+from runtime.sql.upstream.connection import Broken, NotSent
 
 PIECE: Final = 64 << 10
 """The most bytes of a message in one frame."""

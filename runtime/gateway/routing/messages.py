@@ -11,9 +11,9 @@ from typing import Any, Final, Literal
 import msgspec
 from msgspec import Struct
 
-from runtime.gateway.calls import Call, Caller
-from runtime.gateway.sql.messages import Outcome, Request, encode
+from runtime.calls import Call, Caller
 from runtime.operations import Fault
+from runtime.sql.messages import Outcome, Request, encode
 
 
 class SetForeignKeys(Struct, frozen=True, array_like=True, tag=True):
@@ -80,7 +80,7 @@ class Forwarded(Struct, array_like=True):
 
 
 class Problem(Struct, array_like=True):
-    """The fields of an :class:`~runtime.gateway.problems.ApiError`."""
+    """The fields of an :class:`~runtime.problems.ApiError`."""
 
     type: str
     detail: str

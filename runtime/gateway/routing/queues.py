@@ -16,8 +16,8 @@ from typing import Any, Final
 
 from attrs import define, field
 
-from runtime.gateway.calls import Call
-from runtime.gateway.frames import (
+from runtime.calls import Call
+from runtime.channel.frames import (
     Answer,
     DatabaseRequest,
     Describe,
@@ -33,11 +33,11 @@ from runtime.gateway.frames import (
     Routed,
     request_of,
 )
-from runtime.gateway.problems import ApiError
-from runtime.gateway.routing.gates import Gates, Permit
+from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.routing.routes import Routes
-from runtime.gateway.worker_config import WorkerConfig
 from runtime.operations import Operation
+from runtime.problems import ApiError
+from runtime.sql.gates import Gates, Permit
 
 _UNKNOWN: Final = ("stopping", "query-timeout", "members-unheard")
 """After these problems, a change that was sent to the node may have happened."""

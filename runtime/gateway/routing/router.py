@@ -27,21 +27,21 @@ from typing import Any, Final, Literal, TypeVar
 import msgspec
 from attrs import evolve, frozen
 
+from runtime.calls import Call
+from runtime.channel.frames import Gate, Hop, LeaderSuspected
+from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.callers.tokens import DROPPED, unauthorized
-from runtime.gateway.calls import Call
-from runtime.gateway.frames import Gate, Hop, LeaderSuspected
-from runtime.gateway.problems import NODE, ApiError, Retry
 from runtime.gateway.routing.forwarding import Forwarding, most_useful
-from runtime.gateway.routing.gates import Permit
 from runtime.gateway.routing.messages import Work
 from runtime.gateway.routing.queues import Queues
-from runtime.gateway.routing.replica import Replica
 from runtime.gateway.routing.routes import ROUTES, Routes
 from runtime.gateway.routing.siblings import Siblings
-from runtime.gateway.routing.write_lock import FINAL, Services, Writer
-from runtime.gateway.sql.messages import Outcome
-from runtime.gateway.upstream.client import Upstream
-from runtime.gateway.worker_config import WorkerConfig
+from runtime.problems import NODE, ApiError, Retry
+from runtime.sql.gates import Permit
+from runtime.sql.messages import Outcome
+from runtime.sql.replica import Replica
+from runtime.sql.upstream.client import Upstream
+from runtime.sql.write_lock import FINAL, Services, Writer
 
 DETOUR_AFTER_S: Final = 0.5
 RELAY_S: Final = 30.0

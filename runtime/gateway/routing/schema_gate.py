@@ -21,18 +21,18 @@ import msgspec
 from attrs import evolve
 from msgspec.structs import replace
 
-from runtime.gateway.calls import Call, Caller
-from runtime.gateway.frames import MigrationSets
-from runtime.gateway.problems import ApiError
-from runtime.gateway.routing.gates import Permit
+from runtime.calls import Call, Caller
+from runtime.channel.frames import MigrationSets
 from runtime.gateway.routing.messages import Migrate, Migrated
 from runtime.gateway.routing.queues import Queues
 from runtime.gateway.routing.router import Local, Router
-from runtime.gateway.routing.sandboxes import seconds_until
-from runtime.gateway.sql import sets
-from runtime.gateway.sql.messages import BEHIND, Outcome, Request, Statement
-from runtime.gateway.sql.sets import MigrationSet
 from runtime.operations import LOCAL, OPERATIONS, Fault, MigrationFailed
+from runtime.problems import ApiError
+from runtime.sql import sets
+from runtime.sql.gates import Permit
+from runtime.sql.messages import BEHIND, Outcome, Request, Statement
+from runtime.sql.sandboxes import seconds_until
+from runtime.sql.sets import MigrationSet
 
 ENDPOINT: Final = "migrate"
 """Where the node submits a :class:`Migrate`."""

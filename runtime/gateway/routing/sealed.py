@@ -27,17 +27,17 @@ from typing import Any, BinaryIO, Final
 
 from attrs import define, field
 
-from runtime.gateway.calls import Call
-from runtime.gateway.file_stat import is_sealed
-from runtime.gateway.frames import ReadSealed, SealedAck, SealedReadServed, SealedReplica
-from runtime.gateway.problems import ApiError, Retry
-from runtime.gateway.routing.gates import Gates
+from runtime.calls import Call
+from runtime.channel.frames import ReadSealed, SealedAck, SealedReadServed, SealedReplica
+from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.routing.routes import Routes
-from runtime.gateway.routing.sandboxes import Source
-from runtime.gateway.sandbox import files
-from runtime.gateway.sql.messages import Reply
-from runtime.gateway.worker_config import WorkerConfig
 from runtime.machine import clock as since_boot
+from runtime.machine.file_stat import is_sealed
+from runtime.problems import ApiError, Retry
+from runtime.sql.gates import Gates
+from runtime.sql.messages import Reply
+from runtime.sql.sandbox import files
+from runtime.sql.sandboxes import Source
 
 READERS: Final = 200
 """Readers of one application in one worker, those that wait for a process included. Beyond it, a

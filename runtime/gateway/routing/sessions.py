@@ -25,15 +25,15 @@ from typing import Final
 import msgspec
 from attrs import define, evolve, field, frozen
 
-from runtime.gateway.calls import Call
-from runtime.gateway.problems import ApiError, Retry
-from runtime.gateway.routing.gates import Permit
+from runtime.calls import Call
+from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.routing.router import Local, Router
-from runtime.gateway.routing.sandboxes import Crashed, Sandbox, restrict
 from runtime.gateway.routing.siblings import Siblings
-from runtime.gateway.routing.write_lock import Services, origin
-from runtime.gateway.sql import lexer
-from runtime.gateway.sql.messages import (
+from runtime.machine.quota import NOTHING
+from runtime.problems import ApiError, Retry
+from runtime.sql import lexer
+from runtime.sql.gates import Permit
+from runtime.sql.messages import (
     Failure,
     Outcome,
     Position,
@@ -44,8 +44,8 @@ from runtime.gateway.sql.messages import (
     encode,
     writes,
 )
-from runtime.gateway.worker_config import WorkerConfig
-from runtime.machine.quota import NOTHING
+from runtime.sql.sandboxes import Crashed, Sandbox, restrict
+from runtime.sql.write_lock import Services, origin
 
 HOLDING_S: Final = 5.0
 IDLE_S: Final = 30.0

@@ -16,11 +16,11 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
-from runtime.gateway.calls import Call
-from runtime.gateway.problems import ApiError, Retry
+from runtime.calls import Call
 from runtime.gateway.routing.link import Answer, IncomingLink, Link, interrupted
 from runtime.gateway.routing.messages import Work
-from runtime.gateway.upstream.connection import Broken, NotSent
+from runtime.problems import ApiError, Retry
+from runtime.sql.upstream.connection import Broken, NotSent
 
 _CREDENTIALS: Final = struct.Struct("3i")
 _BACKLOG: Final = 4096

@@ -16,11 +16,11 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-from runtime.gateway.frames import Gate
-from runtime.gateway.routing.gates import Gates
+from runtime.channel.frames import Gate
 from runtime.gateway.routing.queues import Queues
-from runtime.gateway.upstream.client import Upstream
-from runtime.gateway.upstream.connection import Broken, NotSent
+from runtime.sql.gates import Gates
+from runtime.sql.upstream.client import Upstream
+from runtime.sql.upstream.connection import Broken, NotSent
 
 SLOW_S: Final = 0.25
 """A query that has waited this long triggers a probe. Also the interval between probes."""

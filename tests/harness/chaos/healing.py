@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import trio
 
-from runtime.node.rpc import Rejected, Unreachable
+from runtime.admin.rpc import Rejected, Unreachable
 from runtime.pages import convert, outer
 from runtime.spawned_cluster import node_rpc
 from tests.harness.chaos.clients import Database, ballast_of

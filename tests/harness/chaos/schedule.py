@@ -15,7 +15,7 @@ from typing import Final, Literal, TypeAlias
 import trio
 from attrs import define, field, frozen
 
-from runtime.node.rpc import Rejected, Unreachable
+from runtime.admin.rpc import Rejected, Unreachable
 from runtime.spawned_cluster import node_rpc
 from tests.harness import faults
 from tests.harness.faults import Target

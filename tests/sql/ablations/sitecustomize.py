@@ -17,9 +17,9 @@ def without_fence(body: bytes) -> bytes:
 
 
 def in_worker() -> None:
-    from runtime.gateway.routing.replica import Replica
-    from runtime.gateway.routing.write_lock import Writer
-    from runtime.gateway.upstream.connection import Broken
+    from runtime.sql.replica import Replica
+    from runtime.sql.upstream.connection import Broken
+    from runtime.sql.write_lock import Writer
 
     post, resolve, compare = Replica.post, Writer._resolve, Replica.compare
     lost, late = set(), set()
@@ -68,9 +68,9 @@ def in_worker() -> None:
 
 
 def between_gateways() -> None:
-    from runtime.gateway.problems import ApiError, Retry
     from runtime.gateway.routing.forwarding import Forwarding
     from runtime.gateway.routing.messages import PositionRequest, pack
+    from runtime.problems import ApiError, Retry
 
     send, lost, late = Forwarding.send, set(), set()
 
@@ -103,8 +103,8 @@ def between_gateways() -> None:
 
 
 def in_sandbox() -> None:
-    from runtime.gateway.session.connection import Connection
-    from runtime.gateway.session.runner import Runner
+    from runtime.sql.session.connection import Connection
+    from runtime.sql.session.runner import Runner
 
     position = Runner._position
 
@@ -125,5 +125,5 @@ def in_sandbox() -> None:
 if "runtime.gateway.worker" in sys.orig_argv:
     in_worker()
     between_gateways()
-if "runtime.gateway.session.process" in sys.orig_argv:
+if "runtime.sql.session.process" in sys.orig_argv:
     in_sandbox()

@@ -18,7 +18,7 @@ from msgspec import Meta
 
 from runtime.gateway.api.hrana.messages import violation
 from runtime.gateway.api.hrana.stream import TEXT_CHARACTERS, TEXTS, Saved, Texts
-from runtime.gateway.sql.messages import encode
+from runtime.sql.messages import encode
 
 _SIGNATURE: Final = 16
 _Text = Annotated[str, Meta(max_length=TEXT_CHARACTERS)]

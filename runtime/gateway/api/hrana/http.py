@@ -18,6 +18,8 @@ import orjson
 from attrs import evolve
 from msgspec import Raw, Struct
 
+from runtime.calls import JSON, ByName, Call, Caller, checked
+from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.api.endpoint import Endpoint, begin_call, error_headers
 from runtime.gateway.api.hrana import baton, messages
 from runtime.gateway.api.hrana.messages import Error, decode, violation
@@ -25,10 +27,8 @@ from runtime.gateway.api.hrana.runs import Runs
 from runtime.gateway.api.hrana.stream import Saved, Stream, Texts, cursor_entries
 from runtime.gateway.callers.authentication import Callers, check_application, presented
 from runtime.gateway.callers.scheduler import ANONYMOUS, SMALL
-from runtime.gateway.calls import JSON, ByName, Call, Caller, checked
 from runtime.gateway.edge.exchange import ClientRequest, Exchange, Handler
-from runtime.gateway.problems import ApiError
-from runtime.gateway.worker_config import WorkerConfig
+from runtime.problems import ApiError
 
 SOCKET: Final = "/db/NAME/"
 _UPLOAD: Final = "v1/upload"

@@ -19,12 +19,12 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from runtime.calls import Call, Doubt
+from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.callers.scheduler import Scheduler
-from runtime.gateway.calls import Call, Doubt
-from runtime.gateway.problems import ApiError
 from runtime.gateway.routing.executor import Executor
-from runtime.gateway.sql.messages import Outcome, Request
-from runtime.gateway.worker_config import WorkerConfig
+from runtime.problems import ApiError
+from runtime.sql.messages import Outcome, Request
 
 _BACKOFF_S: Final = 0.5
 

@@ -25,6 +25,7 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 from wsproto.frame_protocol import CloseReason
 
+from runtime.calls import APPLICATION, SCHEMA, ByName, Call, Caller, checked
 from runtime.gateway.api.endpoint import Identify, SendError
 from runtime.gateway.api.hrana import http, messages
 from runtime.gateway.api.hrana.messages import Error, Id, decode, violation
@@ -37,11 +38,10 @@ from runtime.gateway.api.hrana.stream import (
     error_entry,
 )
 from runtime.gateway.callers.authentication import Callers, check_application
-from runtime.gateway.calls import APPLICATION, SCHEMA, ByName, Call, Caller, checked
 from runtime.gateway.edge.exchange import ClientRequest
 from runtime.gateway.edge.websocket import WebSocket
-from runtime.gateway.problems import ApiError
-from runtime.gateway.routing.sandboxes import Slots
+from runtime.problems import ApiError
+from runtime.sql.sandboxes import Slots
 
 REQUESTS: Final = 128
 """With this many requests of a socket in flight, no more are read."""

@@ -23,16 +23,16 @@ from attrs import define, evolve
 from msgspec import Raw, Struct
 from msgspec.structs import replace
 
+from runtime.calls import Call
 from runtime.gateway.api.hrana import messages
 from runtime.gateway.api.hrana.messages import Condition, Error, holds, violation
 from runtime.gateway.api.hrana.runs import Runs
 from runtime.gateway.api.routes import ROWS, SQL
 from runtime.gateway.api.statements import PER_TEXT, error_of, is_longer
-from runtime.gateway.calls import Call
-from runtime.gateway.problems import ApiError, shortened
 from runtime.gateway.routing.sessions import GONE
-from runtime.gateway.sql import lexer
-from runtime.gateway.sql.messages import (
+from runtime.problems import ApiError, shortened
+from runtime.sql import lexer
+from runtime.sql.messages import (
     FORBIDDEN,
     Form,
     Outcome,
@@ -42,7 +42,7 @@ from runtime.gateway.sql.messages import (
     Statement,
     verb_of,
 )
-from runtime.gateway.sql.messages import Step as SessionStep
+from runtime.sql.messages import Step as SessionStep
 
 TEXTS: Final = 150
 TEXT_CHARACTERS: Final = 5_000

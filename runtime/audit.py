@@ -1,0 +1,190 @@
+"""The audit log: who has changed what through this node (R70).
+
+Each node stores the changes that it has received, in ``audit.db``, and writes them to its own log
+too. A reader gets the entries of all nodes that respond, and the names of those that do not.
+
+- An entry has the id of a key, never its secret.
+- Entries are kept for each application and scope of the caller separately. So no key can push out
+  the entries of an operator, of another application, or of a wider scope.
+- An entry that cannot be stored does not fail its change: an operator has to be able to drop
+  databases when the disk is full. It is tried again, and is in the node's log.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+import sqlite3
+import time
+from collections import deque
+from collections.abc import Callable, Mapping
+from contextlib import closing
+from pathlib import Path
+from typing import Any, Final, cast
+
+import msgspec
+import structlog
+import trio
+
+from runtime.network.network import Network
+from runtime.network.peer_query import PeerQuery
+from runtime.operations import PAGE, AuditEntry, AuditPage, Identity, ReadAudit
+
+FILE: Final = "audit.db"
+KEPT: Final = 100_000
+"""Entries of one application's callers of one scope."""
+PENDING: Final = 10_000
+"""Entries that may wait for the disk."""
+RETRY_S: Final = 5.0
+_LONGEST: Final = 128
+"""Characters of an argument."""
+_SECRET: Final = re.compile(r"(torpor_[0-9a-f]{8}_|eyJ)[\w.-]{16,}")
+"""A key or a token, which somebody may give in place of an id or a name."""
+_SCHEMA: Final = """
+    CREATE TABLE IF NOT EXISTS entries (
+        at INTEGER PRIMARY KEY, caller TEXT, n INTEGER, app TEXT, key TEXT, entry BLOB);
+    CREATE UNIQUE INDEX IF NOT EXISTS by_caller ON entries (caller, n);
+    CREATE INDEX IF NOT EXISTS by_app ON entries (app);
+    CREATE INDEX IF NOT EXISTS by_key ON entries (key);
+"""
+
+log = structlog.stdlib.get_logger("audit")
+
+_Rows = list[tuple[int, AuditEntry]]
+"""Each entry after its time in microseconds, which is unique within a node."""
+
+
+class AuditLog:
+    """``names`` returns the name of each known node by its peer id, and ``live`` the peers that are
+    up."""
+
+    def __init__(
+        self,
+        data_dir: Path,
+        network: Network,
+        me: str,
+        names: Callable[[], Mapping[str, str]],
+        live: Callable[[], set[str]],
+    ) -> None:
+        self._path = data_dir / FILE
+        self._me = me
+        self._names = names
+        self._live = live
+        self._pending: deque[tuple[str, AuditEntry]] = deque(maxlen=PENDING)
+        self._arrived = trio.Event()
+        self._tried = trio.Event()
+        """Is set when the entries that are pending now have been written, or that has failed."""
+        self._disk = trio.Lock()
+        rows = cast("type[_Rows | None]", _Rows | None)
+        self._query = PeerQuery[_Rows | None](network, me, "audit", rows, self._own)
+
+    def record(
+        self,
+        caller: Identity,
+        operation: str,
+        arguments: Mapping[str, Any],
+        outcome: str,
+        request_id: str = "",
+    ) -> None:
+        """Add an entry, which :meth:`run` stores."""
+        shown = {
+            name: _SECRET.sub(r"\1…", value)[:_LONGEST] if isinstance(value, str) else value
+            for name, value in arguments.items()
+        }
+        app = shown.get("app", "") if caller.scope == "operator" else caller.app
+        if shown.get("app") == app:
+            del shown["app"]
+        node = self._names().get(self._me, self._me)
+        entry = AuditEntry(
+            time.time(), node, caller.key, caller.scope, app, operation, shown, outcome, request_id
+        )
+        log.info("audit", key=caller.key, app=app, do=operation, arguments=shown, outcome=outcome)
+        self._pending.append((f"{caller.app}/{caller.scope}", entry))
+        self._arrived.set()
+
+    async def run(self) -> None:
+        """Store entries as they come, until cancelled, and then those that are left."""
+        try:
+            while True:
+                with trio.move_on_after(RETRY_S if self._pending else math.inf):
+                    await self._arrived.wait()
+                self._arrived = trio.Event()
+                await self.flush()
+        finally:
+            with trio.move_on_after(0.5, shield=True):
+                await self.flush()
+
+    async def stored(self) -> None:
+        """Call this right after :meth:`record`, to wait until its entry is written. Unlike
+        :meth:`flush`, this can be cancelled while the disk hangs."""
+        await self._tried.wait()
+
+    async def flush(self) -> bool:
+        """Store the pending entries in one transaction. Returns whether that has succeeded."""
+        async with self._disk:
+            batch = list(self._pending)
+            self._pending.clear()
+            tried, self._tried = self._tried, trio.Event()
+            try:
+                if batch:
+                    with trio.CancelScope(shield=True):
+                        await trio.to_thread.run_sync(self._write, batch)
+            except (sqlite3.Error, OSError) as error:
+                log.warning("audit log not written", file=str(self._path), because=str(error))
+                self._pending = deque([*batch, *self._pending], PENDING)
+                return False
+            finally:
+                tried.set()
+            return True
+
+    def _open(self) -> closing[sqlite3.Connection]:
+        self._path.touch(0o600)
+        return closing(sqlite3.connect(self._path))
+
+    def _write(self, batch: list[tuple[str, AuditEntry]]) -> None:
+        with self._open() as file, file:
+            file.executescript(f"BEGIN IMMEDIATE; {_SCHEMA}")
+            (at,) = file.execute("SELECT ifnull(max(at), 0) FROM entries").fetchone()
+            for caller, entry in batch:
+                # Keep the times increasing, even if the clock has been set back.
+                at = max(at + 1, round(entry.time * 1e6))
+                last = "SELECT ifnull(max(n), 0) FROM entries WHERE caller = ?"
+                n = file.execute(last, [caller]).fetchone()[0] + 1
+                row = (at, caller, n, entry.app, entry.key, msgspec.json.encode(entry))
+                file.execute("INSERT INTO entries VALUES (?, ?, ?, ?, ?, ?)", row)
+                file.execute("DELETE FROM entries WHERE caller = ? AND n <= ?", [caller, n - KEPT])
+
+    async def read(self, wanted: ReadAudit) -> AuditPage:
+        """A page of the entries of all nodes, newest first."""
+        limit = min(wanted.limit, PAGE)
+        subject = msgspec.json.encode(msgspec.structs.replace(wanted, limit=limit + 1)).decode()
+        answers = await self._query.send(self._live() | {self._me}, subject)
+        found = [(at, peer, entry) for peer, rows in answers.items() for at, entry in rows or ()]
+        found.sort(key=lambda row: row[:2], reverse=True)
+        cursor = "{}-{}".format(*found[limit - 1]) if len(found) > limit else None
+        missing = sorted(name for peer, name in self._names().items() if answers.get(peer) is None)
+        return AuditPage([entry for _, _, entry in found[:limit]], missing, cursor)
+
+    async def _own(self, subject: str) -> _Rows | None:
+        """None if the entries cannot be read, or some are not stored."""
+        wanted = msgspec.json.decode(subject, type=ReadAudit)
+        if not await self.flush():
+            return None
+        try:
+            return await trio.to_thread.run_sync(self._read, wanted, abandon_on_cancel=True)
+        except (sqlite3.Error, OSError, msgspec.MsgspecError) as error:
+            log.warning("audit log not read", file=str(self._path), because=str(error))
+            return None
+
+    def _read(self, wanted: ReadAudit) -> _Rows:
+        if not self._path.exists():
+            return []
+        at, _, peer = wanted.cursor.partition("-")
+        before = int(at) + (self._me < peer) if at else 2**63 - 1
+        equal = {name: value for name in ("app", "key") if (value := getattr(wanted, name))}
+        where = "".join(f" AND {name} = ?" for name in equal)
+        select = f"SELECT at, entry FROM entries WHERE at < ?{where} ORDER BY at DESC LIMIT ?"  # noqa: S608
+        with self._open() as file:
+            file.executescript(_SCHEMA)
+            rows = file.execute(select, [before, *equal.values(), min(wanted.limit, PAGE + 1)])
+            return [(at, msgspec.json.decode(entry, type=AuditEntry)) for at, entry in rows]

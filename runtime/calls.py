@@ -1,0 +1,200 @@
+"""What the gateway knows of a client's request besides its work: its caller, limits and fate.
+
+If any attempt may have written, the call's error says so, even if a later attempt certainly did
+nothing.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Awaitable, Callable, Mapping
+from fnmatch import fnmatchcase
+from functools import lru_cache
+from typing import Any, Final
+
+import msgspec
+from attrs import define, evolve
+
+from protocol.ids import DatabaseName, InvalidName
+from protocol.wire.records import SCOPES
+from runtime.problems import ApiError
+
+APPLICATION: Final = b"x-torpor-application"
+"""The application that a client means."""
+SCHEMA: Final = b"x-torpor-schema"
+"""The number of the migration that the client's database must have, or ``any``."""
+_SCHEMA: Final = re.compile(rb"[0-9]{1,9}")
+IDEMPOTENCY_KEY: Final = b"idempotency-key"
+JSON: Final = "application/json"
+NO_APP: Final = "(operator)"
+"""No application can have this name."""
+
+ByName = Mapping[bytes, bytes]
+"""The headers of a request. Their names are in lower case."""
+Sink = Callable[[bytes], Awaitable[None]]
+"""Takes the next chunk of a file, and returns when its client is ready for more."""
+
+
+CLIENTS: Final = "/v1/database/"
+
+
+def public_path(path: str) -> str:
+    """Where clients find an endpoint. Those of management have their own prefix."""
+    return f"/v1/{path}" if path.startswith("admin/") else CLIENTS + path
+
+
+class Caller(msgspec.Struct, frozen=True):
+    """The application that calls, and what it may do."""
+
+    app: str
+    scope: str = "admin"
+    """What the key allows: one of :data:`protocol.wire.records.SCOPES`."""
+    key_id: str = ""
+    forwarded: bool = False
+    """Another gateway or worker has already checked the key."""
+    databases: str = "*"
+    """The pattern of the names that the key opens (R24)."""
+    charge: Callable[[str], None] | None = None
+    """Charges the request to this database's share of the application's rate, if there is a rate
+    (R69). Raises :class:`ApiError`."""
+
+    incarnation: str = ""
+    """For a token of the cluster: the only incarnation that it opens. It creates none (R90)."""
+    operator: bool = False
+    """The key is an operator's. It acts as an admin key of the application that the request names,
+    and ``app`` is :data:`NO_APP` if there is none."""
+    credential: str = ""
+    """A digest of its key or token, in 24 hexadecimal digits. Unlike ``key_id``, it tells two
+    tokens apart. Empty for the node's own calls."""
+
+    @property
+    def who(self) -> tuple[str, str, str, str]:
+        """The fields of its :class:`runtime.operations.Identity`."""
+        if self.operator:
+            return self.key_id, "", "operator", "*"
+        return self.key_id, self.app, self.scope, self.databases
+
+    def reaches(self, incarnation: str) -> bool:
+        """Check this wherever a name has led to data. The first gateway may not know yet that the
+        token's database was dropped, and that another one has its name."""
+        return not self.incarnation or self.incarnation == incarnation
+
+    def opens(self, name: str) -> bool:
+        return self.databases == "*" or fnmatchcase(name, self.databases)
+
+    def may(self, scope: str) -> bool:
+        return SCOPES.index(self.scope) >= SCOPES.index(scope)
+
+
+@define
+class Doubt:
+    """Whether a write of one call may have happened."""
+
+    exists: bool = False
+    """One of its attempts has committed, or may have."""
+
+
+class Call(msgspec.Struct, frozen=True):
+    """One request."""
+
+    caller: Caller
+    request_id: str
+    endpoint: str
+    """Its path below :data:`CLIENTS`, if it has one."""
+    body: bytes
+    timeout_s: float
+    """How long it may take, for the text of a failure."""
+    deadline: float
+    """Loop time."""
+    writes: bool = False
+    """It may have written something even when it fails."""
+    idempotency_key: str = ""
+    doubt: Doubt = msgspec.field(default_factory=Doubt)
+    named: set[str] = msgspec.field(default_factory=set)  # pyright: ignore[reportUnknownVariableType]
+    """The database that it is about, as soon as its name is checked."""
+    creates: bool | None = None
+    """Whether its database is created if there is none (R23). None: only if the call writes, and
+    the settings let writes create."""
+    once: bool = False
+    """It has one effect however often it is sent, without a key of its client's."""
+    awake: bool = False
+    """Another member has the database awake, so wait only briefly at a closed gate. A member whose
+    rqlited does not start would otherwise delay the search for the leader."""
+    relay: bool = False
+    """The first gateway cannot reach the leader, so this member forwards it once more."""
+    stand_in: bool = False
+    """A follower may serve it, because nobody has answered as the leader."""
+    settling: bool = False
+    """Its session is unreachable, so it only resolves the outcome of its step."""
+    schema: int = 0
+    """Its statements run only if the database has the migration with this number."""
+    schema_digest: str = ""
+    """If not empty, that migration must have this digest."""
+    migrates: bool = True
+    """A database that is behind its set is migrated first."""
+    sink: Sink | None = None
+    """Where its response goes, if that is a file."""
+
+    changes: list[tuple[str, dict[str, Any]]] = msgspec.field(default_factory=list)  # pyright: ignore[reportUnknownVariableType]
+    """See :meth:`audit`."""
+
+    def audit(self, operation: str, **arguments: str | float | None) -> None:
+        """Note a change that this call is about to make. When the call ends, the gateway that has
+        checked its key writes it to the audit log, with the outcome (R70). Pass no secret."""
+        self.changes.append((operation, arguments))
+
+    def failure(self, problem: ApiError) -> ApiError:
+        """The error for the client: ``problem``, marked as in doubt if an earlier attempt is."""
+        if self.doubt.exists and not problem.may_have_committed:
+            return evolve(problem, may_have_committed=True)
+        return problem
+
+    @property
+    def app(self) -> str:
+        return self.caller.app
+
+    @property
+    def repeatable(self) -> bool:
+        """It may be sent again even if rqlited may already have received it: it only reads, or its
+        key makes sure that it takes effect once."""
+        return not self.writes or self.once or self.idempotency_key != ""
+
+    @property
+    def may_be_forwarded(self) -> bool:
+        """It came from a client, or this node is to relay it."""
+        return self.relay or not self.caller.forwarded
+
+    @property
+    def too_late(self) -> str:
+        return f"the request did not end within {self.timeout_s:g} s"
+
+    def with_headers(self, headers: ByName) -> Call:
+        """This call with the schema that its client names. Raises :class:`ApiError`."""
+        if (schema := headers.get(SCHEMA)) is None:
+            return self
+        if schema == b"any":
+            return msgspec.structs.replace(self, migrates=False)
+        if not _SCHEMA.fullmatch(schema):
+            detail = "X-Torpor-Schema must be the number of a migration, such as 7, or any"
+            raise ApiError("bad-request", detail)
+        return msgspec.structs.replace(self, schema=int(schema))
+
+
+def checked(call: Call, name: str) -> str:
+    """Return the database name if it is valid (R3) and the caller's key opens it (R24), and
+    charge the request to its rate, once. This precedes any other use of the name, so an error does
+    not reveal whether the database exists. Raises :class:`ApiError`."""
+    if not call.caller.opens(_valid(call.caller.app, name)):
+        raise ApiError("forbidden", f"this key opens {call.caller.databases!r}, and not {name!r}")
+    if call.caller.charge is not None and name not in call.named:
+        call.caller.charge(name)
+    call.named.add(name)
+    return name
+
+
+@lru_cache(4096)
+def _valid(app: str, name: str) -> str:
+    try:
+        return DatabaseName(app, name).name
+    except InvalidName as error:
+        raise ApiError("invalid-name", str(error)) from None

@@ -1,0 +1,9 @@
+"""What a node and its gateway workers send to each other over their socket pair.
+
+Start with ``frames``, which has all messages and their encoding. The other files define values that
+frames carry:
+
+- ``worker_config`` has the settings of a worker, which are the first frame of every channel.
+- ``sql_limits`` has the part of them that a worker passes on to its sandboxes.
+- ``tally`` has the counts that a worker reports for :mod:`runtime.statistics`.
+"""

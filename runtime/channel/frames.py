@@ -1,0 +1,645 @@
+"""The messages between a node and its gateway workers, and their encoding on the socket.
+
+A node starts its workers from its own files, so both sides have the same release, and frames are
+positional CBOR arrays ``[kind, [field, …]]`` without versions. A malformed frame breaks the
+channel, and a worker without a channel stops serving (P30).
+"""
+
+from __future__ import annotations
+
+import struct
+from typing import Any, Final, NewType, cast
+
+import cbor2
+from attrs import field, frozen
+
+from protocol.wire import structure
+from protocol.wire.versions import OLDEST
+from runtime.channel.tally import DatabaseTallies
+from runtime.channel.worker_config import WorkerConfig
+from runtime.credentials import TokenKey
+from runtime.machine.quota import AppLimits, Full
+
+Request = NewType("Request", int)
+"""Identifies one request of a worker, within the node's process. The upper bits are the worker."""
+
+_WORKER_BITS: Final = 32
+SNAPSHOT_WAIT_S: Final = 2.0
+"""How long a :class:`SnapshotPending` waits for its response."""
+
+
+def request_of(worker: int, n: int) -> Request:
+    """The id of a worker's ``n``-th request."""
+    return Request(worker << _WORKER_BITS | n & (1 << _WORKER_BITS) - 1)
+
+
+def worker_of(request: Request) -> int:
+    """The worker that sent this request."""
+    return request >> _WORKER_BITS
+
+
+class ChannelBroken(Exception):
+    """The other side has sent something that is not a frame of this release, or is too large."""
+
+
+# From the node to a worker.
+
+
+@frozen
+class Key:
+    """An API key of the directory, identified by its SHA-256."""
+
+    sha256: bytes
+    app: str
+    scope: str
+    expires: int
+    """Unix seconds; 0 means never."""
+    revoked: bool
+    databases: str = "*"
+
+
+@frozen
+class Lease:
+    """The node is alive. The worker answers with :class:`Alive`."""
+
+    protocol: int = OLDEST
+    """The active protocol version (P75)."""
+
+
+@frozen
+class NewCertificate:
+    """Use this certificate and key (PEM) for clients from the next connection on."""
+
+    certificate: bytes
+    key: bytes = field(repr=False)
+
+
+@frozen
+class TokenKeys:
+    """The cluster secret was rotated. These replace ``WorkerConfig.token_keys``."""
+
+    keys: tuple[TokenKey, ...]
+
+
+@frozen
+class Leave:
+    """Another worker takes the place of this one: accept no more connections, and end when the
+    existing ones have ended."""
+
+    drain_s: float
+    """After this time, close all connections."""
+    idle_s: float
+    """After this time, close the idle ones."""
+
+
+@frozen
+class Gate:
+    """The gate of this database is open, or closed. The worker answers with :class:`GateAck`.
+
+    Within one process of the node, the generations of an incarnation only grow. The worker ignores
+    an older one."""
+
+    incarnation: str
+    app: str
+    name: str
+    generation: int
+    open: bool
+    url: str = field(repr=False)
+    """Where its rqlited is (``http://user:password@host:port``)."""
+    file: str = ""
+    """The path of the database itself."""
+    replicated: bool = False
+    """It had other members when its rqlited started."""
+    run: int = 0
+    """Distinguishes this rqlited from earlier ones, which may have had other files at that path."""
+    sealed: bool = False
+    """This rqlited has started from the files of a sealed hibernation."""
+
+
+@frozen
+class NewLeader:
+    """The Raft group of this database has another leader, or its rqlited here has lost the leader.
+    That may have passed queries on to the one before, which may never answer them."""
+
+    incarnation: str
+
+
+@frozen
+class SnapshotPending:
+    """A Raft snapshot is about to checkpoint this database, which destroys older states. The worker
+    responds with :class:`Unpinned` once no session reads one."""
+
+    number: int
+    file: str
+    """The path of the database itself."""
+
+
+@frozen
+class Pause:
+    """This run of rqlited is about to be restarted: new queries wait for the next run, but at most
+    ``seconds``. The worker responds with :class:`Unpinned` once none is in flight."""
+
+    number: int
+    incarnation: str
+    run: int
+    seconds: float
+
+
+@frozen
+class Forget:
+    """The database has no gate here any more: it sleeps, or it was dropped."""
+
+    incarnation: str
+
+
+@frozen
+class Answer:
+    """The response to a :class:`DatabaseRequest` or :class:`DropDatabase`. An empty ``type`` means
+    success: the database is dropped, or its :class:`Gate` was sent before."""
+
+    request: Request
+    type: str = ""
+    detail: str = ""
+
+
+@frozen(cache_hash=True)
+class Hop:
+    """The gateway of a member."""
+
+    peer: str
+    gateway: str
+    """Where it accepts queries of other gateways (``host:port``)."""
+    fingerprint: bytes
+    """The SHA-256 of its certificate."""
+
+
+@frozen
+class Routed:
+    """The response to an :class:`DatabaseRequest` when other nodes serve the database: their
+    gateways, the best first."""
+
+    request: Request
+    app: str
+    name: str
+    hops: tuple[Hop, ...]
+
+
+@frozen
+class Trusted:
+    """Accept queries only from those gateways of other nodes whose certificates have these
+    fingerprints."""
+
+    fingerprints: tuple[bytes, ...]
+
+
+@frozen
+class Keys:
+    """API keys that are new or have changed. A worker that has just joined receives all keys, in
+    parts; the last part is empty."""
+
+    keys: tuple[Key, ...]
+    complete: bool
+    """The node has finished syncing (P61), so a key that the worker has not received does not exist
+    (R36). The node reports every change of this."""
+
+
+@frozen
+class SealedReplica:
+    """Whether the replica of a hibernating database may be read. Answers :class:`ReadSealed`.
+
+    The worker acknowledges a close with :class:`SealedAck`. An empty ``incarnation`` means that
+    there is nothing to read here, and is not acknowledged.
+    """
+
+    app: str
+    name: str
+    incarnation: str = ""
+    generation: int = 0
+    open: bool = False
+    path: str = ""
+    stat: tuple[int, ...] = ()
+    """The file's :class:`~runtime.machine.file_stat.FileStat` at the clean stop."""
+    current_at: int = 0
+    """The replica has every write acknowledged until then
+    (:func:`runtime.machine.clock.microseconds`)."""
+    hops: tuple[Hop, ...] = ()
+    """Gateways of other nodes that may have a replica, the best first."""
+    proven: bool = False
+    """It had the newest rows when the worker sent its request (P35)."""
+    retry: bool = False
+    """It is closed only until the database's start has begun."""
+
+
+@frozen
+class ExtendWake:
+    """The start of this database makes progress, so its queries go on waiting. With ``full``
+    it waits for a slot of ``max_databases`` instead, for that reason."""
+
+    app: str
+    name: str
+    full: str = ""
+
+
+@frozen
+class Writes:
+    """Whether this node accepts writes now. It does not when its disk is nearly full (P37)."""
+
+    taken: bool
+
+
+@frozen
+class Names:
+    """The response to a :class:`ListNames`."""
+
+    request: Request
+    names: tuple[str, ...]
+    cursor: str = ""
+    """For the next page. Empty: this is the last one."""
+
+
+@frozen
+class Described:
+    """The response to a :class:`Describe`. Without a ``request``: what the node has described
+    earlier has changed, because the tokens were revoked or the database was dropped (P24)."""
+
+    request: int | None
+    incarnation: str
+    phase: str | None
+    """That of its record. None: it was dropped."""
+    token_generation: int = 0
+
+
+@frozen
+class Operated:
+    """The response to an :class:`Operate` that has succeeded. One that has failed gets an
+    :class:`Answer`."""
+
+    request: Request
+    body: bytes = field(repr=False)
+    """JSON, which may hold a new key."""
+
+
+@frozen
+class MigrationSets:
+    """All migration sets of an application, as JSON; see :mod:`runtime.sql.sets`."""
+
+    app: str
+    sets: bytes = field(repr=False)
+
+
+@frozen
+class SetsLoaded:
+    """The worker has been sent the migration sets of all applications."""
+
+
+@frozen
+class Submit:
+    """The node itself sends a request to an endpoint, with the rights of the application's admin
+    key. It migrates nothing by the way. The worker responds with :class:`Submitted`."""
+
+    number: int
+    app: str
+    endpoint: str
+    """Empty: the worker responds at once, which shows that it has applied all earlier frames."""
+    body: bytes = field(repr=False)
+    timeout_s: float
+
+
+# From a worker to the node.
+
+Who = tuple[str, str, str, str]
+"""The fields of a :class:`runtime.operations.Identity`."""
+
+
+@frozen
+class Operate:
+    """A client calls one of :data:`runtime.operations.OPERATIONS`. It is only for the host."""
+
+    worker: int
+    request: Request
+    operation: str
+    arguments: bytes
+    """JSON."""
+    caller: Who
+    request_id: str
+    sent_at: float
+    """By the machine's monotonic clock."""
+
+
+@frozen
+class Audited:
+    """The worker has made or tried a change that belongs in the audit log. It is only for the
+    host."""
+
+    worker: int
+    operation: str
+    arguments: bytes
+    """JSON."""
+    caller: Who
+    request_id: str
+    outcome: str
+
+
+@frozen
+class Submitted:
+    """The response to a :class:`Submit`: its body, or a problem. It is only for the host."""
+
+    worker: int
+    number: int
+    body: bytes = field(default=b"", repr=False)
+    type: str = ""
+    detail: str = ""
+
+
+@frozen
+class WorkerJoined:
+    """The worker now serves. It does not know any gate yet."""
+
+    worker: int
+
+
+@frozen
+class Alive:
+    """The worker's response to a :class:`Lease`: it has read this far. It is only for the host."""
+
+    worker: int
+
+
+@frozen
+class Unpinned:
+    """The worker's response to :class:`SnapshotPending` or :class:`Pause`, for the host."""
+
+    worker: int
+    number: int
+
+
+@frozen
+class ReplicaDamaged:
+    """The replica of this database has missed a batch, or a page of it is wrong."""
+
+    worker: int
+    incarnation: str
+    because: str
+
+
+@frozen
+class LeaderSuspected:
+    """A call of this database has been waiting for a while, or has found no leader."""
+
+    worker: int
+    incarnation: str
+
+
+@frozen
+class WorkerLeft:
+    """The worker's process has ended and was reaped, so nothing passes its gates any more. The host
+    makes this message."""
+
+    worker: int
+
+
+@frozen
+class DatabaseRequest:
+    """A query waits for this database: wake it, or create it if necessary. A worker has one such
+    request at a time for each database."""
+
+    worker: int
+    request: Request
+    app: str
+    name: str
+    forwarded: bool
+    """The query came from another node's gateway, so it is answered here and not forwarded
+    again."""
+    elsewhere: bool = False
+    """The rqlited of this node is stalled, so other members should answer if they can."""
+    creates: bool = False
+    """The database is created if there is none (R23)."""
+    disk_short: bool = False
+    """This node takes no writes, so other members should, if the healthy ones are a majority."""
+
+
+@frozen
+class ListNames:
+    """Requests a page of the application's databases (R35): names with ``prefix``, after
+    ``cursor``."""
+
+    worker: int
+    request: Request
+    app: str
+    prefix: str = ""
+    cursor: str = ""
+
+
+@frozen
+class DropDatabase:
+    """A client wants to drop this database, with its data (R8)."""
+
+    worker: int
+    request: Request
+    app: str
+    name: str
+    sent_at: float
+    """By the machine's monotonic clock."""
+    incarnation: str = ""
+    """Only this one, which the node has described under this name. Empty: whichever has the
+    name."""
+
+
+@frozen
+class Describe:
+    """Requests the incarnation and token generation of a database, without waking it."""
+
+    worker: int
+    request: Request
+    app: str
+    name: str
+    incarnation: str = ""
+    """If this one was dropped, the response is about it."""
+
+
+@frozen
+class RevokeTokens:
+    """A client revokes all tokens of a database that the node has described (P24)."""
+
+    worker: int
+    request: Request
+    incarnation: str
+
+
+@frozen
+class ReadSealed:
+    """Requests access to the replica of a hibernating database. ``current``: only if it has the
+    newest rows. A worker has one request of each kind at a time for each database."""
+
+    worker: int
+    app: str
+    name: str
+    current: bool = False
+
+
+@frozen
+class SealedReadServed:
+    """A client has read the newest rows of this hibernating database, so a write may follow. Sent
+    once for each sleep."""
+
+    worker: int
+    incarnation: str
+
+
+@frozen
+class SealedAck:
+    """The worker has closed the sealed replica of this generation. ``in_flight`` of its readers
+    have not ended yet. It is sent at once, and again when the last one has ended (P34)."""
+
+    worker: int
+    incarnation: str
+    generation: int
+    in_flight: int
+
+
+@frozen
+class GateAck:
+    """The worker has applied the :class:`Gate` of this generation. ``in_flight`` of its queries are
+    still in flight. It is sent at once, and again when the last one behind a closed gate has ended
+    (P30)."""
+
+    worker: int
+    incarnation: str
+    generation: int
+    in_flight: int
+
+
+@frozen
+class Used:
+    """``count`` queries have passed the gate since the last report, and ``in_flight`` are in flight
+    now (R41)."""
+
+    worker: int
+    incarnation: str
+    count: int
+    in_flight: int
+
+
+@frozen
+class Served:
+    """The requests of clients that the worker has answered since its last report (R62)."""
+
+    worker: int
+    outcomes: tuple[tuple[str, int, str, int], ...]
+    """Path, status, problem, and how many ended so."""
+    databases: tuple[tuple[str, str, int], ...]
+    """Application, name, and how many named it."""
+    durations: tuple[int, ...]
+    seconds: float
+    """Both as in :class:`runtime.histogram.Histogram`."""
+    received: int
+    sent: int
+    """Bytes of their bodies, and of those of their responses."""
+    statements: tuple[DatabaseTallies, ...] = ()
+    since: float = 0.0
+    """When the worker began to count these, by the machine's monotonic clock."""
+
+
+ToWorker = (
+    WorkerConfig
+    | Lease
+    | NewCertificate
+    | Leave
+    | Gate
+    | NewLeader
+    | SnapshotPending
+    | Pause
+    | TokenKeys
+    | Forget
+    | Answer
+    | Routed
+    | Trusted
+    | SealedReplica
+    | ExtendWake
+    | Names
+    | Described
+    | Operated
+    | Keys
+    | Writes
+    | Full
+    | AppLimits
+    | MigrationSets
+    | SetsLoaded
+    | Submit
+)
+FromWorker = (
+    WorkerJoined
+    | WorkerLeft
+    | DatabaseRequest
+    | ListNames
+    | DropDatabase
+    | Describe
+    | RevokeTokens
+    | ReadSealed
+    | SealedReadServed
+    | SealedAck
+    | GateAck
+    | Used
+    | ReplicaDamaged
+    | LeaderSuspected
+)
+
+ToHost = Alive | Unpinned | Served | Operate | Audited | Submitted
+
+Frame = ToWorker | FromWorker | ToHost
+
+_encode: Final = cast("structure.Encode", structure.encoder(Frame))
+_decode: Final = structure.decoder(Frame)
+
+
+def encode(frame: Frame) -> bytes:
+    """The bytes of a frame, without its length."""
+    return cbor2.dumps(_encode(frame))
+
+
+def decode(payload: bytes) -> Any:
+    """Read the frame from these bytes. Raises :class:`ChannelBroken` for anything that
+    :func:`encode` does not produce."""
+    try:
+        return _decode(structure.loads(payload))
+    except structure.CodecError as error:
+        raise ChannelBroken(str(error)) from None
+
+
+FRAME_BYTES: Final = 4 << 20
+"""The largest frame, which bounds what the other side can make this one buffer. The largest in
+practice are a WorkerConfig with many keys, and Names."""
+
+_LENGTH: Final = struct.Struct(">I")
+
+
+def pack(frame: Frame) -> bytes:
+    """A frame after its length (four bytes, big-endian). Raises :class:`ChannelBroken` if it is too
+    large for the other side."""
+    payload = encode(frame)
+    if len(payload) > FRAME_BYTES:
+        raise ChannelBroken(f"a {type(frame).__name__} of {len(payload)} bytes")
+    return _LENGTH.pack(len(payload)) + payload
+
+
+class FrameReader:
+    """Cuts a byte stream into frames, in order."""
+
+    def __init__(self) -> None:
+        self._buffer = bytearray()
+
+    def feed(self, data: bytes) -> list[Any]:
+        """Add data, and return the frames that are now complete. Raises :class:`ChannelBroken`."""
+        buffer = self._buffer
+        buffer += data
+        frames: list[Any] = []
+        while len(buffer) >= _LENGTH.size:
+            (length,) = _LENGTH.unpack_from(buffer)
+            if length > FRAME_BYTES:
+                raise ChannelBroken(f"a frame of {length} bytes")
+            end = _LENGTH.size + length
+            if len(buffer) < end:
+                break
+            frames.append(decode(bytes(buffer[_LENGTH.size : end])))
+            del buffer[:end]
+        return frames

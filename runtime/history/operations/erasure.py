@@ -1,0 +1,201 @@
+"""Erases dropped databases on all nodes and in the bucket (``torpor drop --erase``).
+
+Any node may have some of a database, since members change. So an erasure is done only when every
+node of the cluster has confirmed it. All live nodes store the order, and each repeats it to those
+that have not confirmed it. A node that was down thus gets it from whichever is up at its return.
+"""
+
+from __future__ import annotations
+
+import secrets
+import time
+from collections.abc import Awaitable, Callable, Iterable
+from typing import Any, Final
+
+import msgspec
+import trio
+
+from protocol.report.advice import Finding
+from protocol.state.node import NodeState
+from runtime import operations
+from runtime.history.errors import HistoryError
+from runtime.history.operations.dropped import STAGED_FOR, Dropped, latest, origins_of
+from runtime.history.operations.origins import internal_of
+from runtime.history.service import Histories
+from runtime.machine import state_files, uploads
+from runtime.machine.directories import Directories
+from runtime.network.network import Network
+from runtime.network.peer_query import PeerQuery
+from runtime.operations import Rejected
+from runtime.statistics.usage import Usage
+
+FILE: Final = "erasures.json"
+_REPEAT_S: Final = 2.0
+_WAIT_S: Final = 10.0
+"""How long a request waits for live nodes. The erasure goes on afterwards."""
+_POLL_S: Final = 0.1
+
+
+class Order(msgspec.Struct, frozen=True):
+    id: str
+    database: str
+    """APP/NAME."""
+    internal: str
+    incarnations: tuple[str, ...]
+    before: float
+    """Other incarnations of the name that were dropped before this Unix time are erased too: a
+    node that is down may be the only one that knows them. 0: none."""
+
+
+class Erasures:
+    """``state`` is only read. ``shown`` gives the names of the nodes."""
+
+    def __init__(
+        self,
+        state: NodeState,
+        directories: Directories,
+        histories: Histories,
+        dropped: Dropped,
+        usage: Usage,
+        network: Network,
+        live: Callable[[], set[str]],
+        shown: Callable[[], dict[str, str]],
+    ) -> None:
+        self._state, self._directories, self._histories = state, directories, histories
+        self._dropped, self._usage, self._live, self._shown = dropped, usage, live, shown
+        self.elsewhere: list[Callable[[str], Awaitable[str]]] = []
+        """Each erases an incarnation in another place, and returns why it is not done, or ""."""
+        self._file = state_files.Durable(directories.data_dir / FILE)
+        self._orders = state_files.read(self._file.path, dict[str, Order])
+        self._answers: dict[str, dict[str, str]] = {}
+        """Order → peer → why it is not done there, or "" if it is."""
+        self._lock = trio.Lock()
+        self._keep = PeerQuery(network, state.config.peer, "keep erasure", str, self._on_keep)
+        self._erase = PeerQuery(network, state.config.peer, "erase", str, self._on_erase)
+
+    async def erase(self, given: operations.Erase, dropped: Iterable[str]) -> dict[str, Any]:
+        """Erase the dropped databases of a name. ``dropped``: incarnations that were dropped just
+        now, which their members may not have noted yet. Raises :class:`Rejected`."""
+        internal, database = internal_of(given.app, given.name), f"{given.app}/{given.name}"
+        notes = [*map(latest, await self._dropped.everywhere(given.app))]
+        pending = [earlier for earlier in self._orders.values() if earlier.internal == internal]
+        # An incarnation is erased only if it is known to belong to this name, whoever names it.
+        known = {note.incarnation for note in notes if note.internal == internal}
+        known = known.union(dropped, *(earlier.incarnations for earlier in pending))
+        erased = known & {given.incarnation} if given.incarnation else known
+        before = 0.0 if given.incarnation else time.time()
+        order = Order(secrets.token_hex(8), database, internal, tuple(sorted(erased)), before)
+        stored = await self._keep.send(self._live(), msgspec.json.encode(order).decode())
+        if because := stored.get(self._state.config.peer):
+            raise Rejected(f"it is not erased, repeat this: {because}", "storage-failed")
+        until = trio.current_time() + _WAIT_S
+        while (waiting := await self._push(order)).keys() & self._live():
+            if trio.current_time() > until:
+                break
+            await trio.sleep(_POLL_S)
+        children = [(note.incarnation, note.origins, note.name) for note in notes] + [
+            (record.incarnation, origins_of(record), record.creation.name)
+            for record in self._state.records.values()
+            if record.creation.app == given.app
+        ]
+        detail = f"it is erased on all {len(self._state.known)} nodes"
+        if waiting:
+            detail = f"it is not erased yet; this goes on by itself: {self._why(waiting)}"
+        elif not erased:
+            detail = "no node has a dropped database of this name"
+        return {"detail": detail, "done": not waiting, "forks": _descendants(erased, children)}
+
+    def problems(self) -> list[Finding]:
+        waiting = {order.database: self._waiting(order) for order in self._orders.values()}
+        return [
+            Finding(
+                "warning", "erasing", f"{name} is not erased yet: {self._why(left)}", databases=1
+            )
+            for name, left in waiting.items()
+            if left
+        ]
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        while True:
+            await trio.sleep(_REPEAT_S)
+            for order in [] if self._state.syncing else [*self._orders.values()]:
+                if not await self._push(order):
+                    del self._orders[order.id]
+                    self._answers.pop(order.id, None)
+                    self._file.changed = True
+            await self._file.store(self._orders)
+
+    def _waiting(self, order: Order) -> dict[str, str]:
+        answers, state = self._answers.get(order.id, {}), self._state
+        every = {peer: answers.get(peer, "has not responded") for peer in state.known}
+        return {peer: why for peer, why in every.items() if why and peer not in state.retired}
+
+    def _why(self, waiting: dict[str, str]) -> str:
+        return ", ".join(f"{self._shown().get(peer, peer)} {why}" for peer, why in waiting.items())
+
+    async def _push(self, order: Order) -> dict[str, str]:
+        """Returns the nodes that are still not done, each with the reason."""
+        peers = self._waiting(order).keys() & self._live()
+        answers = await self._erase.send(peers, msgspec.json.encode(order).decode())
+        self._answers.setdefault(order.id, {}).update(answers)
+        return self._waiting(order)
+
+    async def _on_keep(self, subject: str) -> str:
+        order = msgspec.json.decode(subject, type=Order)
+        self._orders[order.id], self._file.changed = order, True
+        return await self._file.store(self._orders)
+
+    async def _on_erase(self, subject: str) -> str:
+        try:
+            async with self._lock:
+                # Shield the erasure, because a large one takes longer than its sender waits.
+                with trio.CancelScope(shield=True):
+                    return await self._erase_here(msgspec.json.decode(subject, type=Order))
+        except (OSError, HistoryError) as error:
+            return f"cannot delete it: {error}"
+        raise AssertionError
+
+    async def _erase_here(self, order: Order) -> str:
+        state, directories = self._state, self._directories
+        if state.syncing or any(
+            incarnation in state.records or incarnation in state.replicas
+            for incarnation in order.incarnations
+        ):
+            return "has not dropped it yet"
+        self._usage.erase(*order.database.split("/"))
+        aside = await trio.to_thread.run_sync(directories.aside)
+        since: dict[str, float] = {
+            directory.files.incarnation: directory.since
+            for directory in aside
+            if directory.files.name == order.internal
+        }
+        since |= {
+            note.incarnation: note.time
+            for note in self._dropped.notes.values()
+            if note.internal == order.internal
+        }
+        earlier = {
+            incarnation for incarnation, at in since.items() if at < order.before
+        } - state.records.keys()
+        erased = earlier.union(order.incarnations)
+        for file in [*directories.histories.glob(f"staged-*/{STAGED_FOR}")]:
+            if file.read_text() == order.internal and file.stat().st_mtime < order.before:
+                await self._histories.erase(file.parent.name)
+        await trio.to_thread.run_sync(uploads.sweep, directories.data_dir / uploads.DIRECTORY)
+        left: list[str] = []
+        for incarnation in sorted(erased):
+            await self._dropped.delete(order.internal, incarnation)
+            left += [await erase(incarnation) for erase in self.elsewhere]
+        return next(filter(None, left), "")
+
+
+def _descendants(erased: set[str], children: list[tuple[str, tuple[str, ...], str]]) -> list[str]:
+    """The names of the databases that have begun with their rows, also through other forks."""
+    found, names = set(erased), set[str]()
+    while new := [
+        child for child in children if child[0] not in found and found.intersection(child[1])
+    ]:
+        found.update(incarnation for incarnation, _, _ in new)
+        names.update(name for _, _, name in new)
+    return sorted(names)

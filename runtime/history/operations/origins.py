@@ -1,0 +1,125 @@
+"""Gives a name the contents of an origin: the last step of an import and of an undrop."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator
+from contextlib import contextmanager
+from typing import Final
+
+import trio
+from attrs import frozen
+
+from protocol.ids import DatabaseName, InvalidName
+from protocol.inputs import CreateFrom
+from protocol.reconfigure.successor import overtaken
+from protocol.state.node import NodeState
+from protocol.wire.records import EMPTY, Origin, Position
+from runtime.history.errors import HistoryError
+from runtime.history.operations.reconfiguration import Operate, restore
+from runtime.operations import OneDatabase, Rejected
+
+_BUSY_S: Final = 5.0
+"""How long a creation waits for another one of the same name, which may still fail."""
+_POLL_S: Final = 0.05
+
+
+@frozen
+class Contents:
+    origin: Origin
+    sources: tuple[str, ...]
+    """The nodes that have the origin."""
+    size: int
+    """Bytes."""
+    replicas: int = 0
+    """For a new database; 0: as in the settings."""
+
+
+@frozen
+class Origins:
+    """``room(app, incarnation)``: the bytes that the application may still store, if that database
+    is left out; None: it has no limit."""
+
+    state: NodeState
+    operate: Operate
+    room: Callable[[str, str], int | None]
+
+    async def put(
+        self,
+        app: str,
+        name: str,
+        contents: Contents,
+        *,
+        replace: bool,
+        only: str = "",
+        unless_after: Position | None = None,
+    ) -> tuple[str, str]:
+        """Create the database, or with ``replace`` restore the one that has the name.
+
+        Args:
+            only: Fail unless this incarnation has the name.
+            unless_after: Fail with ``not-empty`` if its log ends after this position.
+
+        Returns:
+            The incarnation, and the position that undoes a restore, which is empty for a creation.
+
+        Raises:
+            Rejected: ``not-empty`` if the name is taken, ``quota-reached``, and the engine's.
+        """
+        living = [*self.state.living(internal_of(app, name))]
+        there = next((record.incarnation for record in living if record.phase != "quarantined"), "")
+        if only and there != only:
+            raise Rejected(f"{app}/{name} was dropped meanwhile", "conflict")
+        if there and not replace:
+            raise Rejected(f"{app}/{name} exists: replace it, or use another name", "not-empty")
+        if (room := self.room(app, there)) is not None and contents.size > room:
+            detail = f"it has {contents.size} bytes, and {app} has room for {max(0, room)} more"
+            raise Rejected(detail, "quota-reached")
+        origin, sources = contents.origin, contents.sources
+        if there:
+            receipt = await restore(
+                self.state, self.operate, there, origin, sources, unless_after=unless_after
+            )
+            if overtaken(unless_after, receipt.undo):
+                raise Rejected(f"{app}/{name} was used meanwhile", "not-empty")
+            return there, str(receipt.undo)
+        answer = await self.operate(
+            lambda number: CreateFrom(0, number, app, name, origin, sources, contents.replicas)
+        )
+        if answer.problem is not None:
+            raise Rejected(
+                answer.detail, "not-empty" if answer.problem == "exists" else answer.problem
+            )
+        return answer.detail, ""
+
+    async def create(self, given: OneDatabase) -> dict[str, str]:
+        """Create an empty database, and return its ``id``. Of concurrent creations of a name, of
+        whatever kind, only one succeeds. Raises :class:`Rejected`, such as ``exists``."""
+        until = trio.current_time() + _BUSY_S
+        while True:
+            try:
+                contents = Contents(EMPTY, (), size=1)
+                return {"id": (await self.put(given.app, given.name, contents, replace=False))[0]}
+            except Rejected as rejected:
+                if rejected.problem == "not-empty":
+                    detail = f"database with name {given.name} already exists"
+                    raise Rejected(detail, "exists") from None
+                if rejected.problem != "busy" or trio.current_time() > until:
+                    raise
+            await trio.sleep(_POLL_S)
+
+
+def internal_of(app: str, name: str) -> str:
+    """Raises :class:`Rejected`."""
+    try:
+        return DatabaseName(app, name).internal
+    except InvalidName as error:
+        raise Rejected(str(error), "invalid-name") from None
+
+
+@contextmanager
+def explained() -> Generator[None]:
+    """Turn the errors of a history and of the disk into :class:`Rejected`."""
+    try:
+        yield
+    except (HistoryError, OSError) as error:
+        raise Rejected(f"this node's history has failed: {error}", "storage-failed") from None

@@ -1,0 +1,510 @@
+"""Rehearses migrations on many databases, without changing or waking any (decision 0066).
+
+The node that got the request shares the databases among their live members. Each member gives a
+sandbox (:mod:`runtime.migrations.sandbox.rehearsal`) read-only descriptors of one database after
+the other: of its sealed file if it hibernates, of rqlited's files if this member leads it, or else
+of a file built from history. A database whose member fails goes to its next one.
+
+A rehearsal may outlast any request between nodes. So it is a job, which its requester polls, and
+which ends when nobody does.
+"""
+
+from __future__ import annotations
+
+import array
+import hashlib
+import os
+import secrets
+import socket
+import subprocess
+import sys
+import time
+from collections import Counter, defaultdict
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from contextlib import ExitStack, suppress
+from functools import partial
+from pathlib import Path
+from typing import Final, TypeVar
+
+import msgspec
+import structlog
+import trio
+from attrs import define, field
+from msgspec import Struct
+from msgspec.structs import replace
+
+from protocol.ids import DatabaseName, Peer
+from protocol.local import bootstrap
+from protocol.state.node import NodeState
+from protocol.wire.records import Record, Version, initial_record
+from runtime.channel.sql_limits import Limits
+from runtime.history.errors import HistoryError
+from runtime.history.operations import past
+from runtime.history.service import Histories
+from runtime.machine import priority
+from runtime.machine.directories import Directories
+from runtime.machine.file_stat import is_sealed
+from runtime.migrations.report import Report
+from runtime.network import bounds
+from runtime.network.network import Network, PeerRejected, PeerUnreachable
+from runtime.rqlited import sealed_files
+from runtime.rqlited.running import Run
+from runtime.sql.messages import decode, encode
+from runtime.sql.plans import LARGEST, Finding, Folder, Parsed, Task
+from runtime.sql.sandbox.child import STARTS_S
+from runtime.sql.sandbox.framing import LENGTH, framed
+from runtime.sql.sandbox.limits import environment
+
+SANDBOXES: Final = max(1, (os.cpu_count() or 1) // 2)
+"""How many the jobs of one application have together. The other cores are for clients."""
+_PROCESS: Final = "runtime.migrations.sandbox.rehearsal"
+_PIECE: Final = bounds.REQUEST_BYTES // 2
+_FINDING_BYTES: Final = 16 << 10
+_POLL_S: Final = 2.0
+_REQUEST_S: Final = 15.0
+_UNUSED_S: Final = 30.0
+"""A job that nobody polls, and a sandbox without a job, end after this time at the latest."""
+_GRACE_S: Final = 5.0
+"""SQLite notices a deadline only between two instructions. This much later it is killed."""
+
+T = TypeVar("T")
+
+log = structlog.stdlib.get_logger("migrations")
+
+
+class _Order(Struct):
+    """A job for one member."""
+
+    app: str
+    task: Task
+    databases: dict[str, Version]
+    """By incarnation, the requester's version of each record."""
+    redirects: bool
+    """A follower may name its leader instead of a finding."""
+
+
+class _Poll(Struct):
+    """A request. The first ones bring the encoded :class:`_Order` in pieces, of ``size`` in all."""
+
+    job: str
+    size: int
+    piece: bytes
+
+
+class _Progress(Struct):
+    """What a job has found since its last response, by incarnation."""
+
+    findings: dict[str, Finding] = {}
+    leaders: dict[str, Peer] = {}
+    on_empty: str = ""
+    done: bool = False
+
+
+@define(eq=False)
+class _Job:
+    order: bytes = b""
+    progress: _Progress = field(factory=_Progress)
+    complete: trio.Event = field(factory=trio.Event)
+    """The whole order has arrived."""
+    done: trio.Event = field(factory=trio.Event)
+    scope: trio.CancelScope = field(factory=trio.CancelScope)
+
+
+class _Ended(Exception):
+    """The sandbox has crashed, or has not responded in time."""
+
+
+@define(eq=False)
+class _Sandbox:
+    """A process for one application. Nothing that it sends is trusted beyond that application."""
+
+    process: trio.Process
+    channel: trio.SocketStream
+
+    @classmethod
+    async def start(cls, limits: Limits) -> _Sandbox:
+        """Raises OSError."""
+        ours, theirs = trio.socket.socketpair()
+        with ExitStack() as undo, theirs:
+            undo.callback(ours.close)
+            os.set_blocking(theirs.fileno(), True)
+            process = await trio.lowlevel.open_process(
+                [sys.executable, "-m", _PROCESS, msgspec.json.encode(limits).decode()],
+                stdin=theirs.fileno(),
+                stdout=subprocess.DEVNULL,
+                stderr=subprocess.DEVNULL,
+                env=environment(),
+                # In a session of its own, the process does not get the Ctrl-C that is meant for the
+                # node.
+                start_new_session=True,
+            )
+            undo.pop_all()
+        priority.lower(process.pid, priority.RQLITED)
+        return cls(process, trio.SocketStream(ours))
+
+    async def ready(self) -> None:
+        """Raises OSError."""
+        with trio.move_on_after(STARTS_S), suppress(_Ended):
+            await self._receive(_FINDING_BYTES)
+            return
+        raise OSError(0, "the process that runs the migrations did not start")
+
+    async def run(self, message: Task | str, files: Sequence[int], seconds: float) -> Finding:
+        """Send a task, or the name and the files of a database. Raises :class:`_Ended`."""
+        return await self._request(message, files, seconds, Finding, _FINDING_BYTES)
+
+    async def parse(self, folder: Folder, seconds: float) -> Parsed:
+        """Raises :class:`_Ended`."""
+        return await self._request(folder, (), seconds, Parsed, LARGEST)
+
+    async def _request(
+        self, message: object, files: Sequence[int], seconds: float, reply: type[T], limit: int
+    ) -> T:
+        with trio.move_on_after(seconds + _GRACE_S):
+            try:
+                await self.channel.send_all(b"".join(framed(encode(message))))
+                if files:
+                    rights = (socket.SOL_SOCKET, socket.SCM_RIGHTS, array.array("i", files))
+                    await self.channel.socket.sendmsg([b"f"], [rights])
+                return decode(await self._receive(limit), reply)
+            except (OSError, trio.BrokenResourceError, msgspec.MsgspecError, _Ended):
+                raise _Ended("the migrations have crashed SQLite, or it was killed") from None
+        raise _Ended(f"the migrations take longer than {seconds:g} s")
+
+    async def _receive(self, limit: int) -> bytes:
+        (size,) = LENGTH.unpack(await self._exactly(LENGTH.size))
+        if size > limit:
+            raise _Ended
+        return await self._exactly(size)
+
+    async def _exactly(self, size: int) -> bytes:
+        data = bytearray()
+        while len(data) < size:
+            if not (more := await self.channel.socket.recv(size - len(data))):
+                raise _Ended
+            data += more
+        return bytes(data)
+
+    async def end(self) -> None:
+        self.channel.socket.close()
+        self.process.kill()
+        with trio.CancelScope(shield=True):
+            await self.process.wait()
+
+
+class Rehearsals:
+    """Both sides of a rehearsal.
+
+    Args:
+        state: The engine's. It is only read.
+        run_of: The rqlited of an incarnation, if it starts or runs.
+        live: The nodes that are live.
+        limits: Those of this node's sessions.
+        tasks: A nursery that outlives all callers.
+    """
+
+    def __init__(
+        self,
+        state: NodeState,
+        directories: Directories,
+        histories: Histories,
+        network: Network,
+        *,
+        run_of: Callable[[str], Run | None],
+        live: Callable[[], set[str]],
+        limits: Limits,
+        tasks: trio.Nursery,
+    ) -> None:
+        self._state, self._directories, self._histories = state, directories, histories
+        self._network, self._run_of, self._live = network, run_of, live
+        self._limits, self._tasks = limits, tasks
+        self._jobs: dict[tuple[Peer, str], _Job] = {}
+        self._slots = defaultdict[tuple[str, bool], trio.CapacityLimiter](
+            lambda: trio.CapacityLimiter(SANDBOXES)
+        )
+        """By application, and by whether a job runs migrations: a status does not wait for them."""
+        self._idle: dict[str, _Sandbox] = {}
+        """By application."""
+        self._known: dict[str, tuple[tuple[Version, bytes], Finding]] = {}
+        """Where each hibernating database stood, at a version of its record and in a plan."""
+        network.serve("rehearse", self._serve)
+
+    # The requester.
+
+    async def run(self, records: Iterable[Record], task: Task) -> Report:
+        """Do a task for these databases of one application.
+
+        A task that runs no migrations costs nothing for a database that has hibernated since the
+        last such call. A database that cannot be read has a finding without a number. A database
+        wakes only if all its members have stopped uncleanly, since then no file is known to be
+        current."""
+        began, plan = time.monotonic(), hashlib.sha256(encode(task.plan)).digest()
+        asked = {record.incarnation: record for record in records}
+        found: dict[str, Finding] = {}
+        for key, record in asked.items():
+            valid_for, finding = self._known.get(key, (None, None))
+            if finding is not None and valid_for == (record.version, plan) and not task.runs:
+                found[key] = finding
+        report = Report([])
+        await self._share(
+            [record for key, record in asked.items() if key not in found], task, found, report
+        )
+        for key in self._known.keys() - self._state.records.keys():
+            del self._known[key]
+        for key in asked.keys() & self._state.records.keys():
+            record, finding = asked[key], found[key]
+            report.databases.append(replace(finding, database=record.creation.name))
+            if record.phase == "hibernating" and finding.number is not None and not task.runs:
+                self._known[key] = (record.version, plan), finding
+        report.databases.sort(key=lambda database: database.database)
+        report.seconds = time.monotonic() - began
+        return report
+
+    async def of_file(self, database: DatabaseName, path: Path, task: Task) -> Finding:
+        """Do a task for a file on this node that is about to become this database."""
+        async with self._slots[database.app, task.runs]:
+            sandbox = None
+            try:
+                sandbox = await _Sandbox.start(self._limits)
+                await sandbox.ready()
+                await sandbox.run(task, (), task.seconds)
+                return await _on(sandbox, f"{database.app}/{database.name}", task, path)
+            except (_Ended, OSError) as error:
+                return Finding(error=f"it could not be rehearsed: {error}")
+            finally:
+                if sandbox is not None:
+                    await sandbox.end()
+
+    async def parse(self, app: str, folder: Folder, seconds: float) -> Parsed:
+        """Parse a folder in a sandbox on this node, which its rehearsal can then use. Raises
+        OSError if no sandbox starts."""
+        async with self._slots[app, True]:
+            sandbox = await _Sandbox.start(self._limits)
+            try:
+                await sandbox.ready()
+                parsed = await sandbox.parse(folder, seconds)
+                sandbox = self._keep_idle(app, sandbox)
+            except _Ended as error:
+                return Parsed(error=f"the folder could not be read: {error}")
+            else:
+                return parsed
+            finally:
+                if sandbox is not None:
+                    await sandbox.end()
+
+    async def _share(
+        self, records: list[Record], task: Task, found: dict[str, Finding], report: Report
+    ) -> None:
+        """Fill in ``found`` and ``report.on_empty``."""
+        me = self._state.config.peer
+        live = self._live() | {me}
+        # If a database has no live member, this node tries it, because the bucket may still have
+        # its data.
+        untried = {
+            record.incarnation: [p for p in record.peers if p in live] or [me] for record in records
+        }
+
+        async def job(peer: Peer, order: _Order) -> None:
+            try:
+                async for progress in self._follow(peer, order):
+                    found.update(progress.findings)
+                    report.on_empty = report.on_empty or progress.on_empty
+                    leaders.update(progress.leaders)
+            except (PeerUnreachable, PeerRejected, msgspec.MsgspecError) as error:
+                for key in order.databases:
+                    found.setdefault(key, Finding(error=f"it could not be read: {error}"))
+
+        versions = {record.incarnation: record.version for record in records}
+        leaders: dict[str, Peer] = {}
+        first = True
+        while untried or (first and task.runs):
+            shares: dict[Peer, list[str]] = defaultdict(list) if untried else {me: []}
+            load = Counter[Peer]()
+            for key, peers in untried.items():
+                peer = leader if (leader := leaders.pop(key, "")) in peers else None
+                peer = peer or min(peers, key=load.__getitem__)
+                shares[peer].append(key)
+                load[peer] += 1
+            app = records[0].creation.app if records else ""
+            async with trio.open_nursery() as nursery:
+                for peer, keys in shares.items():
+                    share = {key: versions[key] for key in keys}
+                    nursery.start_soon(job, peer, _Order(app, task, share, first))
+            for peer, keys in shares.items():
+                for key in (incarnation for incarnation in keys if incarnation not in leaders):
+                    untried[key].remove(peer)
+                    finding = found.setdefault(key, Finding(error="its member gave no result"))
+                    if finding.number is not None or not untried[key]:
+                        del untried[key]
+            first = False
+
+    async def _follow(self, peer: Peer, order: _Order) -> AsyncIterator[_Progress]:
+        """Start a job, and give its results until it is done."""
+        encoded, job, at = encode(order), secrets.token_hex(8), 0
+        while True:
+            poll = encode(_Poll(job, len(encoded), encoded[at : at + _PIECE]))
+            at += _PIECE
+            if peer == self._state.config.peer:
+                response = await self._serve(peer, poll)
+            else:
+                response = await self._network.request(peer, "rehearse", poll, _REQUEST_S)
+            yield (progress := msgspec.msgpack.decode(response, type=_Progress))
+            if progress.done:
+                return
+
+    # A member.
+
+    async def _serve(self, sender: Peer, request: bytes) -> bytes:
+        poll = msgspec.msgpack.decode(request, type=_Poll)
+        job = self._jobs.get(key := (sender, poll.job))
+        if not poll.piece and (job is None or not job.complete.is_set()):
+            raise PeerRejected("the rehearsal has ended on that node")
+        if job is None:
+            job = self._jobs[key] = _Job()
+            self._tasks.start_soon(self._keep, key, job)
+        job.scope.deadline = trio.current_time() + _UNUSED_S
+        job.order += poll.piece
+        if len(job.order) < poll.size:
+            return encode(_Progress())
+        job.complete.set()
+        with trio.move_on_after(_POLL_S):
+            await job.done.wait()
+        left, sent, size = job.progress, _Progress(on_empty=job.progress.on_empty), 0
+        while left.findings and size < _PIECE:
+            incarnation, sent.findings[incarnation] = left.findings.popitem()
+            size += len(encode([incarnation, sent.findings[incarnation]]))
+        while left.leaders and size < _PIECE:
+            incarnation, sent.leaders[incarnation] = left.leaders.popitem()
+            size += len(encode([incarnation, sent.leaders[incarnation]]))
+        sent.done = job.done.is_set() and not (left.findings or left.leaders)
+        if sent.done:
+            job.scope.cancel()
+        return encode(sent)
+
+    async def _keep(self, key: tuple[Peer, str], job: _Job) -> None:
+        """Run a job, and keep its results until they are fetched or nobody polls."""
+        with job.scope:
+            await job.complete.wait()
+            try:
+                order = msgspec.msgpack.decode(job.order, type=_Order)
+                count = min(SANDBOXES, len(order.databases)) if order.task.runs else 1
+                async with trio.open_nursery() as nursery:
+                    for _ in range(max(1, count)):
+                        nursery.start_soon(self._work_in_slot, order, job.progress)
+            except Exception:
+                # A failed rehearsal must not end the node. The requester tries other members.
+                log.exception("rehearsal failed")
+            job.done.set()
+            await trio.sleep_forever()
+        del self._jobs[key]
+
+    async def _work_in_slot(self, order: _Order, progress: _Progress) -> None:
+        async with self._slots[order.app, order.task.runs]:
+            await self._work(order, progress)
+
+    async def _work(self, order: _Order, progress: _Progress) -> None:
+        """Take databases from the order, until it has none left."""
+        while True:
+            sandbox, key = self._idle.pop(order.app, None), ""
+            used = sandbox is not None
+            try:
+                if sandbox is None:
+                    sandbox = await _Sandbox.start(self._limits)
+                    await sandbox.ready()
+                empty = await sandbox.run(order.task, (), order.task.seconds)
+                progress.on_empty = empty.error
+                while order.databases:
+                    key, version = order.databases.popitem()
+                    await self._rehearse(sandbox, key, version, order, progress)
+                sandbox = self._keep_idle(order.app, sandbox)
+            except (_Ended, OSError) as error:
+                if key:
+                    progress.findings[key] = Finding(error=str(error))
+                elif not used:
+                    progress.on_empty = str(error) if isinstance(error, _Ended) else ""
+                    failure = Finding(error=f"it could not be rehearsed: {error}")
+                    progress.findings |= dict.fromkeys(order.databases, failure)
+                    order.databases.clear()
+                    return
+            else:
+                return
+            finally:
+                if sandbox is not None:
+                    await sandbox.end()
+
+    def _keep_idle(self, app: str, sandbox: _Sandbox) -> _Sandbox | None:
+        """Keep it for the application's next job. Returns it if another one is kept already."""
+        if app in self._idle:
+            return sandbox
+        self._idle[app] = sandbox
+        self._tasks.start_soon(self._end_if_unused, app, sandbox)
+        return None
+
+    async def _end_if_unused(self, app: str, sandbox: _Sandbox) -> None:
+        try:
+            await trio.sleep(_UNUSED_S)
+        finally:
+            if self._idle.get(app) is sandbox:
+                await self._idle.pop(app).end()
+
+    async def _rehearse(
+        self, sandbox: _Sandbox, key: str, version: Version, order: _Order, progress: _Progress
+    ) -> None:
+        """Add the finding for one database to ``progress``, or its leader. Raises
+        :class:`_Ended`."""
+        record, run = self._state.records.get(key), self._run_of(key)
+        if record is None or record.creation.app != order.app or record.version < version:
+            progress.findings[key] = Finding(error="its member is not up to date: try again")
+            return
+        on = partial(_on, sandbox, f"{order.app}/{record.creation.name}", order.task)
+        files = self._directories.replica(record.creation.internal, key)
+        finding = Finding()
+        with suppress(OSError):
+            if run is not None and run.ready and run.leader == run.spec.node_id:
+                finding = await on(files.database, files.wal, files.wal_index)
+            elif run is not None and run.leader and order.redirects:
+                for member in record.members:
+                    if record.node_id(member) == run.leader and member.peer in self._live():
+                        progress.leaders[key] = member.peer
+                        return
+            elif record.seal is not None:
+                kept = await trio.to_thread.run_sync(sealed_files.load, files)
+                if kept is not None and kept.seal == record.seal:
+                    finding = await on(files.database)
+                    finding = finding if is_sealed(str(files.database), kept.stamp) else Finding()
+        if finding.number is None:
+            path = self._directories.data_dir / past.DIRECTORY / f"{key}.{secrets.token_hex(8)}"
+            try:
+                await self._build(record, path)
+                finding = await on(path)
+            except (HistoryError, OSError) as error:
+                finding = Finding(error=f"it could not be read: {error}")
+            finally:
+                with trio.CancelScope(shield=True), suppress(OSError):
+                    await trio.to_thread.run_sync(path.unlink)
+        progress.findings[key] = finding
+
+    async def _build(self, record: Record, path: Path) -> None:
+        """Write the database with all acknowledged writes."""
+        replica = self._state.replicas.get(record.incarnation)
+        # The replica alone does not show it: the others may have run while this node was down.
+        is_new = record.version == initial_record(record.creation).version
+        never_ran = (
+            is_new and record.phase == "hibernating" and replica and bootstrap.pending(replica)
+        )
+        position = record.generation.start
+        if not never_ran:
+            position = await self._histories.resolve(record.incarnation)
+        path.parent.mkdir(mode=0o700, exist_ok=True)
+        await self._histories.materialize(record.incarnation, position, path)
+
+
+async def _on(sandbox: _Sandbox, database: str, task: Task, *paths: Path) -> Finding:
+    """Raises OSError and :class:`_Ended`."""
+    with ExitStack() as opened:
+        files = await trio.to_thread.run_sync(_open, paths, opened)
+        return await sandbox.run(database, files, task.seconds)
+
+
+def _open(paths: Iterable[Path], opened: ExitStack) -> list[int]:
+    return [opened.enter_context(path.open("rb")).fileno() for path in paths]

@@ -1,0 +1,275 @@
+"""Executes rollouts and undos, on the live node with the lowest peer id (decision 0065).
+
+All progress is in the stored set and in the databases themselves, so another node continues where a
+dead one has stopped. Two nodes that both do it only waste time: a migration is applied once, and a
+set advances by compare-and-swap.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable
+from fnmatch import fnmatchcase
+from functools import partial
+from typing import Final
+
+import msgspec
+import structlog
+import trio
+from msgspec.structs import replace
+
+from protocol import limits
+from protocol.inputs import PutToSleep
+from protocol.report import views
+from protocol.report.advice import Finding
+from protocol.state.node import NodeState
+from protocol.wire.records import Record
+from runtime.gateway.node_side.workers import GatewayHost
+from runtime.gateway.routing.messages import Migrate, Migrated
+from runtime.gateway.routing.schema_gate import ENDPOINT
+from runtime.history.operations.reconfiguration import Operate
+from runtime.history.service import Histories
+from runtime.migrations import changes, undo
+from runtime.migrations.rehearsals import Rehearsals
+from runtime.migrations.store import Sets, SetStore
+from runtime.operations import Fault, Rejected
+from runtime.problems import ApiError
+from runtime.sql.plans import Task
+from runtime.sql.sets import MigrationSet
+
+AT_A_TIME: Final = 4
+"""Databases of one set. Clients' wakes compete with these."""
+UNAVAILABLE_S: Final = 120.0
+"""A database that cannot be reached for this long is listed and left behind. That pauses nothing,
+since its next statement migrates it."""
+_POLL_S: Final = 0.2
+_RETRY_S: Final = 1.0
+_FIRST: Final = {"first": slice(0, 1), "ten": slice(1, 11)}
+
+log = structlog.stdlib.get_logger("migrations")
+
+
+def databases(state: NodeState, app: str, match: str) -> list[Record]:
+    """The databases of a set, by name."""
+    records, _ = views.page(state, f"{app}/{match.partition('*')[0]}", "", limits.BOUNDLESS)
+    return [
+        record
+        for record in records
+        if record.phase != "quarantined" and fnmatchcase(record.creation.name, match)
+    ]
+
+
+def _stage(migration_set: MigrationSet) -> object:
+    """While this is the same, the work that was begun for a set is still wanted."""
+    return (
+        migration_set.match,
+        migration_set.state,
+        migration_set.wave,
+        migration_set.force,
+        migration_set.plan.digest(migration_set.plan.last),
+    )
+
+
+class Rollouts:
+    """``state`` is only read."""
+
+    def __init__(
+        self,
+        state: NodeState,
+        store: SetStore,
+        gateway: GatewayHost,
+        rehearsals: Rehearsals,
+        histories: Histories,
+        operate: Operate,
+        live: Callable[[], set[str]],
+    ) -> None:
+        self._state, self._store, self._gateway = state, store, gateway
+        self._rehearsals, self._histories = rehearsals, histories
+        self._operate, self._live = operate, live
+        self._running: set[tuple[str, str]] = set()
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._store.run)
+            while True:
+                await trio.sleep(_POLL_S)
+                for app, migration_set in self._ours("rolling", "undoing"):
+                    if (app, migration_set.match) not in self._running:
+                        self._running.add((app, migration_set.match))
+                        nursery.start_soon(self._step, app, migration_set)
+
+    def problems(self) -> list[Finding]:
+        return [
+            Finding(
+                "warning",
+                "migration",
+                f"the migration of {app}/{migration_set.match} is paused: "
+                "see torpor migrate status",
+            )
+            for app, migration_set in self._ours("paused")
+        ]
+
+    def _ours(self, *states: str) -> list[tuple[str, MigrationSet]]:
+        every = self._store.of_app.items()
+        found = [
+            (app, migration_set)
+            for app, sets in every
+            for migration_set in sets
+            if migration_set.state in states
+        ]
+        return found if found and self._coordinates() else []
+
+    def _coordinates(self) -> bool:
+        return not self._state.syncing and min(self._live()) == self._state.config.peer
+
+    async def _step(self, app: str, migration_set: MigrationSet) -> None:
+        """One wave, or the restores of an undo. After an error it begins again."""
+
+        def wanted() -> bool:
+            """Once it is not, databases are skipped, so it must not count as done later."""
+            nonlocal given_up
+            stages = map(_stage, self._store.of_app.get(app, ()))
+            given_up = given_up or _stage(migration_set) not in stages or not self._coordinates()
+            return not given_up
+
+        async def change(changed: Callable[[MigrationSet], MigrationSet]) -> None:
+            def of_all(sets: Sets) -> Sets:
+                return tuple(
+                    changed(now) if _stage(now) == _stage(migration_set) else now for now in sets
+                )
+
+            await self._store.change(app, of_all)
+
+        async def work(records: Iterable[Record]) -> None:
+            for record in records:
+                try:
+                    error = await self._until_done(partial(do, migration_set, record), wanted)
+                except Rejected as rejected:
+                    unreached[record.creation.name] = Fault(rejected.problem)
+                    continue
+                if error is not None:
+                    errors[record.creation.name] = error
+                    if changes.failed(migration_set, errors).state == "paused":
+                        nursery.cancel_scope.cancel()
+
+        do = self._restore if migration_set.state == "undoing" else self._migrate
+        errors, unreached, given_up = dict[str, Fault](), dict[str, Fault](), False
+        try:
+            await self._store.load()
+            records = iter(await self._due(app, migration_set))
+            async with trio.open_nursery() as nursery:
+                for _ in range(AT_A_TIME):
+                    nursery.start_soon(work, records)
+            if wanted():
+                await change(partial(_after, errors=errors, unreached=unreached))
+                log.info(
+                    "wave ended",
+                    app=app,
+                    match=migration_set.match,
+                    wave=migration_set.wave,
+                    failed=len(errors),
+                )
+        except Rejected as rejected:
+            log.warning(
+                "wave interrupted", app=app, match=migration_set.match, because=str(rejected)
+            )
+            await trio.sleep(_RETRY_S)
+        except Exception:
+            # An uncaught error would end this node, and then each node that takes over the rollout.
+            log.exception("wave failed", app=app, match=migration_set.match)
+            await trio.sleep(UNAVAILABLE_S)
+        finally:
+            self._running.remove((app, migration_set.match))
+
+    async def _due(self, app: str, migration_set: MigrationSet) -> list[Record]:
+        """The databases of this stage. Those that are awake come first."""
+        records = databases(self._state, app, migration_set.match)
+        records.sort(key=lambda record: record.phase != "active")
+        if migration_set.wave in _FIRST:
+            return records[_FIRST[migration_set.wave]]
+        if migration_set.wave == "awake":
+            return [record for record in records if record.phase == "active"]
+        found = await self._rehearsals.run(records, _survey(migration_set))
+        reached = (
+            range(migration_set.previous + 1)
+            if migration_set.state == "undoing"
+            else (migration_set.plan.last,)
+        )
+        done = {
+            database.database
+            for database in found.databases
+            if database.number is not None and database.recorded in reached
+        }
+        return [record for record in records if record.creation.name not in done]
+
+    async def _until_done(
+        self, do: Callable[[], Awaitable[Fault | None]], wanted: Callable[[], bool]
+    ) -> Fault | None:
+        """What ``do`` returns. It is repeated after errors that may pass, and raises
+        :class:`Rejected` if they do not."""
+        until = trio.current_time() + UNAVAILABLE_S
+        while wanted():
+            try:
+                return await do()
+            except Rejected as rejected:
+                if rejected.problem == "no-such-database":
+                    break
+                if trio.current_time() > until:
+                    raise
+            await trio.sleep(_RETRY_S)
+        return None
+
+    async def _migrate(self, migration_set: MigrationSet, record: Record) -> Fault | None:
+        """A database that wakes for this hibernates again at once, unless a client comes."""
+        app, name, last = record.creation.app, record.creation.name, migration_set.plan.last
+        woken = self._state.records.get(record.incarnation, record).phase == "hibernating"
+        body = msgspec.json.encode(Migrate(name, last))
+        try:
+            timeout_s = self._gateway.config.migration_timeout_s
+            response = await self._gateway.submit(app, ENDPOINT, body, timeout_s)
+        except ApiError as problem:
+            raise Rejected(problem.detail, problem.type) from None
+        result = msgspec.json.decode(response, type=Migrated)
+        if woken:
+            await self._operate(lambda number: PutToSleep(0, number, record.incarnation))
+        if result.number < last and result.fault is None:
+            raise Rejected("its leader's node does not know the migration yet", "unavailable")
+        return result.fault
+
+    async def _restore(self, migration_set: MigrationSet, record: Record) -> Fault | None:
+        """The schema is read anew: another node may have restored the database meanwhile."""
+        record = self._state.records.get(record.incarnation, record)
+        found = next(
+            iter((await self._rehearsals.run([record], _survey(migration_set))).databases), None
+        )
+        if found is None:  # The database was dropped.
+            return None
+        if found.number is None:
+            raise Rejected(found.error, "unavailable")
+        if found.recorded <= migration_set.previous:
+            return None
+        return await undo.restore_before(
+            self._state,
+            self._histories,
+            self._operate,
+            record.incarnation,
+            migration_set.withdrawn,
+            force=migration_set.force,
+        )
+
+
+def _survey(migration_set: MigrationSet) -> Task:
+    """Reads which of the set's migrations a database has, including those that are withdrawn."""
+    return Task(
+        replace(
+            migration_set.plan, migrations=migration_set.plan.migrations + migration_set.withdrawn
+        ),
+        runs=False,
+    )
+
+
+def _after(
+    migration_set: MigrationSet, errors: dict[str, Fault], unreached: dict[str, Fault]
+) -> MigrationSet:
+    migration_set = changes.failed(changes.noted(migration_set, unreached), errors)
+    return migration_set if migration_set.state == "paused" else changes.advanced(migration_set)

@@ -1,0 +1,142 @@
+"""The sandbox process that rehearses migrations for one application (decisions 0066, 0077).
+
+It applies them as a writer's session would, to a database that it can only read, and discards the
+change set. Its node sends a :class:`Task`, or the name and then the descriptors of a database. Each
+is answered with a :class:`Finding`; that of a task is about an empty database. It also parses
+a :class:`Folder`.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+import sys
+import time
+from collections.abc import Sequence
+from contextlib import closing, suppress
+from typing import Final
+
+import apsw
+import msgspec
+
+from runtime.channel.sql_limits import Limits
+from runtime.migrations.sandbox import folders
+from runtime.pages.inner import cost
+from runtime.pages.outer import Damaged
+from runtime.pages.snapshot import FilesReplaced, SnapshotLost
+from runtime.pages.vfs import NoRoom
+from runtime.sql.messages import encode
+from runtime.sql.plans import LARGEST, Finding, Folder, Parsed, Plan, Task
+from runtime.sql.sandbox import limits
+from runtime.sql.sandbox.framing import READY, receive, send
+from runtime.sql.session.connection import Connection
+from runtime.sql.session.errors import NO_MEMORY, Failed, no_room
+from runtime.sql.session.migration import Migrator
+from runtime.sql.session.standing import Schema, differences
+
+_FILES: Final = 3
+_DRIFTS: Final = 5
+"""The most differences that are listed for one database."""
+_CHARACTERS: Final = 600
+
+
+class Rehearsal:
+    """One task, for any number of databases."""
+
+    def __init__(self, task: Task, bounds: Limits) -> None:
+        self._task, self._limits = task, bounds
+        self._schemas: dict[tuple[str, ...], Schema] = {}
+
+    def run(self, database: str, files: Sequence[int]) -> Finding:
+        """``database``: ``APP/NAME``. ``files`` are closed. Without any, the database is new."""
+        finding, began = Finding(), time.monotonic()
+        with closing(Connection(files, self._limits)) as connection:
+            connection.deadline = began + self._task.seconds
+            try:
+                connection.refresh()
+                connection.adopt(None)
+                connection.file.writable = True
+                migrator = connection.migrator()
+                migrator.schemas = self._schemas
+                if files:
+                    self._rehearse(migrator, database, finding)
+                    finding.changed_bytes = sum(map(cost, connection.file.edits()))
+                elif self._task.runs:
+                    self._rehearse_new(migrator)
+            except Failed as error:
+                finding.error = str(error)[:_CHARACTERS]
+            except MemoryError:
+                finding.error = NO_MEMORY.detail
+            except NoRoom as error:
+                finding.error = no_room(error).detail
+            except Damaged as damage:
+                return Finding(error=f"its replica is damaged: {damage}")
+            except (SnapshotLost, FilesReplaced):
+                return Finding(error="its files changed while they were read")
+        finding.seconds = time.monotonic() - began
+        return finding
+
+    def _rehearse(self, migrator: Migrator, database: str, finding: Finding) -> None:
+        plan = self._task.plan
+        standing = migrator.standing(plan, database)
+        finding.number, finding.recorded = standing.number(plan), standing.recorded
+        if standing.unknown:
+            finding.unknown = standing.unknown[-1].number, standing.unknown[-1].digest[:64]
+        if standing.error:
+            raise Failed("sql-refused", standing.error)
+        if not self._task.runs:
+            return
+        with suppress(Failed):  # the finding about a new database has that error
+            expected = migrator.expected(
+                plan, [name for name in plan.names if name in standing.has]
+            )
+            drift = [text[:_CHARACTERS] for text in differences(expected, migrator.schema(plan))]
+            more = len(drift) - _DRIFTS
+            finding.drift = drift[:_DRIFTS] + [f"and {more} more"] * (more > 0)
+        migrator.apply(plan, plan.last, database)
+
+    def _rehearse_new(self, migrator: Migrator) -> None:
+        """A merged migration runs after those that were pushed before it. If one of them rebuilds
+        a table that another has changed, the result depends on their order."""
+        plan, folder_order = self._task.plan, self._task.folder_order
+        found = migrator.expected(plan, plan.names)
+        for text in differences(migrator.expected(plan, folder_order or plan.names), found):
+            if not text.startswith("defines"):  # such as by the order of columns
+                raise Failed(
+                    "sql-refused",
+                    "a migration sorts before one that was pushed, and has to run after it. But "
+                    f"then the database {text}: generate that migration again, as the last one",
+                )
+
+
+def _parse(folder: Folder) -> bytes:
+    """An encoded :class:`Parsed` of at most :data:`LARGEST` bytes."""
+    try:
+        reply = encode(Parsed(folders.parse(folder.files)))
+    except folders.FolderError as error:
+        return encode(Parsed(error=str(error)[:_CHARACTERS]))
+    except MemoryError:
+        reply = None
+    return reply if reply and len(reply) <= LARGEST else encode(Parsed(too_large=True))
+
+
+def main(bounds: Limits) -> None:
+    channel = socket.socket(fileno=sys.stdin.fileno())
+    limits.end_with(os.getppid())
+    apsw.randomness(1)
+    limits.confine(limits.Allowance.for_sql(bounds))
+    send(channel, READY)
+    rehearsal = Rehearsal(Task(Plan(), runs=False), bounds)
+    while (message := receive(channel)) is not None:
+        given = msgspec.msgpack.decode(message, type=Folder | Task | str)
+        if isinstance(given, Folder):
+            send(channel, _parse(given))
+        elif isinstance(given, Task):
+            rehearsal = Rehearsal(given, bounds)
+            send(channel, encode(rehearsal.run("", [])))
+        else:
+            send(channel, encode(rehearsal.run(given, socket.recv_fds(channel, 1, _FILES)[1])))
+
+
+if __name__ == "__main__":
+    main(msgspec.json.decode(sys.argv[1], type=Limits))

@@ -1,0 +1,16 @@
+"""How nodes find, authenticate and reach each other. Their messages travel over libp2p (R7).
+
+Start with ``network``, which is the one interface through which the node sends.
+
+- There are three channels: ``direct`` (one peer), ``gossip`` (all peers; with ``duplicates``) and
+  ``rpc``. ``peer_query`` uses the last one to put a question to many nodes.
+- ``outbox``, ``inbox`` and ``framing`` queue and frame messages. ``bounds`` and ``admission`` limit
+  what a peer can consume.
+- ``identity`` has the node's keys, and ``keyring`` the secrets that admit a peer. ``addresses`` and
+  ``book`` say where nodes listen.
+- ``session``, ``host`` and ``muxer`` run libp2p itself, with workarounds for its measured faults.
+- ``certificates`` and ``cluster_ca`` issue the TLS certificates of gateways.
+- ``join/`` gives the cluster's secret to a new machine.
+
+Importing this package does not import libp2p, which takes 0.5-0.9 s and is loaded in a thread.
+"""

@@ -1,0 +1,50 @@
+"""Detects duplicate broadcasts of any age, with a sliding window per author.
+
+libp2p forgets a broadcast after two minutes. In an overloaded cluster a duplicate can be in flight
+for longer, so old broadcasts would circulate for ever and sustain the overload.
+
+The upper half of a sequence number is a random *series*, drawn at each start of the network. The
+lower half counts. Anything older than the window of its series is rejected."""
+
+from __future__ import annotations
+
+import secrets
+from collections import OrderedDict
+from typing import Final
+
+from runtime.network import bounds
+
+_COUNT_BITS: Final = 32
+_ALL: Final = (1 << bounds.REORDERED) - 1
+
+
+def new_series() -> int:
+    """The number before the first one of a series. It does not depend on a clock."""
+    return secrets.randbits(31) << _COUNT_BITS
+
+
+class SeenBroadcasts:
+    """For each series, the highest number seen and a bitmap of those just below it."""
+
+    def __init__(self) -> None:
+        self._authors: OrderedDict[bytes, OrderedDict[int, tuple[int, int]]] = OrderedDict()
+
+    def has(self, author: bytes, number: int) -> bool:
+        series = self._authors.get(author)
+        highest, bits = (series or {}).get(number >> _COUNT_BITS, (-1, 0))
+        behind = highest - number
+        return behind >= bounds.REORDERED or (behind >= 0 and bits >> behind & 1 == 1)
+
+    def add(self, author: bytes, number: int) -> None:
+        """Only for a broadcast whose signature is checked, or a forger could silence its author."""
+        series = self._authors.pop(author, None) or OrderedDict[int, tuple[int, int]]()
+        highest, bits = series.pop(number >> _COUNT_BITS, (number, 0))
+        if number > highest:
+            highest, bits = number, bits << min(number - highest, bounds.REORDERED)
+        bit = 1 << min(highest - number, bounds.REORDERED)
+        series[number >> _COUNT_BITS] = highest, (bits | bit) & _ALL
+        self._authors[author] = series
+        if len(series) > bounds.SERIES:
+            series.popitem(last=False)
+        if len(self._authors) > bounds.PEERS:
+            self._authors.popitem(last=False)

@@ -1,0 +1,138 @@
+"""Patches libp2p's frame I/O, so that a frame that has arrived is read without yielding.
+
+libp2p yields to the scheduler for every lock, even a free one, and for every few bytes. On a busy
+event loop that delayed messages by seconds, and nodes could no longer agree on anything."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Any, Final
+
+import trio
+from libp2p.io.exceptions import ConnectionClosedError
+from libp2p.io.trio import TrioTCPStream
+from libp2p.network.connection import swarm_connection
+from libp2p.network.stream import net_stream
+from libp2p.stream_muxer import muxer_multistream
+from libp2p.stream_muxer.rw_lock import ReadWriteLock
+from libp2p.stream_muxer.yamux import yamux
+from libp2p.transport.tcp import tcp as libp2p_tcp
+
+from runtime.network import bounds
+
+
+class Lock:
+    """A lock that is taken at once if it is free. trio's own lock lets all other tasks run
+    first."""
+
+    def __init__(self) -> None:
+        self._lock: Final = trio.Lock()
+
+        self.release: Final = self._lock.release
+
+    async def acquire(self) -> None:
+        try:
+            self._lock.acquire_nowait()
+        except trio.WouldBlock:
+            await self._lock.acquire()
+
+    async def __aenter__(self) -> None:
+        await self.acquire()
+
+    async def __aexit__(self, *_error: object) -> None:
+        self.release()
+
+
+class Socket(TrioTCPStream):
+    """Takes all that has arrived, up to a bound, and hands it out without waiting again. The bound
+    is also what one peer can keep the loop busy with before others have their turn."""
+
+    def __init__(self, stream: trio.SocketStream) -> None:
+        super().__init__(stream)
+        self.read_lock: Any = Lock()
+        self.write_lock: Any = Lock()
+        self._arrived = bytearray()
+
+    async def read(self, n: int | None = None) -> bytes:
+        if not self._arrived and n != 0:
+            self._arrived += await super().read(bounds.READ_BYTES)
+        data = bytes(self._arrived[:n])
+        del self._arrived[:n]
+        return data
+
+
+class Stream(yamux.YamuxStream):
+    """Lets others have their turn after some messages, so that a flood keeps nobody waiting.
+
+    It allows the peer more data once half of the window was read. libp2p does so after each read,
+    so each message would cause others in return."""
+
+    def __init__(self, *arguments: Any, **options: Any) -> None:
+        super().__init__(*arguments, **options)
+        self.window_lock: Any = Lock()
+        self.rw_lock: Any = ReadWriteLock()
+        self.rw_lock._writer_lock = Lock()
+        self._read_since_yield = 0
+
+    async def _auto_tune_and_send_window_update(self, *, bytes_read: int = 0) -> None:
+        self._pending_recv_release += bytes_read
+        if self._pending_recv_release >= yamux.DEFAULT_WINDOW_SIZE // 2:
+            read, self._pending_recv_release = self._pending_recv_release, 0
+            self.recv_window += read
+            await self.send_window_update(read)
+        self._read_since_yield += bytes_read
+        if self._read_since_yield >= bounds.YIELD_BYTES:
+            self._read_since_yield = 0
+            await trio.lowlevel.checkpoint()
+
+
+class Wrapped(net_stream.NetStream):
+    """A stream as libp2p gives it to others."""
+
+    def __init__(self, *arguments: Any, **options: Any) -> None:
+        super().__init__(*arguments, **options)
+        self._state_lock: Any = Lock()
+
+
+class Muxer(yamux.Yamux):
+    """Sends each frame as a whole, or ends the connection.
+
+    libp2p encrypts a frame and then waits until it is sent. A caller that gives up between the two
+    leaves the ciphers of both sides apart for good: the peer reads noise, and everything that is
+    sent to it later is lost without an error."""
+
+    def __init__(self, *arguments: Any, **options: Any) -> None:
+        super().__init__(*arguments, **options)
+        self.streams_lock: Any = Lock()
+        self._write_lock: Any = Lock()
+
+    async def _write_frame(self, data: bytes) -> None:
+        # Nothing is encrypted yet, so a caller may be cancelled while it waits for the lock.
+        async with self._write_lock:
+            if self.event_shutting_down.is_set():
+                raise ConnectionClosedError("the connection has ended")
+            with trio.move_on_after(bounds.WRITE_TIMEOUT, shield=True):
+                await self.secured_conn.write(data)
+                return
+            await self.cut()
+        # If the caller's own timeout has passed as well, its cancellation comes first.
+        await trio.lowlevel.checkpoint_if_cancelled()
+        raise ConnectionClosedError("the peer takes no data")
+
+    async def cut(self) -> None:
+        """End the connection without a last frame, for which a hung peer would have no room. The
+        task that reads from it frees the rest."""
+        self.event_shutting_down.set()
+        with trio.CancelScope(shield=True), suppress(Exception):
+            await self.secured_conn.close()
+
+
+# libp2p makes its own classes, whatever it is configured with.
+_muxers: Any = muxer_multistream
+_muxers.Yamux = Muxer
+_yamux: Any = yamux
+_yamux.YamuxStream = Stream
+_connections: Any = swarm_connection
+_connections.NetStream = Wrapped
+_tcp: Any = libp2p_tcp
+_tcp.TrioTCPStream = Socket

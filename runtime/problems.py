@@ -1,0 +1,172 @@
+"""Every way in which a request can fail, in one table.
+
+Errors are problem documents (RFC 9457), with a stable ``type``, a title, a status fixed by the
+type, and a detail that says what happened and what to do. ``may_have_committed`` is true exactly
+when the failed request may have written; such a request must not be repeated blindly.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+import orjson
+from attrs import frozen
+
+_SHORTENED: Final = 200
+PREFIX: Final = "urn:torpor:problem:"
+PROBLEM: Final = "application/problem+json"
+
+_TABLE: Final[dict[str, tuple[int, str]]] = {
+    # The request.
+    "bad-request": (400, "The request is not understood"),
+    "invalid-name": (400, "The database's name is not valid"),
+    "sql-error": (400, "SQLite refused the statement"),
+    "sql-refused": (400, "The statement is not allowed here"),
+    "wrong-endpoint": (400, "Reads go to query, writes to exec"),
+    "unauthorized": (401, "A valid API key or token is needed"),
+    "forbidden": (403, "The key does not allow this"),
+    "not-found": (404, "There is no such resource"),
+    "no-such-database": (404, "There is no database of this name"),
+    "not-in-history": (404, "The database's history has no such point"),
+    "hibernating": (409, "The database cannot be read without waking it"),
+    "method-not-allowed": (405, "The resource does not know this method"),
+    "request-timeout": (408, "The request took too long to arrive"),
+    "conflict": (409, "Another transaction is in the way"),
+    "exists": (409, "A database of this name exists"),
+    "transaction-gone": (410, "The transaction is over, and nothing of it has happened"),
+    "not-empty": (409, "The database is not empty"),
+    "quota-reached": (409, "The database or its application has reached its quota"),
+    "body-too-large": (413, "The request is too large"),
+    "sql-too-long": (413, "The statement is too long"),
+    "sql-too-deep": (422, "The statement is nested too deeply"),
+    "too-many-parameters": (422, "The statement has too many parameters"),
+    "file-too-large": (413, "The file is too large"),
+    "invalid-file": (422, "The file is not a database that can be imported"),
+    "idempotency-key-reused": (422, "The idempotency key belongs to another request"),
+    "too-many-statements": (422, "The transaction has too many statements"),
+    "too-many-rows": (422, "The result has too many rows"),
+    "result-too-large": (422, "The result is too large"),
+    "value-not-exact": (422, "The result has a text that is not UTF-8"),
+    "limit-exceeded": (422, "The statement needs more than a session may have"),
+    "rate-limited": (429, "The key or its application has made too many requests"),
+    "head-too-large": (431, "The head of the request is too large"),
+    "internal-error": (500, "The gateway failed"),
+    "storage-failed": (500, "The database's storage failed"),
+    "storage-low": (507, "The node's disk is nearly full"),
+    # The database, now.
+    "unavailable": (503, "The database cannot answer now"),
+    "may-have-committed": (503, "The outcome of the write is not known"),
+    "busy": (503, "Too many requests at once"),
+    "stopping": (503, "This gateway is stopping"),
+    "listening": (503, "This node is still syncing with its cluster"),
+    "schema-behind": (503, "The database lacks a migration that the request needs"),
+    "query-timeout": (504, "The query took too long"),
+    # From the node: creation and wake.
+    "insufficient-nodes": (503, "Too few nodes can host the database"),
+    "not-a-member": (503, "This node does not host the database"),
+    "not-leading": (503, "This node does not lead the database"),
+    "members-unheard": (503, "No node that hosts the database is reachable"),
+    "max-databases": (503, "The node has reached its limit of databases"),
+    "instance-failed": (503, "rqlited did not start"),
+    "create-timeout": (504, "The database was not created in time"),
+    # From the node: an operator's command.
+    "rejected": (409, "The node has rejected the operation"),
+    "origin-unavailable": (409, "The members cannot get the contents to begin with"),
+    "migration-failed": (409, "The rehearsal of a migration has failed"),
+    "not-retired": (409, "The node is not retired"),
+    "not-finalized": (409, "The upgrade was not finalized"),
+    "not-drained": (409, "The node is not being decommissioned"),
+    "key-refused": (409, "The API key is neither created nor revoked"),
+    "wake-timeout": (504, "The database did not open in time"),
+}
+
+NODE: Final = frozenset(
+    {
+        "insufficient-nodes",
+        "no-such-database",
+        "not-a-member",
+        "members-unheard",
+        "max-databases",
+        "instance-failed",
+        "create-timeout",
+        "wake-timeout",
+    }
+)
+"""The types that the node can give when a database cannot be opened."""
+TYPES: Final = frozenset(_TABLE)
+RETRY_AFTER: Final = frozenset(
+    {
+        "unavailable",
+        "busy",
+        "stopping",
+        "listening",
+        "schema-behind",
+        "insufficient-nodes",
+        "members-unheard",
+        "max-databases",
+        "instance-failed",
+        "wake-timeout",
+        "create-timeout",
+    }
+)
+"""Types whose cause usually passes within about a second."""
+
+
+def shortened(detail: str) -> str:
+    """The beginning of an error's text, which may quote a whole statement. This is for a response
+    that repeats the error for each of thousands of statements."""
+    return detail if len(detail) <= _SHORTENED else f"{detail[:_SHORTENED]}…"
+
+
+def is_known(kind: str) -> bool:
+    """Whether this release has a problem of this type."""
+    return kind in _TABLE
+
+
+def status_and_title(kind: str) -> tuple[int, str]:
+    """The HTTP status and the title of a type. An unknown type, from a newer node, counts as
+    unavailable."""
+    return _TABLE.get(kind, _TABLE["unavailable"])
+
+
+@frozen
+class ApiError(Exception):
+    """A failed request. It may be raised anywhere below an endpoint, and becomes a response in
+    ``gateway/api/app.py``. ``type`` is a key of the table above."""
+
+    type: str
+    detail: str = ""
+    may_have_committed: bool = False
+    headers: tuple[tuple[str, str], ...] = ()
+    code: str = ""
+    """SQLite's extended result code, by its name."""
+
+    @property
+    def status(self) -> int:
+        """The HTTP status of the type."""
+        return status_and_title(self.type)[0]
+
+    def document(self, request_id: str) -> bytes:
+        """The ``application/problem+json`` body."""
+        status, title = status_and_title(self.type)
+        members: dict[str, Any] = {
+            "type": PREFIX + self.type,
+            "title": title,
+            "status": status,
+            "detail": self.detail or title,
+            "request_id": request_id,
+        }
+        if self.may_have_committed:
+            members["may_have_committed"] = True
+        if self.code:
+            members["code"] = self.code
+        return orjson.dumps(members)
+
+
+class Retry(Exception):
+    """A call has had no effect here, or is safe to repeat: try again, or on another member.
+    ``problem``: what the client gets if that does not help."""
+
+    def __init__(self, problem: ApiError) -> None:
+        super().__init__(problem.detail)
+        self.problem = problem

@@ -1,0 +1,216 @@
+"""Which file each hibernating database left at its clean stop.
+
+A sealed replica is read only from that very file: whoever has written, replaced or restored it
+since has changed its stamp (P34). The stamp is stored with the seal in ``seal.json``, and a later
+process of the node loads it at the first read. rqlited never syncs the file, and after a
+power loss it could have its old stamp and lack pages. So the file is synced before ``seal.json`` is
+written. That one needs no sync: if it is lost or torn, a read wakes the database.
+
+A large database needs seconds to wake, and to be compared. For it the note has two more uses:
+
+- rqlited deletes the database file at its start, and never writes to it. So a hard link keeps the
+  sealed replica readable until the run is ready.
+- A run that has restored the snapshot of the last stop, and has written nothing, has the contents
+  that were compared then. So it reports the same digests, and reads nothing.
+
+Time in which the machine was suspended counts towards the age of a replica. Where this time is not
+known exactly, the replica is taken to be older."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from attrs import asdict, astuple, define, evolve, field, frozen
+
+from protocol.wire.records import Seal
+from runtime.channel.frames import SealedReplica
+from runtime.machine import clock as since_boot
+from runtime.machine.directories import ReplicaFiles, write_atomic
+from runtime.machine.file_stat import FileStat, is_sealed
+from runtime.rqlited.snapshot_files import snapshot_file
+
+LARGE: Final = 8 << 20
+"""Bytes. A smaller database is restored and hashed in milliseconds, so it is compared each time,
+which also finds silent damage."""
+_EMPTY: Final = 4096
+"""Bytes of the database file that rqlited creates before it restores its snapshot."""
+
+
+@frozen
+class Kept:
+    """The database file with this stamp has the contents that this seal names."""
+
+    seal: Seal
+    stamp: tuple[int, ...]
+    snapshot: tuple[int, ...] = ()
+    """Of a large database: the stamp of Raft's snapshot, which has the same contents."""
+    digests: tuple[str, str] = ("", "")
+    """Of a large database: the digest of its bytes and that of its rows, in hex, where known."""
+
+
+@define
+class _Rest:
+    suspended: int
+    """For how long the machine had been suspended when the run began, or this process (µs). The
+    engine's clock does not count this time."""
+    kept: Kept | None = None
+    """What the last run left. None while one runs."""
+    origin: Kept | None = None
+    """What this run began with, if the database is large and its files were unchanged."""
+    retained: bool = False
+    """The file of ``origin`` has a second name."""
+    restored: tuple[int, ...] = ()
+    """The stamp of the database file when this run had restored ``origin``."""
+    digests: dict[tuple[int, bool], bytes] = field(factory=dict[tuple[int, bool], bytes])
+    """(Applied index, thorough) → the digest that this run has reported."""
+
+
+@define
+class SealedFiles:
+    """The files of the databases that this process has run or read."""
+
+    _rests: dict[str, _Rest] = field(factory=dict[str, _Rest], init=False)
+    _suspended_at_boot: int = field(factory=since_boot.suspended, init=False)
+
+    def begins(self, place: ReplicaFiles, spare: Callable[[], int]) -> None:
+        """A run of this database is about to begin. ``spare`` returns the free bytes of the disk:
+        the old file is retained only if there is room for the new one twice."""
+        kept = self._rest(place).kept
+        rest = self._rests[place.incarnation] = _Rest(since_boot.suspended())
+        if kept is None or not kept.snapshot or kept.snapshot != _snapshot_stamp(place):
+            return
+        rest.origin = kept
+        if is_sealed(str(place.database), kept.stamp) and spare() > 2 * FileStat(*kept.stamp).size:
+            # The link fails if the file system has no hard links, or if a crash has left this name.
+            with suppress(OSError):
+                place.retained.hardlink_to(place.database)
+                rest.retained = True
+
+    def restoring(self, place: ReplicaFiles, seal: Seal) -> bool:
+        """Whether the run certainly has not finished restoring the snapshot of this seal. rqlited
+        deletes the database file, creates an empty one, and puts the restored one in its place.
+        Only then does it start Raft."""
+        origin = self._rest(place).origin
+        if origin is None or origin.seal != seal:
+            return False
+        try:
+            found = FileStat.of(str(place.database))
+            untouched = astuple(found)[:3] == origin.stamp[:3]
+            return (untouched or found.size <= _EMPTY) and place.wal_empty
+        except OSError:
+            return False
+
+    def ready(self, place: ReplicaFiles) -> None:
+        """The run has restored its snapshot, and applied its log."""
+        rest = self._rests[place.incarnation]
+        if rest.origin is not None and rest.origin.snapshot == _snapshot_stamp(place):
+            rest.restored = _stamp(place.database)
+
+    def release(self, place: ReplicaFiles) -> bool:
+        """The run is ready or has ended. Returns whether there is a retained file, which the caller
+        has to delete."""
+        self._rest(place).retained = False
+        return os.path.lexists(place.retained)
+
+    def digest(self, place: ReplicaFiles, *, thorough: bool) -> bytes:
+        """The digest of the last comparison if nothing was written since; otherwise empty."""
+        rest = self._rest(place)
+        # In this order: a snapshot changes the database file before it empties the log.
+        if rest.origin and rest.restored and place.wal_empty:
+            if rest.restored == _stamp(place.database):
+                return bytes.fromhex(rest.origin.digests[thorough])
+        return b""
+
+    def compared(self, place: ReplicaFiles, applied: int, digest: bytes, *, thorough: bool) -> None:
+        """The run has reported this digest at this index."""
+        rest = self._rest(place)
+        rest.digests = {key: known for key, known in rest.digests.items() if key[0] == applied}
+        rest.digests[applied, thorough] = digest
+
+    def keep(self, place: ReplicaFiles, seal: Seal) -> Kept | None:
+        """The run has stopped cleanly. Returns what :func:`store` has to make durable, or None if
+        the run left no file."""
+        rest = self._rests[place.incarnation]
+        stamp = _stamp(place.database)
+        kept = Kept(seal, stamp) if stamp else None
+        if kept is not None and FileStat(*stamp).size >= LARGE:
+            quick, thorough = (
+                rest.digests.get((seal.applied, is_thorough), b"") for is_thorough in (False, True)
+            )
+            kept = Kept(seal, stamp, _snapshot_stamp(place), (quick.hex(), thorough.hex()))
+        self._rests[place.incarnation] = _Rest(rest.suspended, kept)
+        return kept
+
+    def forget(self, incarnation: str) -> None:
+        self._rests.pop(incarnation, None)
+
+    def describe(
+        self, frame: SealedReplica, place: ReplicaFiles, seal: Seal, current_at: int
+    ) -> SealedReplica:
+        """Describe the replica for a worker, or say that there is none of this seal. ``current_at``
+        is on the engine's clock. All time in which the machine was suspended since the run began
+        counts as if it came after the run. So the replica may be younger than it seems, but never
+        older."""
+        rest = self._rest(place)
+        kept = rest.origin if rest.retained else rest.kept
+        if kept is None or kept.seal != seal:
+            return SealedReplica(frame.app, frame.name)
+        return evolve(
+            frame,
+            open=True,
+            path=str(place.retained if rest.retained else place.database),
+            stat=kept.stamp[:3] if rest.retained else kept.stamp,
+            current_at=current_at + rest.suspended,
+        )
+
+    def _rest(self, place: ReplicaFiles) -> _Rest:
+        if place.incarnation not in self._rests:
+            self._rests[place.incarnation] = _Rest(self._suspended_at_boot, load(place))
+        return self._rests[place.incarnation]
+
+
+def store(place: ReplicaFiles, kept: Kept) -> None:
+    """Sync the database file, then write ``seal.json``, unless the next run has begun meanwhile.
+    Blocks, for seconds if the file is large. Raises OSError."""
+    _sync(place.database)
+    if kept.snapshot and (snapshot := snapshot_file(place)) is not None:
+        _sync(snapshot)
+    if is_sealed(str(place.database), kept.stamp):
+        write_atomic(place.seal, json.dumps(asdict(kept)).encode())
+
+
+def _stamp(path: Path | None) -> tuple[int, ...]:
+    """Empty if there is no such file."""
+    try:
+        return astuple(FileStat.of(str(path))) if path else ()
+    except OSError:
+        return ()
+
+
+def _snapshot_stamp(place: ReplicaFiles) -> tuple[int, ...]:
+    try:
+        return _stamp(snapshot_file(place))
+    except OSError:
+        return ()
+
+
+def _sync(path: Path) -> None:
+    with path.open("rb") as file:
+        os.fsync(file.fileno())
+
+
+def load(place: ReplicaFiles) -> Kept | None:
+    """What ``seal.json`` says, if the database file still has its stamp."""
+    try:
+        stored = json.loads(place.seal.read_bytes())
+        kept = Kept(
+            Seal(*stored.pop("seal")), **{key: tuple(value) for key, value in stored.items()}
+        )
+    except (OSError, ValueError, TypeError, KeyError, AttributeError):
+        return None
+    return kept if is_sealed(str(place.database), kept.stamp) else None

@@ -1,0 +1,204 @@
+"""Writes the requests with which rqlited changes the outer file (:mod:`runtime.pages.layout`).
+
+A *batch* is one transaction, and one entry of the Raft log. All its SQL is written here. What comes
+from a tenant or a sandbox is only ever an argument.
+
+A batch begins with the *fence*, with which each replica compares the writer's position and head
+with its own. The other statements take effect only if those are equal.
+
+=========================================  =======================================================
+The replica has …                          So the fence …
+=========================================  =======================================================
+the same epoch, batch count and head       counts the batch, and stores the new head
+a higher epoch                             changes nothing: another writer has taken over
+a lower epoch, or fewer batches            clears the head: this replica has missed a batch
+more batches, or another head              ends the epoch: the writer's replica has missed a batch
+=========================================  =======================================================
+
+The last rule also keeps out the stale writer's later batches. Otherwise their growing count would
+make the intact replicas clear their heads.
+
+The edits of a large transaction are *staged* in several batches, and its last batch applies them.
+A stage counts like any other batch, so a replica that has missed one never applies the rest.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any, Final
+
+import msgspec
+import orjson
+from attrs import frozen
+
+from runtime.pages.layout import Edits, is_valid_edit
+from runtime.sql.messages import STAGE_BYTES, ChangeSet, Position
+
+Sql = list[Any]
+"""A statement in rqlite's format: its text, then its arguments."""
+
+POSITION: Final = "SELECT epoch, batches, began, writer FROM state"
+"""See :class:`runtime.pages.layout.State`."""
+LARGEST: Final = 64 << 20
+"""Bytes of a batch as JSON. History does not decompress much more than this."""
+
+_NEXT_EPOCH: Final = "UPDATE state SET epoch = epoch + 1, began = batches, writer = "
+_STAGE_ROWS: Final = 2 * STAGE_BYTES
+"""The keys of the table ``staged`` that are set aside for each stage."""
+_KEYS_SWEPT: Final = 16
+"""How many expired keys a batch may delete for each key that it stores."""
+_decode_edits: Final = msgspec.msgpack.Decoder(Edits).decode
+
+
+class Invalid(Exception):
+    """A change set that no intact sandbox would send."""
+
+
+@frozen
+class Key:
+    """An idempotency key to store. ``now`` and ``expired`` are Unix seconds: keys that were stored
+    before the latter may be deleted."""
+
+    key: str
+    digest: str
+    outcome: bytes
+    now: int
+    expired: int
+
+
+@frozen
+class Batch:
+    """What a batch commits.
+
+    Attributes:
+        origins: JSON values that describe its requests. They have no effect, and are there for
+            history to find in the log.
+        changes: None if the inner file does not change. Its stages must have been sent.
+        keys: The idempotency keys of its requests.
+        foreign_keys: The new setting, if that changes.
+    """
+
+    origins: Sequence[object]
+    changes: ChangeSet | None = None
+    keys: Sequence[Key] = ()
+    foreign_keys: bool | None = None
+
+    def statements(self, after: Position) -> list[Sql]:
+        """The batch that follows this position of its writer. Raises :class:`Invalid`."""
+        accepted = _accepted(after)
+        statements = [_fence(after, self.changes, self.origins)]
+        if self.changes is not None:
+            statements += _apply(self.changes, accepted)
+        if self.keys:
+            statements += _store(self.keys, accepted)
+        if self.foreign_keys is not None:
+            statements += [
+                [f"UPDATE state SET foreign_keys = ? WHERE {accepted}", int(self.foreign_keys)]
+            ]
+        return statements
+
+
+def encoded(statements: list[Sql]) -> bytes:
+    """The body of a request to rqlited. Raises :class:`Invalid`."""
+    body = orjson.dumps(statements)
+    if len(body) > LARGEST:
+        raise Invalid("the batch is too large")
+    return body
+
+
+def is_accepted(results: Sequence[dict[str, Any]]) -> bool:
+    """Whether rqlited's results for a batch show that it has passed the fence."""
+    return results[0].get("rows_affected") == 1
+
+
+def takeover(writer: int) -> list[Sql]:
+    """Begins the next epoch. After it, no earlier batch can take effect any more. The last result
+    is the row of :data:`POSITION`."""
+    return [[f"{_NEXT_EPOCH}?", writer], ["DELETE FROM staged"], [POSITION]]
+
+
+def end_of(epoch: int) -> list[Sql]:
+    """Ends this epoch, unless another writer has. The last result is the row of
+    :data:`POSITION`."""
+    return [[f"{_NEXT_EPOCH}0 WHERE epoch = ?", epoch], [POSITION]]
+
+
+def stage(after: Position, number: int, edits: bytes | None) -> list[Sql]:
+    """The batch that stores a stage, whose edits are in MessagePack. The stage 0 first deletes all
+    earlier ones, and without edits it only does that. Raises :class:`Invalid`."""
+    accepted = _accepted(after)
+    statements = [_fence(after, None, ())]
+    if not number:
+        statements.append([f"DELETE FROM staged WHERE {accepted}"])
+    if edits is not None:
+        try:
+            decoded = _decode_edits(edits)
+        except msgspec.MsgspecError as error:
+            raise Invalid(str(error)) from None
+        key = f"{number * _STAGE_ROWS} + row_number() OVER ()"
+        rows = f"SELECT {key}, key + 0, unhex(value) FROM json_each(?) WHERE {accepted}"
+        statements.append([f"INSERT INTO staged {rows}", _as_json(decoded)])
+    return statements
+
+
+def _fence(after: Position, changes: ChangeSet | None, origins: Sequence[object]) -> Sql:
+    epoch, batches = after.epoch, after.batches
+    base, head = ("head", "head") if changes is None else (changes.base, changes.head)
+    stale = f"batches > {batches} OR batches = {batches} AND head <> {base}"
+    in_step = f"epoch = {epoch} AND batches = {batches} AND head NOT NULL"
+    reject = f"{_NEXT_EPOCH}0 WHERE epoch = {epoch} AND head NOT NULL AND ({stale})"
+    count = (
+        f"UPDATE state SET head = iif({in_step}, {head}, NULL), epoch = {epoch}, "
+        f"batches = max(batches, {batches}) + 1 WHERE epoch <= {epoch} AND ? NOT NULL"
+    )
+    return [f"{reject}; {count}", orjson.dumps(origins).decode()]
+
+
+def _accepted(after: Position) -> str:
+    """The condition of every statement that follows the fence."""
+    return f"(SELECT epoch = {after.epoch} AND head NOT NULL FROM state)"
+
+
+def _apply(changes: ChangeSet, accepted: str) -> Iterator[Sql]:
+    # One stage at a time, so that the pages take the space that the stages before them have left.
+    for first in range(0, changes.stages * _STAGE_ROWS, _STAGE_ROWS):
+        rows = f"FROM staged WHERE {accepted} AND n BETWEEN {first} AND {first + _STAGE_ROWS - 1}"
+        yield [f"INSERT INTO edits SELECT at, bytes {rows} ORDER BY n; DELETE {rows}"]
+    if changes.edits:
+        rows = f"SELECT key + 0, unhex(value) FROM json_each(?) WHERE {accepted}"
+        yield [f"INSERT INTO edits {rows}", _as_json(changes.edits)]
+    if changes.migrations is not None:
+        values = ", ".join(f"value ->> {column}" for column in range(6))
+        yield [f"DELETE FROM migrations WHERE {accepted}"]
+        yield [
+            f"INSERT INTO migrations SELECT {values} FROM json_each(?) WHERE {accepted}",
+            msgspec.json.encode(changes.migrations).decode(),
+        ]
+
+
+def _as_json(edits: Edits) -> str:
+    """Rqlited 8.26 has no arguments that are blobs. One long argument is cheaper for it than many
+    short ones, and than a long statement, which it would compress."""
+    if len(edits) + sum(map(len, edits.values())) >= 2 * STAGE_BYTES:
+        raise Invalid("the edits should have been divided into stages")
+    if not all(map(is_valid_edit, edits, edits.values())):
+        raise Invalid("an edit is outside its page")
+    return "{" + ",".join([f'"{at}":"{data.hex()}"' for at, data in edits.items()]) + "}"
+
+
+def _store(keys: Sequence[Key], accepted: str) -> Iterator[Sql]:
+    # A key is never older than those before it, or the next writer would delete the keys of one
+    # whose clock is behind.
+    at = "max(value ->> 1, coalesce((SELECT max(at) FROM keys), 0))"
+    columns = f"value ->> 0, {at}, value ->> 2, unhex(value ->> 3)"
+    rows = [(key.key, key.now, key.digest, key.outcome.hex()) for key in keys]
+    yield [
+        f"REPLACE INTO keys SELECT {columns} FROM json_each(?) WHERE {accepted}",
+        orjson.dumps(rows).decode(),
+    ]
+    expired = "SELECT key FROM keys WHERE at < ? LIMIT ?"
+    yield [
+        f"DELETE FROM keys WHERE {accepted} AND key IN ({expired})",
+        min(key.expired for key in keys),
+        _KEYS_SWEPT * len(keys),
+    ]

@@ -1,0 +1,224 @@
+"""Gates admit queries to a database's rqlited, and count those in flight.
+
+A database may hibernate only when no query is in flight (P30). So:
+
+- A query holds a permit while it is at rqlited, from :meth:`Gates.enter` to :meth:`Gates.leave`.
+  Only an open gate issues permits.
+- When a gate closes, the worker acknowledges it with the number of queries in flight *for that
+  incarnation*, including those of earlier generations. The node votes for sleep only at 0. After
+  that, nothing enters until the gate opens with a higher generation.
+- Releasing a permit twice counts once. Otherwise a database could hibernate under a query.
+- A frame with a lower generation than the known one is ignored, and not acknowledged.
+- Nothing enters a stalled rqlited while other members serve the database.
+- Nothing enters a run of rqlited that is paused for its restart.
+- Nothing enters without a lease from the node, or after :meth:`Gates.shut`. So no gate stays open
+  when the node that would close it is dead.
+
+The class is synchronous, so no query can enter between a check and the action that follows it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from attrs import define, field
+
+from protocol.wire.versions import OLDEST
+from runtime.channel.frames import Gate, GateAck, Pause, Used
+
+REPORT_S: Final = 1.0
+"""Shortest time between two reports of use of one database (R41)."""
+
+
+@define(eq=False)
+class Permit:
+    """Allows one query to be at ``url``. Release it when rqlited has finished with the query."""
+
+    incarnation: str
+    url: str = field(repr=False)
+    released: bool = False
+
+
+@define
+class _Counts:
+    """The queries of one incarnation, over all generations of its gate."""
+
+    in_flight: int = 0
+    unreported: int = 0
+    """Queries that have entered since the last report to the node."""
+    reported_in_flight: int = 0
+    """What the last report gave as in flight."""
+    reported_at: float = float("-inf")
+    pause: Pause | None = None
+    paused_until: float = 0.0
+    drained: Callable[[], None] | None = None
+    """Is called when the last query in flight ends during the pause."""
+
+
+@define
+class Gates:
+    """The gates of one worker."""
+
+    worker: int
+    lease_s: float
+    send: Callable[[GateAck | Used], None]
+    """Takes each frame for the node, in order."""
+    clock: Callable[[], float]
+    """Monotonic seconds that go on while the process is stopped. A worker that was paused for a
+    minute must find that its lease is over *before* it reads its channel."""
+    protocol: int = field(default=OLDEST, init=False)
+    """The active protocol version. A worker may use no newer format in a batch, or in a request to
+    another gateway (P75)."""
+    stalled: set[str] = field(factory=set[str])
+    """The URLs of stalled rqlited processes whose databases other members serve (see
+    ``stalls``)."""
+    _routes: dict[str, Gate] = field(factory=dict[str, Gate], init=False)
+    """Incarnation → the newest known state of its gate."""
+    _named: dict[tuple[str, str], str] = field(factory=dict[tuple[str, str], str], init=False)
+    """(app, name) → the incarnation that gets the queries for this name."""
+    _counts: dict[str, _Counts] = field(factory=dict[str, _Counts], init=False)
+    _leased_until: float = field(init=False)
+    _shut: bool = field(default=False, init=False)
+    in_flight: int = field(default=0, init=False)
+    """Queries in flight, of all databases."""
+    stopping: bool = field(default=False, init=False)
+    """This worker is about to stop. Queries still enter, but new ones should go elsewhere."""
+
+    def __attrs_post_init__(self) -> None:
+        self._leased_until = self.clock() + self.lease_s
+
+    def renew(self) -> None:
+        """Extend the lease: a frame has come from the node."""
+        self._leased_until = self.clock() + self.lease_s
+
+    def shut(self) -> None:
+        """Let no query in any more, for good."""
+        self._shut = True
+
+    @property
+    def serving(self) -> bool:
+        """Whether any query may enter at all."""
+        return not self._shut and self.clock() < self._leased_until
+
+    def update(self, gate: Gate) -> bool:
+        """Apply the node's message about a gate, and acknowledge it. Returns True when the gate is
+        now open."""
+        known = self._routes.get(gate.incarnation)
+        if known is not None and gate.generation < known.generation:
+            return False
+        self._routes[gate.incarnation] = gate
+        if gate.open:
+            self._named[gate.app, gate.name] = gate.incarnation
+        counts = self._counts.setdefault(gate.incarnation, _Counts())
+        self.send(GateAck(self.worker, gate.incarnation, gate.generation, counts.in_flight))
+        return gate.open
+
+    def forget(self, incarnation: str) -> None:
+        """Remove the gate of a database. Its queries that are still in flight stay counted."""
+        gate = self._routes.pop(incarnation, None)
+        if gate is not None and self._named.get((gate.app, gate.name)) == incarnation:
+            del self._named[gate.app, gate.name]
+        self._drop_if_idle(incarnation)
+
+    def enter(self, app: str, name: str) -> Permit | None:
+        """Return a permit if the gate is open, or None if the query has to wait.
+
+        The first query after a quiet second is reported at once, before any later acknowledgement
+        of a closed gate. So a busy database never hibernates.
+        """
+        incarnation = self._named.get((app, name))
+        if incarnation is None:
+            return None
+        gate = self._routes[incarnation]
+        now = self.clock()
+        if not gate.open or gate.url in self.stalled or self._shut or now >= self._leased_until:
+            return None
+        counts = self._counts[incarnation]
+        if counts.pause is not None and counts.pause.run == gate.run and now < counts.paused_until:
+            return None
+        counts.in_flight += 1
+        counts.unreported += 1
+        self.in_flight += 1
+        if now - counts.reported_at >= REPORT_S:
+            self._report(incarnation, counts, now)
+        return Permit(incarnation, gate.url)
+
+    def pause(self, pause: Pause, drained: Callable[[], None]) -> None:
+        """Apply the node's frame. ``drained`` is called once no query is in flight."""
+        counts = self._counts.get(pause.incarnation, _Counts())
+        counts.pause, counts.paused_until = pause, self.clock() + pause.seconds
+        counts.drained = drained if counts.in_flight else None
+        if not counts.in_flight:
+            drained()
+
+    def again(self, permit: Permit) -> Permit:
+        """Another permit for work that may outlive the query which began it. The gate may be closed
+        by now: its database waits for that query anyway."""
+        assert not permit.released
+        self._counts[permit.incarnation].in_flight += 1
+        self.in_flight += 1
+        return Permit(permit.incarnation, permit.url)
+
+    def in_flight_of(self, app: str) -> int:
+        """Queries in flight at the gates of this application."""
+        gates = self._routes.values()
+        return sum(self._counts[gate.incarnation].in_flight for gate in gates if gate.app == app)
+
+    def of(self, permit: Permit) -> Gate | None:
+        """The gate that this permit came through, as it is now."""
+        return self._routes.get(permit.incarnation)
+
+    def has_open(self, incarnation: str) -> bool:
+        """Whether the gate of this database is open."""
+        gate = self._routes.get(incarnation)
+        return gate is not None and gate.open
+
+    def at(self, url: str) -> Gate | None:
+        """The gate to the rqlited at this address."""
+        return next((gate for gate in self._routes.values() if gate.url == url), None)
+
+    def is_stalled(self, app: str, name: str) -> bool:
+        """Whether the rqlited of this database is stalled while other members serve it."""
+        incarnation = self._named.get((app, name))
+        return incarnation is not None and self._routes[incarnation].url in self.stalled
+
+    def is_open(self, app: str, name: str) -> bool:
+        """Whether a query would get a permit now."""
+        incarnation = self._named.get((app, name))
+        return incarnation is not None and self._routes[incarnation].open and self.serving
+
+    def leave(self, permit: Permit) -> None:
+        """Release a permit: rqlited has responded, or cannot any more. Idempotent."""
+        if permit.released:
+            return
+        permit.released = True
+        counts = self._counts[permit.incarnation]
+        counts.in_flight -= 1
+        self.in_flight -= 1
+        if counts.drained is not None and not counts.in_flight:
+            drained, counts.drained = counts.drained, None
+            drained()
+        gate = self._routes.get(permit.incarnation)
+        if gate is None:
+            self._drop_if_idle(permit.incarnation)
+        elif not gate.open and counts.in_flight == 0:
+            self.send(GateAck(self.worker, permit.incarnation, gate.generation, 0))
+
+    def report(self) -> None:
+        """Report new traffic to the node. Call this about once a second; a quiet database costs no
+        frame."""
+        now = self.clock()
+        for incarnation, counts in self._counts.items():
+            changed = counts.unreported or counts.in_flight != counts.reported_in_flight
+            if changed and now - counts.reported_at >= REPORT_S:
+                self._report(incarnation, counts, now)
+
+    def _report(self, incarnation: str, counts: _Counts, now: float) -> None:
+        self.send(Used(self.worker, incarnation, counts.unreported, counts.in_flight))
+        counts.unreported, counts.reported_in_flight, counts.reported_at = 0, counts.in_flight, now
+
+    def _drop_if_idle(self, incarnation: str) -> None:
+        counts = self._counts.get(incarnation)
+        if counts is not None and counts.in_flight == 0:
+            del self._counts[incarnation]

@@ -1,0 +1,325 @@
+"""The one type of all SQL requests, their outcomes, and the messages that carry them to a sandbox.
+
+The worker sends a :class:`Run` and gets a :class:`Reply`, in MessagePack. It trusts nothing in a
+reply: answers go only to clients of the database that the sandbox serves, and
+:mod:`runtime.sql.batch` passes a change set to rqlited as arguments.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from functools import cache
+from operator import attrgetter
+from typing import Annotated, Any, Final, Literal, TypeVar
+
+import msgspec
+from msgspec import Meta, Struct
+from msgspec.structs import force_setattr, replace
+
+from runtime.pages.layout import AppliedMigration, Edits
+from runtime.problems import is_known
+from runtime.sql.lexer import WRITES
+
+BEHIND: Final = "schema-behind"
+FORBIDDEN: Final = "forbidden"
+STAGE_BYTES: Final = 512 << 10
+"""A change set is divided into stages of about this size. Each is one entry of the Raft log, of
+which rqlited keeps the last hundreds in memory."""
+GROUP: Final = 128
+"""The most requests in one :class:`Run`."""
+QUICK_S: Final = 0.01
+"""The CPU time for a group of reads."""
+DETAIL_CHARACTERS: Final = 2000
+"""The longest message of an error."""
+PRAGMA_CHARACTERS: Final = 64
+"""The longest value of a pragma that a session remembers."""
+
+T = TypeVar("T")
+Consistency = Literal["weak", "strong", "none"]
+_Short = Annotated[str, Meta(max_length=PRAGMA_CHARACTERS)]
+
+
+class Statement(Struct, frozen=True, array_like=True):
+    """One statement. ``verb``: see :func:`runtime.sql.lexer.verb`. ``entry``: the index of
+    the client's text that it is part of; -1 if the gateway has added it."""
+
+    sql: str
+    verb: str
+    args: list[Any] | dict[str, Any] | None = None
+    entry: int = -1
+    named: dict[str, Any] | None = None
+    """Hrana's arguments by name, besides those by position. The sandbox merges the two."""
+    sql_of: int = -1
+    args_of: int = -1
+    """Only in a packed request: the earlier statements that have its text and its arguments."""
+
+
+verb_of: Final = attrgetter("verb")
+
+
+def writes(statements: Iterable[Statement]) -> bool:
+    """Whether they may need the write lock."""
+    return not WRITES.isdisjoint(map(verb_of, statements))
+
+
+class Form(Struct, frozen=True, array_like=True):
+    """How results are written as JSON."""
+
+    rows: bool = False
+    """Rows are arrays, with ``columns`` and ``types`` beside them. Otherwise they are objects."""
+    big_integers_as_text: bool = False
+    rqlite: bool = False
+    """As rqlite writes them. The remaining members are its options."""
+    blob_array: bool = False
+    timings: bool = False
+    hrana: bool = False
+    """As members of Hrana's ``StmtResult``. The columns are among the counts."""
+
+
+class State(Struct, frozen=True, forbid_unknown_fields=True):
+    """What a connection remembers between its statements, besides a transaction and temporary
+    tables. The client keeps it, so an idle session holds nothing on a node."""
+
+    pragmas: Annotated[dict[_Short, _Short], Meta(max_length=64)] = {}
+    last_insert_rowid: Annotated[int, Meta(ge=-(2**63), le=2**63 - 1)] = 0
+    changes: Annotated[int, Meta(ge=0, le=2**62)] = 0
+    total_changes: Annotated[int, Meta(ge=0, le=2**62)] = 0
+
+
+class Failure(Struct, frozen=True, omit_defaults=True):
+    """An error. ``type``: that of a problem document. ``code``: SQLite's extended result code."""
+
+    type: str
+    detail: str
+    code: _Short = ""
+
+    def __post_init__(self) -> None:
+        """This also runs when a reply is decoded. A message can quote a value of any size, and is
+        stored with an idempotency key. A type becomes part of the log and of a metric's label."""
+        if len(self.detail) > DETAIL_CHARACTERS:
+            force_setattr(self, "detail", f"{self.detail[: DETAIL_CHARACTERS - 1]}…")
+        if not is_known(self.type):
+            force_setattr(self, "type", "internal-error")
+
+
+class Step(Struct, frozen=True, array_like=True):
+    """Makes a request a step of a session."""
+
+    session: str = ""
+    """The token of the session. Empty: the step begins one."""
+    number: int = 0
+    """A step that is repeated with its number has one effect."""
+    nonce: str = ""
+    """Tells the step from another one with this number. Its outcome has the same."""
+    close: bool = False
+    """The session ends afterwards."""
+
+
+class Request(Struct, array_like=True, tag=True):
+    """The statements of one client, which run in order. Each dialect translates to this."""
+
+    statements: list[Statement]
+    form: Form = Form()
+    state: State | None = None
+    """None: the client has no session, so nothing outlives the request."""
+    implicit: bool = False
+    """The gateway has begun the transaction, not the client."""
+    keep_going: bool = False
+    """An error ends only its entry, and is that entry's result."""
+    fetch: int = 0
+    """The last statement returns at most this many rows, and keeps its cursor. 0: all rows."""
+    key: str = ""
+    """If this idempotency key is stored, nothing runs."""
+    rejected: Failure | None = None
+    """Otherwise it fails with this, and nothing runs."""
+    seconds: float = 0.0
+    """How long it may take."""
+    serial: int = 0
+    """If not 0, ``key`` is used for one request after another, and this numbers them. The request
+    also runs if the key is stored with a lower number."""
+    schema: tuple[int, str] = (0, "")
+    """It fails with :data:`BEHIND` unless the database has the migration with this number, and with
+    this digest if that is not empty."""
+    closes: bool = False
+    """The client discards its ``state`` after this request."""
+    counters_known: bool = True
+    """False: the client has not written with this ``state``. libSQL's clients begin a new one for
+    each statement, so ``last_insert_rowid()`` would miss the insert that the program means."""
+    read_only: bool = False
+    """The caller has the scope ``read``. A statement that writes fails with :data:`FORBIDDEN`."""
+
+    # The rest decides where it runs. A sandbox ignores it.
+    database: str = ""
+    consistency: Consistency = "weak"
+    wake: bool | Literal["never"] | None = True
+    max_stale_s: float = 0.0
+    """These three are for a read, and are described in ``specs/reference/http.md``."""
+    digest: str = ""
+    """It is stored with ``key``, to detect a key that is used for another request."""
+    step: Step | None = None
+
+    @property
+    def resumes(self) -> bool:
+        """It is a step of a session that exists already."""
+        return self.step is not None and self.step.session != ""
+
+    def texts(self) -> int:
+        """A hash of its statements without their arguments, which holds within one process."""
+        return hash(tuple(statement.sql for statement in self.statements))
+
+    def packed(self) -> Request:
+        """The request for encoding, with each text and each set of arguments only once.
+
+        Thousands of statements may share a stored text of Hrana, or the arguments of a script. In
+        memory that costs nothing, but MessagePack would repeat them."""
+        if len(self.statements) < 2:
+            return self
+        texts, arguments, statements = dict[str, int](), dict[int, int](), list[Statement]()
+        for n, statement in enumerate(self.statements):
+            short = statement
+            if (first := texts.setdefault(statement.sql, n)) < n:
+                short = replace(short, sql="", sql_of=first)
+            if statement.args and (first := arguments.setdefault(id(statement.args), n)) < n:
+                short = replace(short, args=None, args_of=first)
+            statements.append(short)
+        return replace(self, statements=statements)
+
+    def unpack(self) -> None:
+        """Undo :meth:`packed`, after decoding."""
+        statements = self.statements
+        for n, short in enumerate(statements):
+            if short.sql_of >= 0:
+                statements[n] = replace(short, sql=statements[short.sql_of].sql, sql_of=-1)
+            if short.args_of >= 0:
+                args = statements[short.args_of].args
+                statements[n] = replace(statements[n], args=args, args_of=-1)
+
+
+class Position(Struct, frozen=True, array_like=True):
+    """How far a replica is: the epoch of the newest writer, and how many batches it has applied."""
+
+    epoch: int = 0
+    batches: int = 0
+
+
+class Run(Struct, array_like=True):
+    """Requests for one database."""
+
+    source: str
+    """Identifies the database's files. It is the same in all messages to one sandbox."""
+    requests: list[Request]
+    """None at all: the sandbox closes the files, and does not reply."""
+    lock: Position | None = None
+    """The caller holds the write lock, and the replica has to be at exactly this position."""
+    batches: int = 0
+    """Without the lock: the replica has to have at least this many batches."""
+    session: Literal["", "open", "resume"] = ""
+    """Empty: the requests are independent. Otherwise there is one, a step of a session."""
+    quick: bool = False
+    """They are reads, and get :data:`QUICK_S` together."""
+
+
+class Result(Struct, frozen=True, array_like=True, gc=False):
+    """The result of one statement, as members of a JSON object. Either part may be empty. Neither
+    has a default, or each byte of a hostile reply could become an object."""
+
+    counts: bytes
+    rows: bytes
+
+    @property
+    def is_error(self) -> bool:
+        """Whether it stands for a statement that has failed; see :attr:`Request.keep_going`."""
+        return self.counts.startswith(b'"error"')
+
+    def json(self, *more: bytes) -> bytes:
+        """The JSON object, with ``more`` members."""
+        return b"{%b}" % b",".join(filter(None, (self.counts, self.rows, *more)))
+
+
+class Outcome(Struct, array_like=True, omit_defaults=True):
+    """What became of one request: a result for each statement before the one that failed."""
+
+    results: list[Result] = []
+    error: Failure | None = None
+    state: State | None = None
+    stored: tuple[str, bytes] | None = None
+    """The digest and the encoded outcome that its idempotency key has. Nothing has run."""
+    repeated: bool = False
+    """It is the stored outcome of an earlier request."""
+    left_no_transaction: bool = False
+    """Without a session: no transaction was open after SQLite's error. If there was one before,
+    SQLite itself has rolled it back, as after ``INSERT OR ROLLBACK``."""
+
+    # The worker adds the rest.
+    asleep: bool = False
+    """It has the newest rows of a hibernating database."""
+    age_s: float | None = None
+    """It is from a hibernating database, and may be this old."""
+    session: str | None = None
+    """After a step: the token of its session, if that still holds something."""
+    in_transaction: bool = False
+    nonce: str = ""
+    """That of its :class:`Step`."""
+
+    @property
+    def behind(self) -> bool:
+        """Nothing has run, because the database lacks :attr:`Request.schema`."""
+        return self.error is not None and self.error.type == BEHIND
+
+
+class ChangeSet(Struct, frozen=True, array_like=True):
+    """What a session has committed. It turns the contents named ``base`` into those named
+    ``head``; see :mod:`runtime.pages.layout`."""
+
+    base: Annotated[int, Meta(ge=0, le=2**62)]
+    head: Annotated[int, Meta(ge=0, le=2**62)]
+    stages: Annotated[int, Meta(ge=0)]
+    """The edits of the last so many replies with the status ``stage`` come first."""
+    edits: Edits
+    growth: int
+    """How many more pages are in use afterwards. It may be negative."""
+    migrations: list[AppliedMigration] | None = None
+    """The new record of migrations, if that has changed."""
+    pages: int = 0
+    """How many pages it writes or frees."""
+
+
+Status = Literal["done", "files", "stage", "lock", "behind", "damaged", "fenced", "aborted"]
+"""``files``: the sandbox waits for the database's open files. ``stage``: a part of a large change
+set, after which another reply follows. ``lock``: the next statement needs the write lock.
+``behind``: the replica has not reached the position yet. ``damaged``: it must not be read, and the
+only outcome has the error. ``fenced``: it shows a newer writer.
+``aborted``: no write of this run counts, because of the request that the last outcome stands for;
+without an error, that request has only taken too long to share a batch."""
+
+
+class Reply(Struct, array_like=True):
+    """The response to a :class:`Run`. Requests without an outcome have not run."""
+
+    status: Status
+    outcomes: Annotated[list[Outcome], Meta(max_length=GROUP)] = []
+    changes: ChangeSet | None = None
+    in_transaction: bool = False
+    pinned: bool = False
+    """The session keeps its snapshot for the next step."""
+    cursor: bool = False
+    temporary: bool = False
+    """The session has temporary objects."""
+    stage: bytes = b""
+    """With the status ``stage``: :data:`Edits` in MessagePack."""
+    grown: bool = False
+    """The process has taken so much memory that it should not wait for more work."""
+    cpu_s: float = 0.0
+    """The CPU time of the run."""
+
+
+encode: Final = msgspec.msgpack.Encoder().encode
+_decoder: Final = cache(msgspec.msgpack.Decoder[Any])
+
+
+def decode(message: bytes, kind: type[T]) -> T:
+    """What a sandbox has sent. Raises ``msgspec.DecodeError``, whatever the bytes are."""
+    try:
+        return _decoder(kind).decode(message)
+    except (UnicodeError, RecursionError) as error:
+        raise msgspec.DecodeError(str(error)) from None

@@ -1,0 +1,185 @@
+"""The migrations of a set, as nodes store them and as sandboxes apply them (decision 0066)."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from runtime.sql.lexer import MIGRATE
+from runtime.sql.messages import Statement
+
+NO_MIGRATION: Final = "none"
+"""The baseline of a database whose tables come from none of the migrations, so that all run."""
+LARGEST: Final = 1 << 20
+"""Bytes of all sets of one application."""
+TOO_LARGE: Final = (
+    f"the migrations of one application may have {LARGEST >> 20} MiB: import large data instead"
+)
+REPLICATED_BYTES_PER_S: Final = 3e6
+"""How fast a large change set reaches three replicas; see the guide's page on capacity."""
+
+
+class Migration(Struct, frozen=True, omit_defaults=True):
+    """One step of a schema, as :func:`runtime.migrations.sandbox.folders.parse` gives it. ``name``
+    and ``checksum`` identify it. The other fields may change when its folder grows."""
+
+    name: str
+    checksum: str
+    """SHA-256 of the statements, in hexadecimal."""
+    statements: tuple[str, ...]
+    """None of them begins or ends a transaction."""
+    tool: str = ""
+    """The tool that has written the folder, if the files show that. Its table is created."""
+    keys: dict[str, dict[str, str]] = {}
+    """For each tool that may have applied the migration, how that tool's table identifies it; see
+    :mod:`runtime.sql.session.tool_tables`."""
+    number: int = 0
+    """The number of the schema that it leads to. :func:`numbered` sets this and ``digest``."""
+    digest: str = ""
+    """SHA-256 of the names and checksums of this migration and all before it."""
+
+
+def numbered(migrations: Iterable[Migration], first: int = 1) -> tuple[Migration, ...]:
+    """The migrations with their numbers and digests, for this order."""
+    result: list[Migration] = []
+    digest = ""
+    for number, migration in enumerate(migrations, first):
+        digest = hashlib.sha256(
+            f"{digest} {migration.checksum} {migration.name}".encode()
+        ).hexdigest()
+        result.append(replace(migration, number=number, digest=digest))
+    return tuple(result)
+
+
+class Squash(Struct, frozen=True):
+    """The first migrations of a plan, up to the one named ``through``, stand for older ones. A
+    database has them if its record has the ``digest`` of the last of the older ones."""
+
+    through: str
+    digest: str
+    replaced: tuple[tuple[str, str], ...] = ()
+    """The names and checksums of the older ones, also those of earlier squashes. Empty if the set
+    began with the squash, since only the databases' records have them then."""
+
+
+class Plan(Struct, frozen=True, omit_defaults=True):
+    """Migrations in the order in which they run, and where databases without a record start."""
+
+    migrations: tuple[Migration, ...] = ()
+    """Their numbers are consecutive. The first is 1, unless they were squashed."""
+    baseline: str = ""
+    """A database with tables and no record of the first migration has all up to this one."""
+    baselines: dict[str, str] = {}
+    """The same for single databases, by their names. These take precedence."""
+    squash: Squash | None = None
+
+    @property
+    def names(self) -> list[str]:
+        return [migration.name for migration in self.migrations]
+
+    @property
+    def last(self) -> int:
+        """The number of the newest schema; 0 without migrations."""
+        return self.migrations[-1].number if self.migrations else 0
+
+    def at(self, number: int) -> Migration | None:
+        index = number - self.migrations[0].number if self.migrations else -1
+        return self.migrations[index] if 0 <= index < len(self.migrations) else None
+
+    def digest(self, number: int) -> str:
+        """Empty if there is no such migration."""
+        return migration.digest if (migration := self.at(number)) else ""
+
+    def through(self, name: str) -> list[str]:
+        """The names of the migrations up to this one. None if there is no such migration."""
+        names = self.names
+        return names[: names.index(name) + 1] if name in names else []
+
+    def statement(self, number: int, database: str) -> Statement:
+        """The statement that brings ``database`` (``APP/NAME``) to the schema ``number``.
+
+        Each migration is a transaction of its own, so the statement must not be sent within one.
+        Its ``rows_affected`` is how many migrations have run."""
+        migration = self.at(number)
+        assert migration is not None
+        return Statement(title(migration), MIGRATE, [self, number, database], 0)
+
+
+def repetition(pending: Iterable[Migration], replaced: Iterable[tuple[str, str]]) -> str:
+    """An error if a pending migration repeats one that a squash has replaced, or else an empty
+    text. ``replaced`` has names and checksums."""
+    names = {checksum: name for name, checksum in replaced}
+    for migration in pending:
+        if migration.statements and migration.checksum in names:
+            return (
+                f"{migration.name} has the statements of {names[migration.checksum]}, which was "
+                "squashed, so they would run twice: keep the names of the migrations that follow a "
+                "squash. If they are meant to run again, add a statement such as `SELECT 1`"
+            )
+    return ""
+
+
+def title(migration: Migration) -> str:
+    """The text of :meth:`Plan.statement`, by which an undo finds the migration in a history."""
+    return f"-- migration {migration.number}: {migration.name}"
+
+
+# Rehearsals, between a node and :mod:`runtime.migrations.sandbox.rehearsal`.
+
+
+class Folder(Struct, tag=True):
+    """A folder to parse; see :func:`runtime.migrations.sandbox.folders.parse`."""
+
+    files: dict[str, str]
+
+
+class Parsed(Struct):
+    """The migrations of a :class:`Folder`, or why it is rejected."""
+
+    migrations: list[Migration] = []
+    error: str = ""
+    too_large: bool = False
+    """They have more than :data:`LARGEST` bytes, so they are not sent."""
+
+
+class Task(Struct, tag=True):
+    """What to find out about each database."""
+
+    plan: Plan
+    runs: bool
+    """Whether to run the pending migrations. A status only reads which ones a database has."""
+    seconds: float = 60.0
+    """How long one database may take."""
+    folder_order: list[str] = []
+    """The names of the migrations in their folder's order, if that is not the plan's."""
+
+
+class Finding(Struct):
+    """The result of a :class:`Task` for one database."""
+
+    database: str = ""
+    """Its name within its application."""
+    number: int | None = None
+    """The schema that it has, by Torpor's record, its tool's table or a baseline. None: it could
+    not be read, and ``error`` says why."""
+    recorded: int = 0
+    """The schema that it has by Torpor's record alone."""
+    unknown: tuple[int, str] = (0, "")
+    """The number and digest of the last migration in its record that the plan lacks, if any."""
+    seconds: float = 0.0
+    """How long the migrations took, without replication."""
+    changed_bytes: int = 0
+    """The size of their change set."""
+    error: str = ""
+    """Why it cannot be migrated, or why its next migration would fail."""
+    drift: list[str] = []
+    """How its schema differs from what the migrations that it has give on an empty database."""
+
+    @property
+    def expected_seconds(self) -> float:
+        """An estimate of how long the migrations will hold the write lock."""
+        return self.seconds + self.changed_bytes / REPLICATED_BYTES_PER_S

@@ -1,0 +1,304 @@
+"""The local replica of an awake database: read consistency, and requests to its rqlited.
+
+Sessions read the replica's files directly, so these must have every acknowledged write:
+
+- The leader's files do, once it has applied its log. A new leader may not have, so it first passes
+  a *barrier*: a read that goes through the log.
+- rqlited confirms that it still leads, as for a weak read, and that holds for :data:`LEASE_S`.
+  After a slow confirmation a barrier follows: the process may have been frozen during an election.
+- A strong read needs a barrier that was sent after it arrived. All reads that wait share one, as
+  with ReadIndex (Ongaro 2014, section 6.4). This assumes nothing about clocks.
+- A follower does not notice that a batch has failed on it alone. So one that is elected compares
+  itself with another member before its first read.
+- A *stand-in* is a follower that serves because the leader's gateway cannot. It fetches the
+  leader's batch count, and waits until it has caught up.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import time
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Any, Final
+
+import orjson
+
+from runtime.calls import Call
+from runtime.channel.frames import Gate
+from runtime.problems import ApiError, Retry
+from runtime.sql import batch
+from runtime.sql.gates import Gates, Permit
+from runtime.sql.messages import Outcome, Reply, Request
+from runtime.sql.peers import Peers
+from runtime.sql.reads import Reads
+from runtime.sql.responses import results_of
+from runtime.sql.sandboxes import Sandboxes, Source
+from runtime.sql.upstream.client import Upstream
+from runtime.sql.upstream.connection import Broken, NotSent, Response, TooLarge
+
+LEASE_S: Final = 0.02
+"""Less than any election takes."""
+SLOW_S: Final = 0.1
+CATCH_UP_S: Final = 2.0
+"""How long a follower may take to apply what its leader has committed."""
+_CHECK_S: Final = 15.0
+_POLL_S: Final = 0.002
+_ANSWER_BYTES: Final = 64 << 20
+_LEADER_ONLY: Final = "/db/query?level=none&freshness=1ns"
+"""A follower rejects this as stale without contacting its leader, which might be down."""
+_STRONG: Final = "/db/query?level=strong&noparse"
+_NOTHING: Final = b'["SELECT 1"]'
+_POSITION: Final = orjson.dumps([batch.POSITION])
+_NO_REPORT: Final = (NotSent, Broken, TimeoutError, ValueError, LookupError, TypeError)
+
+
+def not_leading() -> Retry:
+    return Retry(ApiError("not-leading", "this node does not lead the database"))
+
+
+class Replica:
+    """``gate``: the newest that the node has sent."""
+
+    def __init__(
+        self,
+        gate: Gate,
+        gates: Gates,
+        upstream: Upstream,
+        peers: Peers,
+        sandboxes: Sandboxes,
+    ) -> None:
+        self.gate, self._gates, self._upstream, self._peers = gate, gates, upstream, peers
+        self._suspicions = self._cleared = 0
+        """While the first is greater, it has to be compared before it serves as the leader."""
+        self._comparing = asyncio.Lock()
+        self._sandboxes = sandboxes
+        self.source = Source.running(gate.file, gate.run)
+        self._reads = Reads(sandboxes, gate.app, gate.name, self.source)
+        self.trusted = False
+        """It has led, with its log applied, and nothing has suggested a change since."""
+        self._doubts = 0
+        self._leads_until = 0.0
+        self._barrier_at = 0.0
+        """When the last barrier was sent that it has passed as the leader."""
+        self._checks: dict[bool, asyncio.Task[Retry | None]] = {}
+        """The checks that reads wait for, by whether those are strong."""
+
+    def reopened(self, gate: Gate) -> None:
+        """Its gate has opened again, perhaps to an rqlited that has restarted."""
+        if gate.run != self.gate.run:
+            # Files that were moved away look like those of a database that nobody writes to.
+            self._sandboxes.forget(self.source)
+            self.source = Source.running(gate.file, gate.run)
+            self._reads = Reads(self._sandboxes, gate.app, gate.name, self.source)
+        self.gate = gate
+        self.doubt()
+
+    def doubt(self) -> None:
+        """There may be another leader, or this rqlited has restarted."""
+        self.trusted, self._leads_until = False, 0.0
+        self._doubts += 1
+
+    def suspect(self) -> None:
+        """It may have missed a batch: it has been a follower, or a batch has failed on it."""
+        self._suspicions += 1
+
+    async def post(self, permit: Permit, target: str, body: bytes, deadline: float) -> Response:
+        """One request to rqlited. It keeps the database awake until rqlited is done with it, even
+        if nobody waits any more (P30). Raises what :meth:`Upstream.send` raises."""
+        own = self._gates.again(permit)
+        leave = functools.partial(self._gates.leave, own)
+        try:
+            response = await self._upstream.send(
+                own.url, target, body, _ANSWER_BYTES, until=deadline, done=leave
+            )
+        except BaseException:
+            self.doubt()
+            raise
+        if response.served_by:
+            self.doubt()
+        return response
+
+    async def request(
+        self, permit: Permit, target: str, body: bytes, deadline: float
+    ) -> tuple[list[dict[str, Any]], bool]:
+        """A request that may be repeated. Returns its results, and whether this replica has given
+        them, rather than its leader. Raises :class:`Retry`."""
+        try:
+            response = await self.post(permit, target, body, deadline)
+            return results_of(response, write=False), not response.served_by
+        except (NotSent, Broken, TooLarge, TimeoutError) as error:
+            raise Retry(ApiError("unavailable", str(error) or "rqlited did not answer")) from error
+        except ApiError as problem:
+            self.doubt()
+            if "stale read" not in problem.detail:
+                raise Retry(problem) from None
+            self.suspect()  # the node's notice of its election may come later than the next call
+            raise not_leading() from None
+
+    async def check_role(self, permit: Permit, deadline: float) -> None:
+        """Raises :class:`Retry` unless rqlited believes that it leads."""
+        await self.request(permit, _LEADER_ONLY, _NOTHING, deadline)
+
+    async def barrier(self, permit: Permit, deadline: float) -> bool:
+        """Have a majority confirm the leader. Returns whether that is this replica, which then has
+        everything that was committed before. Raises :class:`Retry`."""
+        _, leads = await self.through_log(permit, _STRONG, _NOTHING, deadline)
+        return leads
+
+    async def through_log(
+        self, permit: Permit, target: str, body: bytes, deadline: float
+    ) -> tuple[list[dict[str, Any]], bool]:
+        """Like :meth:`request`, for one that becomes a Raft entry, and so is a barrier too."""
+        doubts, began = self._doubts, time.monotonic()
+        results, leads = await self.request(permit, target, body, deadline)
+        if leads:
+            self._barrier_at = max(self._barrier_at, began)
+        if leads and doubts == self._doubts:
+            self.trusted, self._leads_until = True, max(self._leads_until, began + LEASE_S)
+        return results, leads
+
+    async def position(self, permit: Permit, level: str, deadline: float) -> list[int]:
+        """The row of :data:`batch.POSITION`, at a consistency level. Raises :class:`Retry`."""
+        target = f"/db/query?level={level}&noparse"
+        (result, *_), _ = await self.request(permit, target, _POSITION, deadline)
+        if not result.get("values"):
+            raise Retry(ApiError("unavailable", f"rqlited: {result.get('error')}"))
+        return result["values"][0]
+
+    async def read(self, call: Call, permit: Permit, request: Request, consistency: str) -> Outcome:
+        """Run a request that needs no write lock. Raises :class:`Retry` and :class:`ApiError`."""
+        batches = await self.confirm(call, permit, consistency)
+        run = functools.partial(self._reads.run, call, request, batches)
+        return (await self.caught_up(permit, call.deadline, run)).outcomes[0]
+
+    async def confirm(self, call: Call, permit: Permit, consistency: str = "weak") -> int:
+        """Make sure that a read of the files from now on has this consistency. Returns how many
+        batches they must show for that. Raises :class:`Retry`."""
+        arrived = time.monotonic()
+        if consistency == "none":
+            return 0
+        if call.stand_in:
+            return (await self.position(permit, "strong", call.deadline))[1]
+        strong = consistency == "strong"
+        while arrived >= (self._barrier_at if strong else self._leads_until):
+            if (check := self._checks.get(strong)) is None:
+                check = asyncio.create_task(self._check(self._gates.again(permit), strong=strong))
+                self._checks[strong] = check
+            await asyncio.wait((check,), timeout=call.deadline - asyncio.get_running_loop().time())
+            if not check.done():
+                raise ApiError("query-timeout", call.too_late)
+            if (retry := check.result()) is not None:
+                raise Retry(retry.problem)
+        if self._cleared < self._suspicions:
+            async with self._comparing:  # the reads that wait share one comparison
+                if self._cleared < self._suspicions:
+                    await self.compare(call, permit)
+        return 0
+
+    async def compare(
+        self, call: Call, permit: Permit, writer: int = 0, own: tuple[int, int] | None = None
+    ) -> None:
+        """As the leader, make sure that no other member has more batches.
+
+        ``writer`` names a takeover, and ``own`` is its epoch and the batches before it. Without
+        one, the present positions are compared. Raises :class:`Retry` if this replica lacks a
+        batch, and then has it repaired; or if it is suspect and no other member responds."""
+        suspicions, answered = self._suspicions, False
+        suspected = self._cleared < suspicions
+        hops = await self._peers.others(self.gate, call.deadline)
+        if not hops and (
+            not self.gate.replicated
+            or (suspected and await self._is_only_voter(permit, call.deadline))
+        ):
+            self._cleared = suspicions
+            return
+        async for other in self._peers.positions(self.gate, hops, call, writer):
+            mine = own
+            if mine is None:  # read afterwards, so that an intact leader is never behind
+                epoch, batches, *_ = await self.position(permit, "strong", call.deadline)
+                mine = epoch, batches
+            if other[0] > mine[0] or other[1] > mine[1]:
+                raise self.damaged("it has missed a write that other members have")
+            answered = True
+            if other == mine or own is None:
+                break
+        if answered:
+            self._cleared = max(self._cleared, suspicions)
+        elif suspected:
+            detail = "no other member's gateway confirms that the new leader has every write"
+            raise Retry(ApiError("unavailable", detail))
+
+    async def is_first_since_seal(
+        self, permit: Permit, write: list[batch.Sql], deadline: float
+    ) -> bool:
+        """Whether this write, which has just succeeded here, is the only one that the replica has
+        been given since a seal found it equal to all others. Then it has missed nothing.
+
+        The position cannot show that, because a write that fails leaves no trace in the file. But
+        rqlited counts each statement before it runs it, and each snapshot that it restores. The
+        first snapshot is the sealed one; another would have come from a leader (decision 0082)."""
+        if self.gate.sealed:
+            with suppress(*_NO_REPORT):
+                counters = await self._report(permit, "/debug/vars", deadline)
+                statements = counters["db"]["executions"] + counters["db"]["requests"]
+                return statements == len(write) and counters["store"]["num_restores"] == 1
+        return False
+
+    async def _is_only_voter(self, permit: Permit, deadline: float) -> bool:
+        """Rqlited takes milliseconds for this, so it is asked only if no other member is live."""
+        with suppress(*_NO_REPORT):
+            status = await self._report(permit, "/status", deadline)
+            return sum(node["suffrage"] == "Voter" for node in status["store"]["nodes"]) == 1
+        return False
+
+    async def _report(self, permit: Permit, target: str, deadline: float) -> Any:
+        """One of rqlited's JSON documents about itself. Raises one of :data:`_NO_REPORT`."""
+        get = self._upstream.send(permit.url, target, None, _ANSWER_BYTES, deadline)
+        return orjson.loads((await get).body)
+
+    async def _check(self, permit: Permit, *, strong: bool) -> Retry | None:
+        """Renew the lease, with a barrier if that is needed or ``strong``."""
+        began, deadline = time.monotonic(), asyncio.get_running_loop().time() + _CHECK_S
+        try:
+            if not (strong and self.trusted):
+                await self.check_role(permit, deadline)
+            if not strong and self.trusted and time.monotonic() < began + SLOW_S:
+                self._leads_until = began + LEASE_S
+            elif not await self.barrier(permit, deadline):
+                return not_leading()
+        except Retry as retry:
+            return retry
+        finally:
+            del self._checks[strong]
+            self._gates.leave(permit)
+        return None
+
+    async def caught_up(
+        self, permit: Permit, deadline: float, run: Callable[[], Awaitable[Reply]]
+    ) -> Reply:
+        """The first reply of ``run`` in which the replica is not behind. Raises :class:`Retry`."""
+        reply = await run()
+        if reply.status == "behind":
+            clock = asyncio.get_running_loop().time
+            until = min(deadline, clock() + CATCH_UP_S)
+            await self.barrier(permit, deadline)  # its entry lets followers learn what is committed
+            while (reply := await run()).status == "behind":
+                if clock() > until:
+                    raise Retry(ApiError("unavailable", "this replica is behind its leader"))
+                await asyncio.sleep(_POLL_S)
+        return self.unless_damaged(reply)
+
+    def unless_damaged(self, reply: Reply) -> Reply:
+        """Raises :meth:`damaged` if the sandbox has found that the replica is."""
+        if reply.status == "damaged":
+            errors = (outcome.error.detail for outcome in reply.outcomes if outcome.error)
+            raise self.damaged(next(errors, ""))
+        return reply
+
+    def damaged(self, because: str) -> Retry:
+        """Have the node repair this replica, and return the exception that sends a call to another
+        member."""
+        self._peers.report(self.gate, because)
+        return Retry(ApiError("unavailable", f"this replica is damaged: {because}"))

@@ -1,0 +1,82 @@
+"""Runs imports and exports in sandboxes, because a hostile file can crash SQLite."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+import tempfile
+from collections.abc import Sequence
+from pathlib import Path
+from typing import BinaryIO, Final
+
+from runtime.machine.directories import TEMPORARY
+from runtime.machine.file_stat import FileStat
+from runtime.machine.uploads import INNER
+from runtime.problems import ApiError
+from runtime.sql.sandbox.child import Child, Ended
+
+_IMPORT: Final = "runtime.sql.sandbox.import_build"
+_WRAP: Final = "runtime.sql.sandbox.import_wrap"
+_EXPORT: Final = "runtime.sql.sandbox.export"
+_ROOM: Final = 3
+"""An export writes two copies, and must not fill the disk with them."""
+_DETAIL: Final = 65536
+"""Bytes for the reason of an error."""
+
+
+async def build(place: Path, max_bytes: int, *, foreign_keys: bool, admin: bool) -> None:
+    """Build an outer file from the upload in ``place``, a directory of
+    :mod:`runtime.machine.uploads`. For the arguments, see
+    :func:`runtime.sql.sandbox.import_build.copy`. Raises :class:`ApiError` and OSError."""
+    arguments, copies = (str(place), str(max(1, max_bytes))), (place / INNER).parent
+    copies.mkdir(mode=0o700)
+    try:
+        await _import_step(_IMPORT, *arguments, f"{foreign_keys:d}", f"{admin:d}")
+        await _import_step(_WRAP, *arguments)
+    finally:
+        await asyncio.to_thread(shutil.rmtree, copies, ignore_errors=True)
+
+
+async def _import_step(module: str, *arguments: str) -> None:
+    """Run one process, and return when it has ended. Raises :class:`ApiError`."""
+    try:
+        child = await Child.start(module, *arguments)
+    except OSError as error:
+        raise ApiError("busy", f"the file cannot be checked now: {error.strerror}") from None
+    try:
+        answer = await child.channel.answer(_DETAIL, None)
+    except Ended:
+        if not await child.broke():
+            raise ApiError("busy", "the process that checks the file was killed: retry") from None
+        detail = "it cannot be checked within the limits of CPU time and memory"
+        raise ApiError("invalid-file", detail) from None
+    finally:
+        await child.end()
+    if answer:
+        kind, _, detail = answer.decode(errors="replace").partition(" ")
+        raise ApiError(kind if kind in ("file-too-large", "forbidden") else "invalid-file", detail)
+
+
+async def exported(paths: Sequence[str]) -> BinaryIO:
+    """An open file without a name that has the newest state of a database. ``paths``: its file and,
+    if rqlited has it open, its log and the log's index. Raises :class:`ApiError`, whose type is
+    ``storage-failed`` if the replica is damaged."""
+    database = Path(paths[0])
+    temporary = database.parents[1] / TEMPORARY
+    try:
+        size = sum(FileStat.of(path).size for path in paths)
+        if shutil.disk_usage(database).free < _ROOM * size:
+            raise ApiError("storage-low", "this node has no room to write the file")
+        temporary.mkdir(mode=0o700, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=temporary, ignore_cleanup_errors=True) as place:
+            into = Path(place) / "export"
+            child = await Child.start(_EXPORT, str(into), *paths)
+            try:
+                damage = await child.channel.answer(_DETAIL, None)
+            finally:
+                await child.end()
+            if damage:
+                raise ApiError("storage-failed", damage.decode(errors="replace"))
+            return into.open("rb")
+    except (OSError, Ended):
+        raise ApiError("unavailable", "the file could not be written on this node") from None

@@ -1,0 +1,62 @@
+"""A fork server: it forks a sandbox in milliseconds, where starting Python would take too long.
+
+Each child serves one database and confines itself before it reads anything, so an exploit in one
+can neither see nor alter another. The server itself reads no client input. The worker sends it a
+number with a socket, to fork a child on that socket, or the number alone, to kill that child.
+"""
+
+from __future__ import annotations
+
+import gc
+import os
+import signal
+import socket
+import struct
+import sys
+from collections.abc import Callable
+from typing import Final, NoReturn
+
+from runtime.sql.sandbox import limits
+from runtime.sql.sandbox.framing import READY
+
+NUMBER: Final = struct.Struct(">I")
+
+Serve = Callable[[socket.socket], None]
+"""What a new process does, until the worker closes this socket."""
+
+
+def main(serve: Serve) -> int:
+    """Run the fork server on standard input, until the worker closes it."""
+    control = socket.socket(fileno=sys.stdin.fileno())
+    own = os.getpid()
+    gc.collect()
+    gc.freeze()  # so a new process copies less of the memory that they share
+    control.sendall(READY)
+    running: dict[int, int] = {}
+    killed: set[int] = set()
+    while True:
+        message, sockets, _flags, _sender = socket.recv_fds(control, NUMBER.size, 1)
+        if not message:
+            return 0
+        killed = {pid for pid in killed if not os.waitpid(pid, os.WNOHANG)[0]}
+        (number,) = NUMBER.unpack(message)
+        if sockets:
+            pid = os.fork()
+            if not pid:
+                _become(own, sockets[0], serve)
+            os.close(sockets[0])
+            running[number] = pid
+        else:
+            pid = running.pop(number)
+            os.kill(pid, signal.SIGKILL)  # not reaped yet, so the number is still its own
+            killed.add(pid)
+
+
+def _become(parent: int, job: int, serve: Serve) -> NoReturn:
+    """Run in the child. Its socket replaces the parent's."""
+    try:
+        limits.end_with(parent)
+        os.dup2(job, sys.stdin.fileno())
+        serve(socket.socket(fileno=sys.stdin.fileno()))
+    finally:
+        os._exit(0)

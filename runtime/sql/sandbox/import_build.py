@@ -1,0 +1,201 @@
+"""The process that builds the inner file of a database from an upload (decision 0062).
+
+No page of an upload ever reaches a replica. Its definitions are validated and executed again, and
+its rows are inserted under their constraints, so the new file has only what statements could have
+made. The contents of a virtual table are in its *shadow* tables, which are copied like any
+others. Statements could not have written arbitrary bytes there, and native code parses them. So
+only an admin may import a virtual table. The table itself is only a row of ``sqlite_schema``.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Any, Final
+
+import apsw
+
+from runtime.machine.uploads import INNER, UPLOADED
+from runtime.pages import convert, outer
+from runtime.pages.layout import PAGE, is_outer_file
+from runtime.problems import ApiError
+from runtime.sql.lexer import ROWIDS, literal, quoted
+from runtime.sql.sandbox import import_wrap
+from runtime.sql.sandbox.framing import send
+from runtime.sql.sandbox.import_check import Kinds, check_whole, definitions
+from runtime.sql.sandbox.sqlite_file import HEADER, Database, connected, immutable
+
+_WRITABLE: Final = "PRAGMA writable_schema = ON"
+_RELOAD: Final = "PRAGMA writable_schema = RESET"
+"""Follows direct writes to ``sqlite_schema``."""
+_DAMAGED_TRAILER: Final = (
+    "its settings and its record of migrations, which follow its last page, are damaged: export it "
+    "again, or run VACUUM on it to import it without them"
+)
+
+
+def build(source: Path, into: Path) -> None:
+    """Run both steps of an admin's import in this process, for a file of the person who runs it.
+    ``into`` becomes an outer file. Raises as :func:`copy` does."""
+    inner = Path(f"{into}-inner")
+    try:
+        copy(source, inner, 0, foreign_keys=True, admin=True)
+        import_wrap.wrap(inner, into)
+    finally:
+        inner.unlink(missing_ok=True)
+
+
+def copy(source: Path, into: Path, max_bytes: int, *, foreign_keys: bool, admin: bool) -> None:
+    """Write a new inner file with the contents of ``source``, and with its metadata as a trailer.
+
+    Values, rowids, sequences, statistics, ``user_version`` and ``application_id`` are kept.
+
+    Args:
+        source: An untrusted SQLite file, or the outer file of a replica. A write-ahead log beside
+            it is ignored.
+        into: The new file, which must not exist. Temporary files are written beside it.
+        max_bytes: The largest size of the new database; 0: no limit.
+        foreign_keys: The database's setting, unless the source brings its own.
+        admin: The caller has that scope. Otherwise the source brings neither settings nor a record
+            of migrations, and may not have virtual tables.
+
+    Raises:
+        ApiError: ``invalid-file``, ``file-too-large`` or ``forbidden``.
+    """
+    check_whole(source)
+    unwrapped = Path(f"{into}-source")
+    with source.open("rb") as file:
+        is_outer = is_outer_file(file.read(HEADER))
+    try:
+        if is_outer:
+            with outer.opened(source) as replica:
+                if 0 < 2 * max_bytes < replica.page_count * PAGE:  # free pages have no rows
+                    raise ApiError("file-too-large", f"it has more than {max_bytes} bytes of pages")
+                brought = convert.unwrap(replica, unwrapped)
+        else:
+            brought = convert.read_trailer(source)
+        _copy(unwrapped if is_outer else source, into, max_bytes, admin=admin)
+        metadata = brought if brought and admin else convert.Metadata(foreign_keys)
+        convert.append_trailer(into, metadata)
+    except apsw.FullError:
+        raise ApiError("file-too-large", f"its contents need more than {max_bytes} bytes") from None
+    except (apsw.Error, UnicodeError, OverflowError) as error:
+        raise ApiError("invalid-file", f"SQLite cannot copy it: {error}") from None
+    except outer.Damaged as damage:
+        raise ApiError("invalid-file", f"it is the file of a damaged replica: {damage}") from None
+    except convert.DamagedTrailer:
+        raise ApiError("invalid-file", _DAMAGED_TRAILER) from None
+    finally:
+        unwrapped.unlink(missing_ok=True)
+
+
+def _copy(source: Path, into: Path, max_bytes: int, *, admin: bool) -> None:
+    with connected(immutable(source)) as old, connected(into) as new:
+        kinds = definitions(old, admin=admin)
+        convert.reserve_bytes(new)
+        new.execute(
+            "PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; "
+            f"PRAGMA max_page_count = {-(-max_bytes // PAGE)}"
+        ).fetchall()
+        _tables(old, new, source, kinds)
+        _after_the_rows(old, new, kinds)
+
+
+def _tables(old: Database, new: Database, source: Path, kinds: Kinds) -> None:
+    """OR ABORT overrides a table's own conflict clause, which could skip or replace rows."""
+    # SQLite attaches only a file of the same encoding. The rows of others pass through Python.
+    attached = old.execute("PRAGMA encoding").fetchall() == [("UTF-8",)]
+    tables = [*kinds["table"], *kinds["shadow"]]
+    for table in tables:
+        new.execute(table.sql)
+    if attached:
+        new.execute("PRAGMA trusted_schema = OFF; ATTACH ? AS upload", [immutable(source)])
+    new.execute("BEGIN")
+    for name in [table.name for table in tables]:
+        columns = [*map(quoted, _columns(old, name))]
+        insert = f"INSERT OR ABORT INTO main.{quoted(name)}({', '.join(columns)})"
+        select = (
+            f"SELECT {', '.join(columns)} FROM {'upload.' * attached}{quoted(name)} NOT INDEXED"
+        )
+        if attached:
+            new.execute(f"{insert} {select}")
+        else:
+            new.executemany(
+                f"{insert} VALUES ({','.join('?' * len(columns))})", old.execute(select)
+            )
+    new.execute("COMMIT" + "; DETACH upload; PRAGMA trusted_schema = ON" * attached)
+
+
+def _after_the_rows(old: Database, new: Database, kinds: Kinds) -> None:
+    """Sequences, virtual tables, indexes, views, triggers, statistics, and the header's fields."""
+    if _has(old, "sqlite_sequence") and _has(new, "sqlite_sequence"):
+        counted = {table.name for table in kinds["table"] + kinds["shadow"]}
+        for name, last in old.execute("SELECT name, seq FROM sqlite_sequence").fetchall():
+            if name in counted and isinstance(last, int):
+                new.execute("DELETE FROM sqlite_sequence WHERE name = ?", [name])
+                new.execute("INSERT INTO sqlite_sequence VALUES (?, ?)", [name, last])
+    new.execute(_WRITABLE)
+    for definition in kinds["virtual"]:
+        new.execute(
+            "INSERT INTO sqlite_schema VALUES ('table', ?1, ?1, 0, ?2)",
+            [definition.name, definition.sql],
+        )
+    new.execute(_RELOAD)
+    for definition in (*kinds["index"], *kinds["view"], *kinds["trigger"]):
+        new.execute(definition.sql)
+    if _has(old, "sqlite_stat1"):
+        new.execute(f"{_WRITABLE}; CREATE TABLE sqlite_stat1(tbl,idx,stat)")
+        rows = old.execute("SELECT rowid, tbl, idx, stat FROM sqlite_stat1")
+        new.executemany("INSERT INTO sqlite_stat1(rowid, tbl, idx, stat) VALUES (?,?,?,?)", rows)
+    for pragma in ("user_version", "application_id"):
+        ((value,),) = old.execute(f"PRAGMA {pragma}")
+        new.execute(f"PRAGMA {pragma} = {value}")
+
+
+def _has(database: Database, table: str) -> bool:
+    sql = "SELECT 1 FROM main.sqlite_schema WHERE name = ?"
+    return bool(database.execute(sql, [table]).fetchall())
+
+
+def _columns(database: Database, table: str) -> list[str]:
+    """The columns that are not computed, and the rowid."""
+    described: list[tuple[Any, ...]] = database.execute(
+        f"PRAGMA table_xinfo({quoted(table)})"
+    ).fetchall()
+    columns = [name for _n, name, *_rest, hidden in described if not hidden]
+    ((*_, has_no_rowid, _strict),) = database.execute(f"PRAGMA main.table_list({quoted(table)})")
+    if not has_no_rowid and not _names_its_rowid(database, table, described):
+        taken = {name.lower() for _n, name, *_rest in described}
+        columns[:0] = [name for name in ROWIDS if name not in taken][:1]
+    return columns
+
+
+def _names_its_rowid(database: Database, table: str, described: Iterable[tuple[Any, ...]]) -> bool:
+    """Whether a column is the rowid: an INTEGER PRIMARY KEY. Any other primary key has an index."""
+    return any(key for *_before, key, _hidden in described) and not any(
+        origin == "pk"
+        for _n, _name, _unique, origin, _partial in database.execute(
+            f"PRAGMA index_list({quoted(table)})"
+        )
+    )
+
+
+def main(place: Path, max_bytes: int, *, foreign_keys: bool, admin: bool) -> None:
+    """Sends one message when it is confined. The second is empty, or has the type and the detail of
+    an error, with a space between them."""
+    inner = place / INNER
+    with connected() as database:  # for sorting
+        database.execute(f"PRAGMA temp_store_directory = {literal(str(inner.parent))}")
+    channel = import_wrap.confine(place, inner.parent, max_bytes)
+    try:
+        copy(place / UPLOADED, inner, max_bytes, foreign_keys=foreign_keys, admin=admin)
+    except ApiError as problem:
+        send(channel, f"{problem.type} {problem.detail[:1000]}".encode(errors="replace"))
+    else:
+        send(channel, b"")
+
+
+if __name__ == "__main__":
+    keys, is_admin = (flag == "1" for flag in sys.argv[3:])
+    main(Path(sys.argv[1]), int(sys.argv[2]), foreign_keys=keys, admin=is_admin)

@@ -1,0 +1,116 @@
+"""Validates the schema and the pages of an untrusted SQLite file.
+
+A file must not bring in what a statement could not, and nothing of a damaged file may come
+in. To find out, SQLite has to read the file, and to evaluate some of its definitions. So a gateway
+does this only in a confined process (:mod:`runtime.sql.sandbox.import_build`).
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from pathlib import Path
+from typing import Final
+
+from attrs import frozen
+
+from runtime.problems import ApiError
+from runtime.sql import lexer
+from runtime.sql.functions import MODULES
+from runtime.sql.sandbox.sqlite_file import HEADER, MAGIC, Database, page_size
+
+_INTERNAL: Final = frozenset(
+    {
+        "CREATE TABLE sqlite_sequence(name,seq)",
+        "CREATE TABLE sqlite_stat1(tbl,idx,stat)",
+        "CREATE TABLE sqlite_stat4(tbl,idx,neq,nlt,ndlt,sample)",
+    }
+)
+"""The definitions that SQLite makes by itself. Nothing else may have such a name."""
+_FORMER_TABLES: Final = ("sqlite_torpor", "sqlite_torpor_keys")
+"""An export of Torpor 0.2.0 has these. They are left out."""
+_ODD: Final = """SELECT quote(name) FROM sqlite_schema
+    WHERE typeof(name) != 'text' OR typeof(sql) NOT IN ('text', 'null')
+    OR coalesce(type, '') NOT IN ('table', 'index', 'view', 'trigger')"""
+"""SQLite accepts such entries, though it never writes them. They would be left out."""
+_HARMLESS: Final = (
+    "NUMERIC value in ",
+    "NULL value in ",
+    "malformed inverted index ",
+    "unable to validate the inv",
+)
+"""SQLite reports these for healthy files too: after ADD COLUMN with some defaults, and for a
+full-text index that lags behind its content. A real NULL fails at its INSERT."""
+
+
+@frozen
+class Definition:
+    """An entry of a database's schema."""
+
+    kind: str
+    """``table``, ``index``, ``view`` or ``trigger``."""
+    name: str
+    sql: str
+
+
+Kinds = defaultdict[str, list[Definition]]
+"""Definitions by their kind. That of a table may also be ``virtual`` or ``shadow``."""
+
+
+def check_whole(file: Path) -> None:
+    """Check a file by its first bytes and its size. Raises :class:`ApiError` and OSError."""
+    with file.open("rb") as start:
+        head, size = start.read(HEADER), file.stat().st_size
+    if not head.startswith(MAGIC) or size < 512:
+        raise ApiError("invalid-file", "it is not an SQLite database")
+    if size % page_size(head):
+        raise ApiError("invalid-file", "it is cut short: its last page is not whole")
+
+
+def definitions(database: Database, *, admin: bool = True) -> Kinds:
+    """The schema of a database that is not damaged, without SQLite's own tables. It
+    may only contain what could also come in as statements, and virtual tables only for an
+    ``admin``. Raises :class:`ApiError` and apsw.Error."""
+    database.execute("PRAGMA cell_size_check = ON")
+    if odd := database.execute(_ODD).fetchone():
+        raise ApiError("invalid-file", f"its entry {odd[0]} in sqlite_schema was changed by hand")
+    # The definitions come first: the check of the data evaluates some of them.
+    found: list[tuple[str, str, str | None]] = database.execute(
+        "SELECT type, name, sql FROM sqlite_schema ORDER BY rowid"
+    ).fetchall()
+    schema = [
+        Definition(kind, name, _validated(name, sql))
+        for kind, name, sql in found
+        if sql and sql not in _INTERNAL and name not in _FORMER_TABLES
+    ]
+    # From here on SQLite runs the code of a virtual table on the file's pages.
+    for definition in schema if not admin else ():
+        if lexer.words(definition.sql, 2)[1] == "virtual":
+            raise ApiError(
+                "forbidden",
+                f"a file with the virtual table {definition.name!r} needs the scope admin: upload "
+                "it without that table, and then create and fill the table with SQL",
+            )
+    tables = {name: kind for _place, name, kind, *_ in database.execute("PRAGMA main.table_list")}
+    kinds: Kinds = defaultdict(list)
+    for entry in schema:
+        if entry.kind == "table" and entry.name not in tables:
+            raise ApiError("invalid-file", f"its table {entry.name!r} was renamed by hand")
+        kinds[tables[entry.name] if entry.kind == "table" else entry.kind].append(entry)
+    for (finding,) in database.execute("PRAGMA quick_check(2147483647)"):
+        if finding != "ok" and not finding.startswith(_HARMLESS):
+            raise ApiError("invalid-file", f"it is damaged: {' '.join(finding[:200].split())}")
+    return kinds
+
+
+def _validated(name: str, sql: str) -> str:
+    """The text of a definition that a statement could have made. Raises :class:`ApiError`."""
+    if name.lower().startswith("sqlite_"):
+        raise ApiError("invalid-file", f"the name {name!r} is reserved")
+    (text, verb), *more = lexer.split(sql, 1)
+    if more or verb != "create" or "\0" in sql:
+        raise ApiError("invalid-file", f"{name!r}: it is not one definition")
+    head = lexer.words(sql, 10)
+    module = lexer.unquoted(head[head.index("using") + 1]) if "using" in head[:-1] else ""
+    if head[1] == "virtual" and module not in MODULES:
+        raise ApiError("invalid-file", f"{name!r}: the module {module!r} is not available")
+    return text

@@ -1,0 +1,50 @@
+"""Opens SQLite files for import and export, and reads their headers.
+
+It uses apsw, as sessions do. Python's own SQLite may be too old to read a schema.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from contextlib import AbstractContextManager, closing
+from pathlib import Path
+from typing import Any, Final, Protocol
+
+import apsw
+
+from runtime.sql.functions import add_functions
+
+_FLAGS: Final = apsw.SQLITE_OPEN_READWRITE | apsw.SQLITE_OPEN_CREATE | apsw.SQLITE_OPEN_URI
+
+
+class Database(Protocol):
+    """What is used of a connection. apsw's own hints name a class that Python 3.11 has not."""
+
+    def execute(self, sql: str, arguments: Sequence[Any] = ..., /) -> Any: ...
+    def executemany(self, sql: str, rows: Iterable[Sequence[Any]], /) -> Any: ...
+    def serialize(self, name: str, /) -> bytes: ...
+    def deserialize(self, name: str, file: bytes, /) -> None: ...
+    def limit(self, which: int, limit: int, /) -> int: ...
+
+
+def connected(file: Path | str = ":memory:") -> AbstractContextManager[Database]:
+    """``file``: a path or a URI. Raises :class:`apsw.Error`."""
+    connection = apsw.Connection(str(file), _FLAGS)
+    add_functions(connection)
+    return closing(connection)
+
+
+def immutable(file: Path) -> str:
+    """The URI with which SQLite reads this file without locks, and writes nothing beside it."""
+    return f"{file.absolute().as_uri()}?immutable=1"
+
+
+MAGIC: Final = b"SQLite format 3\0"
+HEADER: Final = 100
+"""Its bytes."""
+
+
+def page_size(header: bytes) -> int:
+    """In bytes. Two bytes cannot say 65536, so 1 stands for it."""
+    page = int.from_bytes(header[16:18])
+    return page if page > 1 else 65536

@@ -1,0 +1,13 @@
+"""Runs each statement once, in a real SQLite connection inside a sandbox.
+
+A connection reads the files of the local replica, and commits into a temporary file. The changed
+pages go to the worker, which replicates them through rqlited (decisions 0048 and 0075). Start with
+``runner``, and go on with ``connection``.
+
+- ``process``: the sandbox's main loop. ``runner``: requests, and the steps of a session.
+- ``connection``: one statement, and what it may not do. ``pragmas``, ``errors``: its rules.
+- ``parameters``: binds Hrana's arguments. ``alter_column``, ``rebuilds``: changes of tables.
+- ``standing``: which migrations of its set a database has, by ``migration_record`` and
+  ``tool_tables``. ``migration``: applies the others.
+- ``changed_rows``: what a statement has changed. ``results``, ``rqlite_values``: rows as JSON.
+"""

@@ -1,0 +1,647 @@
+"""One SQLite connection to a replica's files, and one statement on it.
+
+A statement does what it does in SQLite, except that it reaches nothing outside its database
+(``specs/reference/sql.md``).
+"""
+
+from __future__ import annotations
+
+import math
+import re
+import time
+from collections.abc import Callable, Generator, Sequence
+from contextlib import closing, contextmanager
+from typing import Any, Final, TypeVar
+
+import apsw
+import msgspec
+import orjson
+from msgspec.structs import astuple
+
+from runtime.channel.sql_limits import Limits
+from runtime.pages import layout
+from runtime.pages.convert import reserve_bytes
+from runtime.pages.inner import InnerFile, cost
+from runtime.pages.outer import Damaged, OuterFile
+from runtime.pages.snapshot import SnapshotLost
+from runtime.pages.vfs import Scratch, connect
+from runtime.sql import lexer
+from runtime.sql.functions import MODULES, add_functions
+from runtime.sql.lexer import literal
+from runtime.sql.messages import (
+    BEHIND,
+    PRAGMA_CHARACTERS,
+    STAGE_BYTES,
+    ChangeSet,
+    Failure,
+    Form,
+    Position,
+    State,
+    Statement,
+)
+from runtime.sql.plans import Plan
+from runtime.sql.session import parameters, pragmas
+from runtime.sql.session.alter_column import AlterColumn
+from runtime.sql.session.changed_rows import ChangedRows
+from runtime.sql.session.errors import TIMEOUT, Aborted, Failed, NeedsLock, failed
+from runtime.sql.session.migration import Migrator
+from runtime.sql.session.migration_record import MigrationRecord
+from runtime.sql.session.rebuilds import Rebuilds
+from runtime.sql.session.results import Cursor, Description, hrana_columns
+
+T = TypeVar("T")
+
+_MODULES: Final = (*MODULES, "vec_each", "json_each", "json_tree", "jsonb_each", "jsonb_tree")
+_OUTSIDE: Final = ("load_extension", "fts3_tokenizer")
+_WRITING: Final = (apsw.SQLITE_INSERT, apsw.SQLITE_UPDATE, apsw.SQLITE_DELETE)
+_REDEFINING: Final = (
+    apsw.SQLITE_ALTER_TABLE,
+    apsw.SQLITE_CREATE_TRIGGER,
+    apsw.SQLITE_CREATE_TEMP_TRIGGER,
+)
+"""Actions that lead to a write of the table in their second argument."""
+_VECTOR_CHUNKS: Final = re.compile(r"_vector_chunks\d\d\Z", re.IGNORECASE)
+"""Shadow tables that sqlite-vec does not declare as such, so SQLite would not protect them."""
+_CACHED: Final = lexer.DML | {"select"}
+_ANALYZING: Final = ("analyze", "pragma optimize")
+_CACHE_KIB: Final = 1000
+_PROGRESS: Final = 20_000
+"""Instructions of SQLite between two checks of the deadline: about half a millisecond."""
+_LEGACY_ALTER: Final = apsw.SQLITE_DBCONFIG_LEGACY_ALTER_TABLE
+
+
+class Connection:
+    """``files``: see :class:`OuterFile`. Call :meth:`refresh` and :meth:`adopt` before the first
+    statement.
+
+    Every method that reads the database may raise :class:`SnapshotLost`. It may also raise
+    :class:`Damaged` and :class:`NoRoom`, after which the connection has to be closed."""
+
+    def __init__(self, files: Sequence[int], limits: Limits) -> None:
+        scratch = Scratch(limits.scratch, limits.scratch_bytes, limits.keep_free)
+        self._outer = OuterFile(files)
+        self.file = InnerFile(self._outer, scratch)
+        self._record = MigrationRecord(self._outer)
+        self._limits = limits
+        self._db: Any = connect(self.file, scratch)
+        db = self._db
+        reserve_bytes(db)
+        add_functions(db)
+        db.drop_modules(_MODULES)
+        db.config(apsw.SQLITE_DBCONFIG_DEFENSIVE, 1)
+        db.limit(apsw.SQLITE_LIMIT_EXPR_DEPTH, limits.depth)
+        db.limit(apsw.SQLITE_LIMIT_VARIABLE_NUMBER, limits.parameters)
+        db.limit(apsw.SQLITE_LIMIT_WORKER_THREADS, 0)
+        for counter in (self.last_insert_rowid, self.changes, self.total_changes):
+            db.create_scalar_function(counter.__name__, counter, 0, flags=apsw.SQLITE_INNOCUOUS)
+        db.set_progress_handler(self._is_late, _PROGRESS)
+        self._changed = ChangedRows(db)
+        self.deadline = math.inf
+        """In monotonic seconds. After it, a statement is interrupted."""
+        self.cpu_deadline = math.inf
+        """The same in seconds of this thread's CPU time."""
+        self.foreign_keys = True
+        """The database's default."""
+        self.implicit = False
+        """The gateway has begun the transaction, not the client."""
+        self.read_only = False
+        """The client may not write, not even to a temporary table."""
+        self._configured = False
+        self._cookie: int | None = None
+        """The schema cookie for which SQLite has read the schema, if that is known."""
+        self._age = 0
+        """Part of the text of each cached statement. apsw would otherwise describe its columns by
+        the schema that it was first prepared with."""
+        self._has_schema: tuple[int | None, tuple[int, str]] | None = None
+        """A head, and a migration that was found with it."""
+        self._created = False
+        self._pragmas: dict[str, str] = {}
+        self._defaults: dict[str, str] = {}
+        self._state: State | None = None
+        self._counted = False
+        self._counters_known = False
+        self._total = 0
+        self._rebuilds = Rebuilds(db)
+        self._client = self._preparing = False
+        self._permitted = self._denied = ""
+        self._description: Description = ()
+        self._compiled = 0
+        self._interrupted = False
+        db.authorizer = self._authorize
+
+    def _is_late(self) -> bool:
+        if self.deadline == math.inf:  # a statement of ours, such as a rollback
+            return False
+        late = time.monotonic() > self.deadline or time.thread_time() > self.cpu_deadline
+        self._interrupted = self._interrupted or late
+        return late
+
+    def close(self) -> None:
+        self.deadline = math.inf
+        self._db.close(True)
+
+    @property
+    def in_transaction(self) -> bool:
+        return self._db.in_transaction
+
+    @property
+    def has_temporary(self) -> bool:
+        """Whether it has temporary tables, views or triggers."""
+        try:
+            found = self._created and bool(self._query("SELECT 1 FROM temp.sqlite_schema LIMIT 1"))
+        except (SnapshotLost, Damaged):  # SQLite has tried to read the main schema again
+            return True
+        if not (found or self._db.in_transaction):
+            self._created = False  # so later requests need not look again
+        return found
+
+    @property
+    def position(self) -> Position:
+        return Position(self._outer.state.epoch, self._outer.state.batches)
+
+    def _query(self, sql: str, args: Sequence[Any] = ()) -> list[tuple[Any, ...]]:
+        return self._db.execute(sql, args).fetchall()
+
+    # The snapshot and the write lock.
+
+    def refresh(self) -> None:
+        """Move to the newest state of the replica. The file must not be pinned. Raises
+        :class:`FilesReplaced` and :class:`Failed`."""
+        self.file.refresh()
+        self.foreign_keys = bool(self._outer.state.foreign_keys)
+        self._apply_foreign_keys()
+        if (cookie := self.file.schema_cookie) == self._cookie:
+            return
+        self._age += 1
+        try:
+            self._query("PRAGMA writable_schema = RESET")
+            if not self._configured:
+                self._query(
+                    f"PRAGMA cache_size = -{_CACHE_KIB}; PRAGMA secure_delete = FAST; "
+                    f"PRAGMA max_page_count = {self._limits.database_bytes // layout.PAGE}"
+                )
+        except apsw.Error as error:
+            raise failed(error) from None
+        self._cookie, self._configured = cookie, True
+
+    @contextmanager
+    def read_lock(self) -> Generator[None]:
+        """Hold SQLite's read lock, which each statement would otherwise take and release by a dozen
+        calls of the file. Only SELECT may run meanwhile. Raises :class:`Failed`."""
+        try:
+            cursor = self._db.execute("PRAGMA main.schema_version")  # its row is never fetched
+        except apsw.Error as error:
+            raise failed(error) from None
+        try:
+            yield
+        finally:
+            cursor.close(True)
+
+    def rollback(self) -> None:
+        """End the transaction, if there is one."""
+        deadline, self.deadline = self.deadline, math.inf
+        if self._db.in_transaction:
+            self.run(Statement("ROLLBACK", "rollback"), Form(), 0, 0)
+        self.deadline = deadline
+
+    def change_set(self, send_stage: Callable[[layout.Edits], None]) -> ChangeSet | None:
+        """Return what it has committed under the write lock, if anything, and give up the lock.
+        ``send_stage`` gets the edits that do not fit into the change set itself."""
+        edits, size, stages, pages = layout.Edits(), 0, 0, 0
+        for of_page in self.file.edits():
+            if size >= STAGE_BYTES:
+                send_stage(edits)
+                edits, size, stages = layout.Edits(), 0, stages + 1
+            edits |= of_page
+            size, pages = size + cost(of_page), pages + 1
+        base, changes = self.file.head, None
+        assert base is not None
+        if edits or self._record.changed is not None:
+            head = layout.new_head() if self.file.xFileSize() else layout.EMPTY_HEAD
+            growth, record = self.file.growth, self._record.changed
+            changes = ChangeSet(base, head, stages, edits, growth, record, pages)
+        self.unlock(changes and changes.head)
+        return changes
+
+    def unlock(self, head: int | None = None) -> None:
+        """Give up the write lock, and all own writes: from now on the replica has them, or not.
+        ``head`` names them if they are sent."""
+        self._rebuilds.forget()
+        if self.file.has_changed_schema(self._cookie):
+            self._cookie = None  # if they are lost, another schema will get the same cookie
+        self._record.changed, self.file.writable = None, False
+        self.file.discard(head)
+
+    def stored(self, key: str) -> tuple[str, bytes] | None:
+        """The digest and the outcome that are stored for an idempotency key."""
+        found = self._outer.query("SELECT digest, outcome FROM keys WHERE key = ?", key)
+        return found[0] if found else None
+
+    def lacks(self, schema: tuple[int, str]) -> Failure | None:
+        """The error for a request that needs this migration; see :attr:`Request.schema`."""
+        head = self.file.head
+        if (head, schema) == self._has_schema:
+            return None
+        number, found = self._record.schema(schema[1])
+        if found if schema[1] else number >= schema[0]:
+            self._has_schema = head, schema
+            return None
+        has = "other migrations" if number >= schema[0] else f"schema {number}"
+        detail = f"the request needs schema {schema[0]}, and the database has {has}"
+        return Failure(BEHIND, f"{detail}: see `torpor migrate status`")
+
+    # What a session remembers.
+
+    def adopt(self, state: State | None, *, counters_known: bool = True) -> None:
+        """Become the connection of the next client. None: that has no session. For
+        ``counters_known``, see :attr:`Request.counters_known`."""
+        self._counters_known = counters_known
+        self._rebuilds.forget()
+        wanted = {} if state is None else state.pragmas
+        if wanted != self._pragmas:
+            for name in [*self._pragmas]:
+                self._set(name, self._defaults[name])
+            self._pragmas = {}
+            for name in pragmas.SETTINGS.intersection(wanted):
+                self._set(name, wanted[name])
+            self._apply_foreign_keys()
+        self._state, self._counted, self._total = state, False, self._db.total_changes()
+        self._db.set_last_insert_rowid(0 if state is None else state.last_insert_rowid)
+
+    def state(self) -> State | None:
+        """What the client has to remember for its next request."""
+        if self._state is None:
+            return None
+        counters = self.last_insert_rowid(), self.changes(), self.total_changes()
+        return State(dict(self._pragmas), *counters)
+
+    def _set(self, name: str, value: str) -> None:
+        self._remember(name, value)
+        if name != "foreign_keys":
+            self._query(f"PRAGMA {name} = {literal(value.replace(chr(0), ''))}")
+
+    def _remember(self, name: str, value: str) -> None:
+        if len(value) > PRAGMA_CHARACTERS:
+            detail = f"the value of PRAGMA {name} may have {PRAGMA_CHARACTERS} characters"
+            raise Failed("sql-refused", detail)
+        if name not in self._defaults:
+            found = self._query(f"PRAGMA {name}")
+            self._defaults[name] = str(found[0][0]) if found else "0"
+        self._pragmas[name] = value
+
+    def _apply_foreign_keys(self) -> None:
+        value = self._pragmas.get("foreign_keys")
+        enabled = self.foreign_keys if value is None else pragmas.is_on(value)
+        self._db.config(apsw.SQLITE_DBCONFIG_ENABLE_FKEY, int(enabled))
+
+    # Clients share a connection in sequence, so SQLite's own counters would leak between them.
+
+    def last_insert_rowid(self) -> int:
+        found: int = self._db.last_insert_rowid()
+        if not (found or self._counted or self._changed.tables):
+            self._remembered("last_insert_rowid")
+        return found
+
+    def changes(self) -> int:
+        if self._counted or self._changed.nested:
+            return self._db.changes()
+        return self._remembered("changes").changes
+
+    def total_changes(self) -> int:
+        state = self._state if self._counted else self._remembered("total_changes")
+        return self._db.total_changes() - self._total + (state.total_changes if state else 0)
+
+    def _remembered(self, function: str) -> State:
+        if self._state is None or (self._client and not self._counters_known):
+            raise Failed(
+                "sql-refused",
+                f"{function}() does not know of earlier requests: send it in the same request or "
+                "transaction as the write, or use the count and the row id in the write's result",
+            )
+        return self._state
+
+    # Statements.
+
+    def run(
+        self, statement: Statement, form: Form, max_rows: int, max_bytes: int, *, page: bool = False
+    ) -> tuple[tuple[int, int] | None, Cursor | None, bytes]:
+        """Run one statement.
+
+        Returns the number of changed rows and the id of the inserted one, unless it only reads; and
+        its cursor with what :meth:`Cursor.read` gives, if it has columns. With ``page`` the cursor
+        may stay open. Raises :class:`Failed`, :class:`Aborted`, :class:`NeedsLock` and
+        MemoryError."""
+        db, verb = self._db, statement.verb
+        if verb == lexer.DESCRIBE:
+            return None, None, self._describe(statement.sql)
+        if verb == lexer.MIGRATE:
+            return (self._migrate(statement), 0), None, b""
+        if verb == "alter" and (alter := AlterColumn.read(statement.sql)):
+            self._alter_column(alter)
+            return (0, 0), None, b""
+        sql = self._rewritten(statement)
+        last_id, total, writes = db.last_insert_rowid(), db.total_changes(), self.file.writes
+        self.file.wants_lock = False
+        cursor, rows, error = None, b"", None
+        defines_table = verb in ("create", "alter", "drop") and self.file.writable
+        try:
+            if defines_table:
+                self._rebuilds.before(statement)
+            self._changed.reset()
+            try:
+                if sql:
+                    cursor = self.open(statement, form, sql)
+                if cursor is not None:
+                    rows = self.read(cursor, max_rows, max_bytes, page=page)
+            except Aborted:
+                raise
+            except Failed as failure:
+                if self.file.wants_lock:
+                    raise NeedsLock from None
+                # Closing a statement with RETURNING keeps its rows, which its client will not get.
+                if verb in lexer.WRITES and cursor is not None and not failure.failure.code:
+                    raise Aborted(failure.failure.type, failure.failure.detail) from None
+                error = failure
+            self._counted = self._counted or verb in lexer.DML or db.total_changes() != total
+            self._created = self._created or verb in lexer.DDL
+            if (verb not in _CACHED and verb not in lexer.CONTROL) or (
+                self._created and (error is not None or verb.startswith("rollback"))
+            ):
+                self._age += 1
+            counts = self._counts(verb, last_id, cursor)
+            has_written = self.file.writes > writes or self._changed.tables
+            if verb in _ANALYZING and error is None and has_written:
+                self._publish_statistics()
+            if defines_table and error is None:
+                self._rebuilds.after()
+        except apsw.Error as ours:  # of a statement that was not the client's
+            failure = failed(ours).failure
+            raise Aborted(failure.type, failure.detail, failure.code) from None
+        if not db.in_transaction:
+            self._rebuilds.pragma_ignored = False
+            if verb != "pragma":  # SQLite switches it off at each commit
+                self._pragmas.pop("defer_foreign_keys", None)
+        if error is not None:
+            raise error
+        return counts, cursor, rows
+
+    def _publish_statistics(self) -> None:
+        """SQLite reads statistics together with the schema. Without a new schema cookie, a query's
+        plan would depend on which of the cached connections runs it."""
+        ((cookie,),) = self._query("PRAGMA main.schema_version")
+        self._db.config(apsw.SQLITE_DBCONFIG_DEFENSIVE, 0)
+        try:
+            self._query(f"PRAGMA main.schema_version = {cookie + 1}")
+        finally:
+            self._db.config(apsw.SQLITE_DBCONFIG_DEFENSIVE, 1)
+
+    def _describe(self, sql: str) -> bytes:
+        """The members of Hrana's ``DescribeResult``. Raises :class:`Failed`."""
+        names, verb = parameters.names(sql), lexer.verb(sql)
+        if verb in lexer.PRAGMAS:
+            name, value = lexer.pragma(sql)
+            # SQLite sets a pragma already when it prepares it.
+            sets = name in pragmas.ACTIONS or (value is not None and name not in pragmas.INSPECTING)
+            sql = pragmas.ANSWERED.get(name, "" if sets else sql)
+        elif verb == "alter" and AlterColumn.read(sql):
+            sql = ""
+        self._description = ()
+
+        def prepared(cursor: Any, *_: object) -> bool:
+            self._description = cursor.get_description()
+            return False
+
+        cursor = self._db.cursor()
+        cursor.exec_trace = prepared
+        self._client, self._preparing, self._interrupted = True, True, False
+        try:
+            cursor.execute(sql, [None] * len(names) if sql else (), can_cache=False)
+        except apsw.ExecTraceAbort:
+            pass
+        except Exception as error:  # noqa: BLE001 (it is raised again)
+            raise self._translated(error) from None
+        finally:
+            self._client = self._preparing = False
+            cursor.close(True)
+        about = {
+            "params": [{"name": name} for name in names],
+            "is_explain": verb == "explain",
+            "is_readonly": verb not in lexer.WRITES,
+        }
+        return b"%b,%b" % (orjson.dumps(about)[1:-1], hrana_columns(self._description))
+
+    def _alter_column(self, alter: AlterColumn) -> None:
+        """Run its statements as one, with errors as in :meth:`run`."""
+        alter.check()
+        if not self.file.writable:
+            raise NeedsLock
+
+        def run(*texts: str) -> None:
+            for sql in texts:
+                self.run(Statement(sql, lexer.verb(sql)), Form(), 0, 0)
+
+        db = self._db
+        last_id, legacy = db.last_insert_rowid(), db.config(_LEGACY_ALTER, -1)
+        run("SAVEPOINT alter_column")
+        try:
+            run(*alter.rename())
+            db.config(apsw.SQLITE_DBCONFIG_ENABLE_FKEY, 0)  # unlike the pragma, this works here
+            db.config(_LEGACY_ALTER, 1)
+            run(*alter.rebuild(self._query))
+        except Aborted:
+            raise
+        except Failed as error:
+            if not db.in_transaction or error.failure.type == "query-timeout":
+                raise Aborted(*astuple(error.failure)) from None
+            run("ROLLBACK TO alter_column", "RELEASE alter_column")
+            raise
+        finally:
+            self._apply_foreign_keys()
+            db.config(_LEGACY_ALTER, legacy)
+            db.set_last_insert_rowid(last_id)
+        run("RELEASE alter_column")
+
+    def _migrate(self, statement: Statement) -> int:
+        """Run a :meth:`Plan.statement`, with errors as in :meth:`run`."""
+        if not self.file.writable:
+            raise NeedsLock
+        if self._db.in_transaction:
+            raise Failed("sql-refused", "a migration cannot be part of another transaction")
+        plan, number, database = msgspec.convert(statement.args, tuple[Plan, int, str])
+        return self.migrator().apply(plan, number, database)
+
+    def migrator(self) -> Migrator:
+        limits = self._limits
+
+        def run(sql: str, args: Any = None) -> None:
+            self.run(
+                Statement(sql, lexer.verb(sql), args), Form(), limits.rows, limits.result_bytes
+            )
+
+        def reset() -> None:
+            self.rollback()
+            self.adopt(self._state)  # the next migration does not inherit its pragmas
+            self._apply_foreign_keys()
+
+        @contextmanager
+        def on_empty() -> Generator[Migrator]:
+            with closing(Connection((), limits)) as empty:
+                empty.deadline = self.deadline
+                empty.refresh()
+                empty.adopt(None)
+                empty.file.writable = True
+                yield empty.migrator()
+
+        return Migrator(self._db, self._record, self._changed, run, reset, on_empty)
+
+    def open(self, statement: Statement, form: Form, sql: str = "") -> Cursor | None:
+        """Begin a statement. None: it has no columns, and is done. Raises :class:`Failed`."""
+        cached = statement.verb in _CACHED
+        sql = sql or self._rewritten(statement)
+        cursor = self._db.cursor()
+        cursor.exec_trace = self._on_prepared
+        self._description, self._compiled = (), 0 if statement.verb else 1
+        self._client, self._preparing, self._interrupted = True, True, False
+        try:
+            # No statement of ours begins with a comment, so a client never gets one from the cache.
+            cursor.execute(f"/*{self._age}*/{sql}", statement.args or (), can_cache=cached)
+            if not self._description:
+                cursor.fetchall()
+            self._check_interruption()
+        except Exception as error:  # noqa: BLE001 (it is raised again)
+            cursor.close(True)
+            raise self._translated(error) from None
+        finally:
+            self._client = self._preparing = False
+            self._permitted = ""
+        if not self._description:
+            return None
+        # Only the statements of a transaction are ever repeated.
+        return Cursor(cursor, self._description, form, compared=self._db.in_transaction)
+
+    def read(self, cursor: Cursor, max_rows: int, max_bytes: int, *, page: bool) -> bytes:
+        """:meth:`Cursor.read`, with errors as in :meth:`run`. A cursor that fails is closed."""
+        return self._stepping(cursor, lambda: cursor.read(max_rows, max_bytes, page=page))
+
+    def repeats(self, cursor: Cursor, earlier: Cursor) -> bool:
+        """:meth:`Cursor.repeats`, in the same way."""
+        return self._stepping(cursor, lambda: cursor.repeats(earlier))
+
+    def _stepping(self, cursor: Cursor, step: Callable[[], T]) -> T:
+        self._client, self._interrupted = True, False
+        try:
+            result = step()
+            self._check_interruption()
+            return result
+        except Exception as error:  # noqa: BLE001 (it is raised again)
+            cursor.close()
+            raise self._translated(error) from None
+        finally:
+            self._client = False
+
+    def _check_interruption(self) -> None:
+        """A virtual table may take an interruption for another error, or for the end of its rows.
+        So nothing of such a statement counts, and SQLite may not have rolled it back."""
+        if self._interrupted:
+            raise Aborted(*astuple(TIMEOUT))
+
+    def _translated(self, error: BaseException) -> BaseException:
+        denied, self._denied = self._denied, ""
+        if isinstance(error, apsw.Error) and not isinstance(error, apsw.InterruptError):
+            self._check_interruption()
+        if isinstance(error, apsw.Error):
+            return Failed("sql-refused", denied, "SQLITE_AUTH") if denied else failed(error)
+        if isinstance(error, KeyError):
+            return Failed("sql-error", f"no argument for the parameter {error}", "SQLITE_RANGE")
+        if isinstance(error, UnicodeDecodeError):
+            return Failed("value-not-exact", "a name or a message is not UTF-8")
+        if isinstance(error, ValueError | TypeError | OverflowError):
+            return Failed("sql-error", str(error), "SQLITE_MISUSE")
+        return error
+
+    def _on_prepared(self, cursor: Any, _sql: str, _args: Any) -> bool:
+        self._compiled += 1
+        if self._compiled > 1:
+            raise Aborted("sql-refused", "the text could not be split into statements")
+        if self.read_only and not (cursor.is_readonly or cursor.is_explain):
+            raise NeedsLock
+        self._description, self._preparing = cursor.get_description(), False
+        return True
+
+    def _counts(self, verb: str, last_id: int, cursor: Cursor | None) -> tuple[int, int] | None:
+        if verb not in lexer.DML:
+            return (0, 0) if cursor is None else None
+        now: int = self._db.last_insert_rowid()
+        inserted = verb == "insert" and (now != last_id or self._changed.inserted == now)
+        return self._db.changes(), now if inserted else 0
+
+    def _rewritten(self, statement: Statement) -> str:
+        """The text for SQLite; empty if there is nothing to run. Raises :class:`Failed`."""
+        sql, verb = statement.sql, statement.verb
+        if verb in _CACHED:
+            return sql
+        if verb in lexer.PRAGMAS:
+            return self._pragma(statement)
+        if verb == "vacuum":
+            return self._vacuum(sql)
+        return sql
+
+    def _pragma(self, statement: Statement) -> str:
+        name, value = lexer.pragma(statement.sql)
+        if name in pragmas.ANSWERED:
+            return pragmas.ANSWERED[name]
+        if name == "optimize" and not self.file.writable:
+            raise NeedsLock
+        if statement.verb != "pragma" or name in pragmas.INSPECTING:
+            self._permitted = name
+        elif value is None:
+            return "" if name in pragmas.ACTIONS else statement.sql
+        elif name in pragmas.FORBIDDEN or (name == "writable_schema" and pragmas.is_on(value)):
+            raise Failed("sql-refused", f"PRAGMA {name} cannot be set")
+        elif name not in pragmas.SETTINGS:
+            return ""
+        elif name == "foreign_keys":
+            # Within a transaction SQLite ignores it. But this client did not begin one.
+            if self.implicit or not self._db.in_transaction:
+                self._remember(name, value)
+                self._apply_foreign_keys()
+            else:
+                self._rebuilds.pragma_ignored = not pragmas.is_on(value)
+            return ""
+        else:
+            self._remember(name, value)
+            self._permitted = name
+        return statement.sql
+
+    def _vacuum(self, sql: str) -> str:
+        if lexer.words(sql, 3)[2]:
+            raise Failed("sql-refused", "VACUUM INTO writes a file: use an export")
+        if self._db.in_transaction:
+            raise Failed("sql-error", "cannot VACUUM from within a transaction", "SQLITE_ERROR")
+        if not self.file.writable:
+            raise NeedsLock
+        try:
+            self._query(sql)  # not as the client's statement, because SQLite attaches a database
+        except apsw.Error as error:
+            raise failed(error) from None
+        return ""
+
+    def _authorize(self, action: int, first: str | None, second: str | None, *_: Any) -> int:
+        if not self._client or action == apsw.SQLITE_READ:
+            return apsw.SQLITE_OK
+        name = (first or "").lower()
+        if action == apsw.SQLITE_ATTACH:
+            self._denied = "ATTACH is not allowed: a session has one database"
+        elif action == apsw.SQLITE_FUNCTION and second in _OUTSIDE:
+            self._denied = f"{second}() is not allowed"
+        elif action in _WRITING and self._preparing and _VECTOR_CHUNKS.search(name):
+            self._denied = f"table {first} may not be modified"
+        elif action in _REDEFINING and self._preparing and _VECTOR_CHUNKS.search(second or ""):
+            self._denied = f"table {second} may not be altered"
+        elif action == apsw.SQLITE_PRAGMA and name != self._permitted:
+            if name in pragmas.INSPECTING or (second is None and name not in pragmas.ACTIONS):
+                return apsw.SQLITE_OK
+            self._denied = f"PRAGMA {name} has to be a statement of its own"
+        else:
+            return apsw.SQLITE_OK
+        return apsw.SQLITE_DENY

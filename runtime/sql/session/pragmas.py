@@ -1,0 +1,92 @@
+"""What each pragma does in a session (https://sqlite.org/pragma.html).
+
+Reading a pragma always works. Setting one that is not listed here has no effect: those are about
+storage, which is the business of the node.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from runtime.sql import lexer
+from runtime.sql.messages import Failure, Request
+
+
+def _names(text: str) -> frozenset[str]:
+    return frozenset(text.split())
+
+
+INSPECTING: Final = _names(
+    """table_info table_xinfo table_list index_list index_info index_xinfo foreign_key_list
+    foreign_key_check integrity_check quick_check"""
+)
+"""These only read, whatever their argument is."""
+_FOR_WRITES: Final = _names(
+    """foreign_keys defer_foreign_keys recursive_triggers ignore_check_constraints
+    legacy_alter_table"""
+)
+_FOR_ALL: Final = _names("case_sensitive_like query_only reverse_unordered_selects")
+SEMANTIC: Final = _FOR_WRITES | _FOR_ALL
+"""Switches of the connection that change what statements do. All but ``foreign_keys`` begin off."""
+SETTINGS: Final = SEMANTIC | _names(
+    """analysis_limit automatic_index busy_timeout cache_size cell_size_check synchronous
+    trusted_schema"""
+)
+"""The pragmas that a session remembers."""
+ANSWERED: Final = {
+    "journal_mode": "SELECT 'wal' AS journal_mode",
+    "locking_mode": "SELECT 'normal' AS locking_mode",
+    "wal_checkpoint": "SELECT 0 AS busy, 0 AS log, 0 AS checkpointed",
+}
+"""These answer for the replica's file, with or without a value."""
+ACTIONS: Final = _names("optimize incremental_vacuum wal_checkpoint")
+"""These act although they have no value."""
+FORBIDDEN: Final = _names("schema_version temp_store_directory data_store_directory")
+_HOW_TO_KEEP: Final = (
+    "send it in the same request as the statements that need it (with libSQL's clients, use "
+    "migrate() or executeMultiple()), or use a session"
+)
+
+
+def is_on(value: str) -> bool:
+    """A value as SQLite reads a boolean."""
+    number = value.partition(".")[0]
+    return int(number[:9]) != 0 if number.isdecimal() else value.lower() in ("on", "yes", "true")
+
+
+def forgotten(request: Request, foreign_keys: bool) -> Failure | None:
+    """The error for a connection's last request, if that ends with something that is meant for
+    later requests. After a lost ``PRAGMA foreign_keys = OFF``, DROP TABLE would delete child rows.
+    ``foreign_keys``: the database's default."""
+    waiting = set(SEMANTIC)
+    last = True
+    for statement in reversed(request.statements):
+        if statement.verb == "pragma":
+            name, value = lexer.pragma(statement.sql)
+            if value is not None and name in waiting:
+                if name != "foreign_keys":
+                    harmless = not is_on(value)
+                elif is_on(value):
+                    harmless = foreign_keys or _has_switched_keys_off(request)
+                else:
+                    harmless = not foreign_keys
+                if not harmless:
+                    detail = f"PRAGMA {name} = {value} would be forgotten when this request ends"
+                    return Failure("sql-refused", f"{detail}: {_HOW_TO_KEEP}")
+                waiting.remove(name)
+        elif statement.verb == "create temp" and last:
+            detail = "a temporary object would be forgotten when this request ends"
+            return Failure("sql-refused", f"{detail}: {_HOW_TO_KEEP}")
+        elif statement.verb not in lexer.CONTROL:
+            if statement.verb in lexer.WRITES:
+                break
+            waiting -= _FOR_ALL
+            last = False
+    return None
+
+
+def _has_switched_keys_off(request: Request) -> bool:
+    """A rebuild ends with ``PRAGMA foreign_keys = ON``, whatever the database's default is."""
+    settings = [lexer.pragma(step.sql) for step in request.statements if step.verb == "pragma"]
+    settings += request.state.pragmas.items() if request.state else ()
+    return any(name == "foreign_keys" and value and not is_on(value) for name, value in settings)

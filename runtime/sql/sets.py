@@ -1,0 +1,58 @@
+"""A migration set: the migrations of all databases that match a pattern, and their rollout.
+
+Nodes store sets (:mod:`runtime.migrations.store`) and send them to their workers, which enforce
+them (:mod:`runtime.gateway.routing.schema_gate`). See decision 0065.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from fnmatch import fnmatchcase
+from typing import Final
+
+import msgspec
+
+from runtime.operations import Fault, RolloutState, Wave
+from runtime.sql.plans import Migration, Plan
+
+SYSTEM_APP: Final = "torpor-system"
+"""The application of Torpor's own databases. Only operators reach it."""
+
+
+class MigrationSet(msgspec.Struct, frozen=True, omit_defaults=True):
+    match: str
+    """The names of its databases. ``*`` stands for any characters."""
+    plan: Plan = Plan()
+    previous: int = 0
+    """The schema that was released before the last rollout. An undo goes back to this."""
+    state: RolloutState = "done"
+    wave: Wave = ""
+    released: bool = False
+    """The last rollout was done once, so programs may depend on its schema."""
+    eager: bool = False
+    force: bool = False
+    """In a rollout: failures do not pause it. In an undo: later writes do not prevent it."""
+    withdrawn: tuple[Migration, ...] = ()
+    """The migrations that an undo has removed."""
+    failures: dict[str, Fault] = {}
+    """By the name of their database."""
+
+    @property
+    def allowed(self) -> int:
+        """The highest migration that may be applied now."""
+        return self.previous if self.state == "paused" else self.plan.last
+
+    @property
+    def target(self) -> int:
+        """The migration that a database has to reach before its next statement."""
+        return self.allowed if self.released or self.wave == "rest" else self.previous
+
+
+def set_of(sets: Iterable[MigrationSet], name: str) -> MigrationSet | None:
+    """The set of a database, among those of its application. No two of them overlap."""
+    return next(
+        (migration_set for migration_set in sets if fnmatchcase(name, migration_set.match)), None
+    )
+
+
+decode: Final = msgspec.json.Decoder(tuple[MigrationSet, ...]).decode

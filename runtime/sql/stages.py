@@ -1,0 +1,76 @@
+"""Keeps the edits of a large transaction in a temporary file, until they go to the replicas.
+
+The sandbox sends all its stages before the first is replicated. So the transaction's growth is
+known in time, and the outer file does not change while the sandbox compares pages with it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+import tempfile
+from typing import IO
+
+from runtime.channel.sql_limits import Limits
+from runtime.pages.layout import PAGE
+from runtime.pages.vfs import STEP
+from runtime.problems import ApiError
+from runtime.sql.storage import Storage
+
+
+class Stages:
+    """The stages that the holder of one write lock has sent. Its coroutines raise
+    :class:`ApiError`."""
+
+    def __init__(self, limits: Limits, storage: Storage) -> None:
+        self._limits, self._storage = limits, storage
+        self._file: IO[bytes] | None = None
+        self._offsets = [0]
+        """Where each stage begins, and then the end of the last."""
+
+    def __len__(self) -> int:
+        return len(self._offsets) - 1
+
+    async def add(self, edits: bytes) -> None:
+        end = self._offsets[-1] + len(edits)
+        if not self._storage.takes_writes:
+            raise ApiError("storage-low", "the disk has no room for the transaction")
+        if 0 < self._limits.scratch_bytes < end:
+            raise ApiError("quota-reached", "the transaction is larger than its database may be")
+        try:
+            if self._file is None:
+                self._file = tempfile.TemporaryFile(dir=self._limits.scratch or None)  # noqa: SIM115
+            await asyncio.to_thread(self._file.write, edits)
+        except OSError as error:
+            detail = f"the transaction cannot be stored: {error.strerror}"
+            raise ApiError("storage-low", detail) from None
+        self._offsets.append(end)
+
+    async def read(self, index: int) -> bytes:
+        file, (begin, end) = self._file, self._offsets[index : index + 2]
+        assert file is not None
+
+        def read() -> bytes:
+            file.seek(begin)
+            return file.read(end - begin)
+
+        try:
+            return await asyncio.to_thread(read)
+        except OSError as error:
+            detail = f"the transaction cannot be read back: {error.strerror}"
+            raise ApiError("storage-low", detail) from None
+
+    async def check_room(self, pages: int) -> None:
+        """Check that the disk has room to write or free so many pages. Each takes a frame of
+        rqlited's write-ahead log however small its edit is, and a committed batch cannot wait."""
+        directory, needed = self._limits.scratch, pages * PAGE
+        if directory and needed > STEP:
+            disk = await asyncio.to_thread(shutil.disk_usage, directory)
+            if disk.free - needed < self._limits.keep_free:
+                detail = f"the disk has no room to change {needed >> 20} MiB: change less at a time"
+                raise ApiError("storage-low", detail)
+
+    def clear(self) -> None:
+        file, self._file, self._offsets = self._file, None, [0]
+        if file is not None:  # to free gigabytes takes the kernel a while
+            asyncio.get_running_loop().run_in_executor(None, file.close)

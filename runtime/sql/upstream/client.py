@@ -1,0 +1,210 @@
+"""Sends HTTP/1.1 requests to the local rqlited.
+
+Connections are kept alive, and carry one request at a time. Every failure shows whether any byte
+may have reached the server, and nothing is sent twice. A caller that is cancelled before its
+first byte is written has sent nothing.
+
+aiohttp is not used: it does not report whether a request was sent, it costs more for each query
+than rqlited does, and importing it takes longer than the rest of a worker's start. Deadlines are
+checked in a periodic sweep, since a timer for each request would cost more than the rest of this.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from base64 import b64encode
+from collections.abc import Callable, Container
+from typing import Final
+
+from runtime.sql.upstream.connection import Connection, NotSent, Response
+from runtime.sql.upstream.pool import Pool
+
+CONNECT_S: Final = 5.0
+"""On the same machine a connection is made or refused at once. A longer wait means that the other
+side's queue is full."""
+SWEEP_S: Final = 0.1
+"""Time between two checks of the deadlines, while requests are in flight."""
+OLD_LEADER_S: Final = 1.0
+"""How long the old leader may still respond after an election. If it is alive, it needs a moment to
+notice, and then fails its writes itself."""
+_STALLED: Final = "rqlited is stalled"
+
+
+def _request(pool: Pool, target: str, body: bytes | None) -> bytes:
+    if body is None:
+        return f"GET {target} HTTP/1.1\r\n{pool.headers}\r\n".encode("ascii")
+    about = f"Content-Type: application/json\r\nContent-Length: {len(body)}\r\n"
+    return f"POST {target} HTTP/1.1\r\n{pool.headers}{about}\r\n".encode("ascii") + body
+
+
+class Upstream:
+    """Connection pools, one for each rqlited.
+
+    Args:
+        connections: The most to one server.
+        stalled: The URLs of servers that get no new requests.
+    """
+
+    def __init__(self, connections: int, *, stalled: Container[str] = ()) -> None:
+        self._connections = connections
+        self._stalled = stalled
+        self._pools: dict[str, Pool] = {}
+        self._loop = asyncio.get_running_loop()
+        self._sent: set[Connection] = set()
+        """Connections with a request in flight."""
+        self._sweep_timer: asyncio.TimerHandle | None = None
+
+    async def send(
+        self,
+        url: str,
+        target: str,
+        body: bytes | None,
+        max_bytes: int,
+        until: float | None = None,
+        done: Callable[[], None] | None = None,
+    ) -> Response:
+        """POST JSON to ``target``, or GET it if ``body`` is None. Returns a response of at most
+        ``max_bytes``.
+
+        Args:
+            url: ``http://[user:password@]host:port``.
+            until: The deadline, in loop time. A timeout or cancellation closes the connection.
+            done: Keep the connection open instead, and call this when the server has finished,
+                or will never get the request.
+
+        Raises:
+            NotSent: Nothing has reached the server.
+            Broken, TooLarge, TimeoutError: The request may have run.
+        """
+        pool = self._pools.get(url) or self._pool(url)
+        # Make the request before taking a connection, so that a failure here leaves none taken.
+        request = _request(pool, target, body)
+        try:
+            connection = await self._taken(pool, until)
+        except BaseException:
+            if done is not None:
+                done()
+            raise
+        connection.kept = done is not None
+
+        def over() -> None:
+            self._sent.discard(connection)
+            self._give_back(pool, connection)
+            if done is not None:
+                done()
+
+        connection.done = over
+        connection.until = math.inf if until is None else until
+        self._sent.add(connection)
+        if until is not None and self._sweep_timer is None:
+            self._sweep_timer = self._loop.call_later(SWEEP_S, self._sweep)
+        answer = connection.send(request, max_bytes)
+        try:
+            return await answer
+        except asyncio.CancelledError:
+            if done is None:
+                connection.abort()
+            raise
+
+    def _sweep(self) -> None:
+        """End the requests that are too late."""
+        now = self._loop.time()
+        for connection in [sent for sent in self._sent if sent.until <= now]:
+            connection.late()
+        self._sweep_timer = self._loop.call_later(SWEEP_S, self._sweep) if self._sent else None
+
+    def leader_changed(self, url: str) -> None:
+        """The database at ``url`` has a new leader. Requests in flight may have gone to the old
+        one, and raise :class:`Broken` unless it responds soon."""
+        waiting = [
+            (connection, connection.answer) for connection in self._sent if connection.url == url
+        ]
+        if waiting:
+            self._loop.call_later(OLD_LEADER_S, _detach, waiting)
+
+    def unanswered(self, seconds: float) -> set[str]:
+        """The URLs of servers that have left a request without a response for this long."""
+        before = self._loop.time() - seconds
+        return {connection.url for connection in self._sent if connection.sent_at <= before}
+
+    def abandon(self, url: str) -> None:
+        """The server at ``url`` is stalled. Its requests raise :class:`Broken`, and those that
+        wait for a connection raise :class:`NotSent`."""
+        pool = self._pools.get(url)
+        if pool is not None:
+            self.retire(url)
+            pool.fail_waiters(NotSent(_STALLED))
+        for connection in tuple(self._sent):
+            if connection.url == url:
+                connection.detach(_STALLED)
+
+    def _give_back(self, pool: Pool, connection: Connection) -> None:
+        """Return a connection: the other side has finished with the request on it."""
+        pool.leave()
+        if connection.reusable and self._pools.get(pool.url) is pool:
+            pool.idle.append(connection)
+        else:
+            connection.abort()
+
+    def retire(self, url: str) -> None:
+        """Close the connections to a server that is no longer used: idle ones now, busy ones when
+        they are done."""
+        pool = self._pools.pop(url, None)
+        for connection in pool.idle if pool else ():
+            connection.abort()
+
+    def _pool(self, url: str) -> Pool:
+        credentials, _, address = url.partition("://")[2].rstrip("/").rpartition("@")
+        host, _, port = address.rpartition(":")
+        headers = f"Host: {address}\r\n"
+        if credentials:
+            headers += f"Authorization: Basic {b64encode(credentials.encode()).decode()}\r\n"
+        pool = Pool(url, host, int(port), headers, self._connections)
+        self._pools[url] = pool
+        return pool
+
+    async def _taken(self, pool: Pool, until: float | None) -> Connection:
+        """Wait for a slot, and take a connection, which must be given back.
+
+        Raises :class:`NotSent`."""
+        if pool.url in self._stalled:
+            raise NotSent(_STALLED)
+        if (connection := pool.take_idle()) is not None:
+            return connection
+        try:
+            async with asyncio.timeout_at(until):
+                await pool.acquire()
+                try:
+                    connection = pool.last_idle() or await self._made(pool)
+                except BaseException as error:
+                    if isinstance(error, NotSent):  # the others that wait would find the same
+                        pool.fail_waiters(error)
+                    pool.leave()
+                    raise
+        except TimeoutError:
+            raise NotSent("no connection to rqlited was free in time") from None
+        if pool.url in self._stalled:
+            self._give_back(pool, connection)
+            raise NotSent(_STALLED)
+        return connection
+
+    async def _made(self, pool: Pool) -> Connection:
+        try:
+            async with asyncio.timeout(CONNECT_S):
+                host = pool.host.strip("[]")
+                _, connection = await self._loop.create_connection(Connection, host, pool.port)
+        except TimeoutError as error:
+            raise NotSent(f"no connection to rqlited within {CONNECT_S:g} s") from error
+        except OSError as error:
+            raise NotSent(f"no connection to rqlited: {error}") from error
+        connection.url = pool.url
+        if not connection.reusable:  # it has already ended, and will not report that again
+            raise NotSent("rqlited closed the connection at once")
+        return connection
+
+
+def _detach(waiting: list[tuple[Connection, asyncio.Future[Response] | None]]) -> None:
+    for connection, answer in waiting:
+        if connection.answer is answer:  # it has no later request
+            connection.detach("the database has a new leader, and the one before does not answer")

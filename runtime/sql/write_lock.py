@@ -1,0 +1,575 @@
+"""The write lock of a database, with its fencing token and group commit (decision 0048).
+
+Each database has one :class:`Writer`, in one worker of the leader's node. A session takes the lock
+with :meth:`Writer.acquire`; other writes queue for it in :meth:`Writer.submit`.
+
+- Writes run under the lock, on a replica that has exactly this writer's fencing token and batch
+  count. Queued writes run in sequence, and their changes go to rqlited as one batch.
+  The stages of a large change set go before it, while readers see the old contents.
+- No client gets a response before that batch commits. An empty batch is sent too, since an error or
+  "no row" is true only if this writer was still the newest.
+- A writer begins with a takeover, which raises the token. A batch with a lower one has no effect.
+  (Its column is named ``epoch``. It is unrelated to the engine's epochs and to Raft's terms.)
+- A batch is never sent twice. After an unknown outcome the token is raised, and the count shows
+  whether it committed. That needs a leader, and this member may be cut off from the new one. So
+  only the writes that cannot be repeated wait for it; all others go to another member.
+- An idempotency key is stored in the batch of its request, with the outcome.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import time
+import zlib
+from collections import deque
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Final
+
+import msgspec
+import orjson
+from attrs import define, frozen
+
+from runtime.calls import Call
+from runtime.compression import decompress
+from runtime.machine.quota import NOTHING
+from runtime.problems import ApiError, Retry
+from runtime.sql import batch
+from runtime.sql.batch import Batch, Key, Sql
+from runtime.sql.gates import Gates, Permit
+from runtime.sql.messages import (
+    GROUP,
+    ChangeSet,
+    Failure,
+    Outcome,
+    Position,
+    Reply,
+    Request,
+    Result,
+    Run,
+    Statement,
+    decode,
+    encode,
+)
+from runtime.sql.peers import Peers
+from runtime.sql.replica import Replica, not_leading
+from runtime.sql.responses import results_of
+from runtime.sql.sandboxes import Crashed, Sandboxes, restrict, seconds_until
+from runtime.sql.stages import Stages
+from runtime.sql.storage import Storage, growth_of
+from runtime.sql.upstream.connection import Broken, NotSent, TooLarge
+
+FINAL: Final = ("sql-error", "sql-refused", "transaction-gone")
+"""Failures that use up an idempotency key. After any other one the request may be tried again."""
+STORED_BYTES: Final = 64 << 10
+"""Rows are stored with an idempotency key only up to this size."""
+OUTCOME_BYTES: Final = 2 << 20
+"""And the other parts of its results only up to this size."""
+RESOLVE_S: Final = 10.0
+"""How long a writer waits for a leader, to resolve an unknown outcome."""
+DIVERT_AFTER_S: Final = 0.5
+"""How long the writes that another member could run wait for that."""
+_DEFLATE_BYTES: Final = 512
+_DEFLATED: Final = b"x"
+"""The first byte of zlib's format. No outcome begins with it."""
+_POLL_S: Final = 0.05
+_GROUP_BYTES: Final = 1 << 20
+_GROUP_S: Final = 2.0
+"""If a sandbox has not answered for several requests by then, each is run alone."""
+_COMMIT_S: Final = 10.0
+"""rqlited gets at least this long for a batch, even if its clients have left by then."""
+_APPLY_STAGE_S: Final = 0.05
+"""It gets this much longer for each stage that the batch applies."""
+_ORIGIN_CHARACTERS: Final = 200
+_ORIGIN_STATEMENTS: Final = 32
+_OPTIONS: Final = "noparse&retries=0"
+"""A follower passes a batch on only once, or nobody would know the outcome of the first try."""
+
+
+class _OverQuota(Exception):
+    """A change set would make a full database larger, and nothing has happened."""
+
+    def __init__(self, failure: Failure) -> None:
+        self.failure = failure
+
+
+class Fenced(Retry):
+    """Another writer has taken over, and nothing has happened."""
+
+    def __init__(self) -> None:
+        super().__init__(ApiError("unavailable", "another writer has taken over"))
+
+
+@frozen
+class Services:
+    """What all writers of a worker share."""
+
+    gates: Gates
+    sandboxes: Sandboxes
+    storage: Storage
+    peers: Peers
+    key_ttl_s: int
+
+
+@define(eq=False)
+class _Write:
+    call: Call
+    request: Request
+    answer: asyncio.Future[Outcome]
+    alone: bool = False
+    """It shares no batch: it may be what has failed one."""
+    sent: bool = False
+
+
+def origin(call: Call, statements: Sequence[Statement]) -> dict[str, object]:
+    """What the Raft log records of a request: no arguments, and only the beginning of each text."""
+    texts = dict.fromkeys(
+        statement.sql[:_ORIGIN_CHARACTERS] for statement in statements if statement.entry >= 0
+    )
+    return {
+        "request": call.request_id,
+        "key": call.caller.key_id,
+        "sql": [*texts][:_ORIGIN_STATEMENTS],
+    }
+
+
+def stored(found: tuple[str, bytes], digest: str) -> Outcome:
+    """The outcome of the request that has stored this key. ``found``: its digest, and its
+    outcome in MessagePack. ``digest``: that of the new request."""
+    if found[0] != digest:
+        reused = Failure(
+            "idempotency-key-reused", "this key was used for another request: use a new one"
+        )
+        return Outcome(error=reused, repeated=True)
+    try:
+        packed = found[1].startswith(_DEFLATED)
+        outcome = decode(
+            decompress(found[1], "zlib", OUTCOME_BYTES) if packed else found[1], Outcome
+        )
+    except (msgspec.MsgspecError, ValueError):
+        outcome = Outcome()
+    outcome.repeated = True
+    return outcome
+
+
+class Writer:
+    """Writes to one replica's database."""
+
+    def __init__(self, replica: Replica, services: Services) -> None:
+        self._replica, self._services = replica, services
+        self._position: Position | None = None
+        """None: it has to take over first."""
+        self._lock = asyncio.Lock()
+        self.stages = Stages(services.sandboxes.limits, services.storage)
+        """Where the holder of the lock keeps the stages of its change set."""
+        self._queue = deque[_Write]()
+        self._draining: asyncio.Task[None] | None = None
+        self._waiting: set[asyncio.Timeout] = set()
+        """The deadlines of the sessions that wait for the lock."""
+        self._group: list[_Write] = []
+        """The writes that run under the lock now."""
+        self._diverts = False
+        """The lock is held for a batch whose outcome cannot be resolved at present."""
+
+    # The write lock.
+
+    @property
+    def contended(self) -> bool:
+        """Whether somebody waits for the write lock."""
+        return bool(self._waiting or self._queue)
+
+    async def acquire(self, deadline: float) -> None:
+        """Take the write lock, in order of arrival. Raises :class:`ApiError` (``conflict``) at
+        ``deadline``, in loop time, and :class:`Retry` if this member has no leader."""
+        if self._diverts:
+            raise not_leading()
+        waiting = asyncio.timeout(seconds_until(deadline))
+        try:
+            async with waiting:
+                self._waiting.add(waiting)
+                await self._lock.acquire()
+        except TimeoutError:
+            raise (_locked() if waiting in self._waiting else not_leading()) from None
+        finally:
+            self._waiting.discard(waiting)
+
+    def release(self) -> None:
+        self.stages.clear()
+        self._lock.release()
+
+    async def run(
+        self, call: Call, permit: Permit, run: Callable[[Position], Awaitable[Reply]]
+    ) -> Reply:
+        """With the lock: have a sandbox run something at this writer's position. Raises
+        :class:`Retry`, and what ``run`` raises."""
+        while True:
+            position = await self._ready(call, permit)
+            try:
+                reply = await self._replica.caught_up(permit, call.deadline, lambda: run(position))  # noqa: B023
+            except Retry:
+                self._position = None
+                raise
+            if reply.status != "fenced":
+                return reply
+            self._position = None
+
+    async def yield_to_healthy(self, deadline: float) -> None:
+        """Raise :class:`Retry` if this node takes no writes, and healthy members do (P78). Call
+        this right before :meth:`Storage.failure`, so that no write fails with ``storage-low`` in
+        the moment before they have taken over."""
+        services, gate = self._services, self._replica.gate
+        if services.storage.takes_writes or not gate.replicated:
+            return
+        if await services.peers.others_take_writes(gate, deadline):
+            raise not_leading()
+
+    # Requests without a session.
+
+    async def submit(
+        self, call: Call, permit: Permit, request: Request, *, alone: bool = False
+    ) -> Outcome:
+        """Queue a request for the write lock, run it, and commit it with its group, or ``alone``.
+
+        Returns its outcome, which may be an SQL error. Raises :class:`Retry` if nothing has
+        happened, and :class:`ApiError`.
+        """
+        if self._diverts:
+            raise not_leading()
+        write = _Write(call, request, asyncio.get_running_loop().create_future(), alone)
+        self._queue.append(write)
+        if self._draining is None:
+            self._draining = asyncio.create_task(self._drain(self._services.gates.again(permit)))
+        try:
+            async with asyncio.timeout_at(call.deadline):
+                return await write.answer
+        except TimeoutError:
+            if write in self._queue:
+                self._queue.remove(write)
+            raise ApiError("query-timeout", call.too_late, write.sent) from None
+
+    async def _drain(self, permit: Permit) -> None:
+        try:
+            while self._queue:
+                async with self._lock:
+                    if group := self._next_group():
+                        permit.url = self._replica.gate.url
+                        await self._run_group(group, permit)
+        finally:
+            self._draining = None
+            self._services.gates.leave(permit)
+
+    def _next_group(self) -> list[_Write]:
+        group: list[_Write] = []
+        size, keys = 0, set[str]()
+        while self._queue and len(group) < GROUP and size < _GROUP_BYTES:
+            write = self._queue[0]
+            if group and (write.alone or group[0].alone or write.request.key in keys):
+                break
+            if not self._queue.popleft().answer.done():
+                group.append(write)
+                size += len(write.call.body)
+                keys.update(filter(None, [write.request.key]))
+        return group
+
+    async def _run_group(self, group: list[_Write], permit: Permit) -> None:
+        """Each write gets its response, or goes back to the head of the queue."""
+        self._group = group
+        try:
+            reply = await self.run(group[0].call, permit, lambda at: self._in_sandbox(group, at))
+            if reply.status == "done":
+                await self._commit_group(group, permit, reply)
+            elif (error := reply.outcomes[-1].error) is not None:
+                _answer(group[len(reply.outcomes) - 1], Outcome(error=error))
+            else:
+                group[len(reply.outcomes) - 1].alone = True
+        except Fenced as fenced:
+            # A stand-in gives way, and its calls search for the leader again. If both writers took
+            # over again at once, neither would ever finish a large write.
+            for write in group:
+                if write.call.stand_in:
+                    _answer(write, fenced)
+        except (Crashed, _OverQuota) as error:
+            for write in group:
+                write.alone = True
+            if len(group) == 1 and isinstance(error, Crashed):
+                _answer(group[0], error.problem(group[0].call))
+            elif len(group) == 1 and isinstance(error, _OverQuota):
+                _answer(group[0], Outcome(error=error.failure))
+        except Exception as error:  # noqa: BLE001 (each caller raises it)
+            doubtful = isinstance(error, ApiError) and error.may_have_committed
+            for write in group:
+                if write.sent or not doubtful:
+                    _answer(write, error)
+        self._group = []
+        self.stages.clear()
+        for write in reversed(group):
+            if not write.answer.done():
+                write.sent = False
+                self._queue.appendleft(write)
+
+    async def _in_sandbox(self, group: list[_Write], position: Position) -> Reply:
+        await self.yield_to_healthy(group[0].call.deadline)
+        gate, source, storage = self._replica.gate, self._replica.source, self._services.storage
+        for write in group:
+            request = write.request
+            restrict(request, write.call)
+            if request.statements:
+                request.rejected = storage.failure(gate.app, gate.incarnation, NOTHING)
+        deadline = group[0].call.deadline
+        if len(group) > 1:
+            deadline = min(deadline, asyncio.get_running_loop().time() + _GROUP_S)
+        run = Run(source.name, [write.request for write in group], position)
+        # It counts as a database of its own, so that slow reads cannot keep it waiting.
+        tenant = (gate.app, f"{gate.name} writer")
+        return await self._services.sandboxes.run(tenant, source, run, deadline, self.stages)
+
+    async def _commit_group(self, group: list[_Write], permit: Permit, reply: Reply) -> None:
+        ran = list(zip(group, reply.outcomes, strict=False))
+        keys: list[Key] = []
+        origins: list[object] = []
+        keyed = False
+        for write, outcome in ran:
+            request, error = write.request, outcome.error
+            used_up = error is None or error.type in FINAL
+            partial = bool(outcome.results) and not request.implicit
+            if (
+                outcome.stored is None
+                and (used_up or error != request.rejected)
+                and not outcome.behind
+            ):
+                origins.append(origin(write.call, request.statements))
+                if request.key and (used_up or partial):
+                    keys.append(self.key(request.key, write.request.digest, outcome))
+                    keyed = keyed or bool(request.statements and not request.serial)
+        if origins:  # otherwise all were stored already, or rejected before they ran
+            self._check_quota(reply.changes, keyed=keyed)
+            last = max((write.call for write, _ in ran), key=lambda call: call.deadline)
+            await self._stage(last, permit, reply.changes)
+            if any(write.answer.done() for write, _ in ran):
+                # A client's timeout has promised that its write did not happen.
+                await self._unstage(permit, reply.changes)
+                return
+            for write, _ in ran:
+                write.sent = True
+            await self._send(permit, Batch(origins, reply.changes, keys), last.deadline)
+        for write, outcome in ran:
+            _answer(
+                write,
+                outcome if outcome.stored is None else stored(outcome.stored, write.request.digest),
+            )
+
+    # Batches.
+
+    def key(self, key: str, digest: str, outcome: Outcome) -> Key:
+        """An idempotency key with this outcome, for a batch."""
+        if sum(len(result.rows) for result in outcome.results) > STORED_BYTES:
+            counts = [Result(result.counts, b"") for result in outcome.results]
+            outcome = msgspec.structs.replace(outcome, results=counts)
+        encoded = encode(outcome)
+        if len(encoded) > OUTCOME_BYTES:
+            empty = [Result(b"", b"")] * len(outcome.results)
+            encoded = encode(msgspec.structs.replace(outcome, results=empty))
+        elif len(encoded) > _DEFLATE_BYTES:  # the results of a batch are much alike
+            encoded = zlib.compress(encoded, 1)
+        now = int(time.time())
+        return Key(key, digest, encoded, now, now - self._services.key_ttl_s)
+
+    async def commit(
+        self,
+        call: Call,
+        permit: Permit,
+        changes: ChangeSet | None,
+        keys: Sequence[Key],
+        origins: Sequence[object],
+    ) -> None:
+        """With the lock, after :meth:`run`: replicate a change set. Raises :class:`Retry` if
+        nothing has happened, :class:`Crashed` and :class:`ApiError`."""
+        try:
+            self._check_quota(changes, keyed=bool(keys))
+        except _OverQuota as error:
+            raise ApiError(error.failure.type, error.failure.detail) from None
+        await self._stage(call, permit, changes)
+        await self._send(permit, Batch(origins, changes, keys), call.deadline)
+
+    async def set_foreign_keys(self, call: Call, permit: Permit, enabled: bool) -> None:
+        """Change the database's setting. Raises :class:`Retry` and :class:`ApiError`."""
+        await self.acquire(call.deadline)
+        try:
+            await self._ready(call, permit)
+            about = {"request": call.request_id, "key": call.caller.key_id, "endpoint": "settings"}
+            await self._send(permit, Batch([about], foreign_keys=enabled), call.deadline)
+        finally:
+            self.release()
+
+    def _check_quota(self, changes: ChangeSet | None, *, keyed: bool) -> None:
+        gate, growth = self._replica.gate, growth_of(changes, keyed=keyed)
+        if failure := self._services.storage.over_quota(gate.app, gate.incarnation, growth):
+            raise _OverQuota(failure)
+
+    async def _stage(self, call: Call, permit: Permit, changes: ChangeSet | None) -> None:
+        """Send the stages of a change set. They commit nothing, whatever their outcome is."""
+        if changes is None:
+            return
+        count, gate = changes.stages, self._replica.gate
+        if count > len(self.stages):
+            raise Crashed(late=False)
+        await self.stages.check_room(changes.pages)
+        try:
+            for number in range(count):
+                if seconds_until(call.deadline) <= 0:
+                    raise ApiError("query-timeout", call.too_late)
+                await self.yield_to_healthy(call.deadline)
+                self._services.storage.check(gate.app, gate.incarnation, NOTHING)
+                edits = await self.stages.read(len(self.stages) - count + number)
+                write = partial(batch.stage, number=number, edits=edits)
+                await self._apply(permit, write, call.deadline)
+        except ApiError as problem:
+            if problem.may_have_committed:
+                raise Retry(ApiError("unavailable", "a stage of the write was lost")) from None
+            await self._unstage(permit, changes)
+            raise
+
+    async def _unstage(self, permit: Permit, changes: ChangeSet | None) -> None:
+        """Free the space of stages that will not be applied. The next takeover does that too."""
+        if changes is not None and changes.stages:
+            with suppress(Retry, ApiError):
+                await self._apply(permit, partial(batch.stage, number=0, edits=None), 0.0)
+
+    async def _send(self, permit: Permit, what: Batch, deadline: float) -> None:
+        stages = what.changes.stages if what.changes else 0
+        applied = asyncio.get_running_loop().time() + _COMMIT_S + stages * _APPLY_STAGE_S
+        await self._apply(permit, what.statements, max(deadline, applied))
+
+    async def _apply(
+        self, permit: Permit, write: Callable[[Position], list[Sql]], deadline: float
+    ) -> None:
+        """Send the batch that ``write`` gives for this writer's position."""
+        position, self._position = self._position, None
+        if position is None:
+            raise Fenced
+        try:
+            body = batch.encoded(write(position))
+        except batch.Invalid:
+            raise Crashed(late=False) from None
+        now = asyncio.get_running_loop().time()
+        deadline = max(deadline, now + _COMMIT_S)
+        target = f"/db/execute?{_OPTIONS}&transaction&timeout={round(deadline - now)}s"
+        try:
+            response = await self._replica.post(permit, target, body, deadline)
+            results = results_of(response, write=True)
+        except (NotSent, Broken, TooLarge, TimeoutError, ApiError) as error:
+            self._replica.doubt()
+            detail = error.detail if isinstance(error, ApiError) else str(error) or "no answer came"
+            sent = not isinstance(error, NotSent)
+            doubtful = error.may_have_committed if isinstance(error, ApiError) else sent
+            happened = await self._resolve(permit, position, deadline) if doubtful else False
+            if happened is None:
+                detail = f"{detail}; it may still happen: repeat it only with its key"
+                raise ApiError("may-have-committed", detail, True) from None
+            if not happened:
+                raise Retry(ApiError("unavailable", detail)) from None
+            return
+        if error := results[-1].get("error"):
+            # No statement of a batch fails on an intact replica, so the others may have applied it.
+            self._replica.suspect()
+            raise ApiError("storage-failed", str(error), may_have_committed=True)
+        if not batch.is_accepted(results):
+            raise Fenced
+        self._position = Position(position.epoch, position.batches + 1)
+
+    async def _resolve(self, permit: Permit, position: Position, deadline: float) -> bool | None:
+        """Whether the batch after this position has committed. If not, it never will. None:
+        unknown, because rqlited is dead or has no leader, or several writers have taken over
+        since."""
+        diverting = asyncio.get_running_loop().call_later(DIVERT_AFTER_S, self._divert)
+        try:
+            return await self._poll_outcome(permit, position, deadline)
+        finally:
+            diverting.cancel()
+            self._diverts = False
+
+    def _divert(self) -> None:
+        """Release all that wait for the unresolved batch and may be sent to another member. A keyed
+        write of that batch cannot take effect twice: the next writer's takeover fences the batch,
+        or else finds its key."""
+        self._diverts = True
+        detail = "its leader was lost; it may still happen: repeat it only with its key"
+        for write in (*self._group, *self._queue):
+            if not write.sent:
+                _answer(write, not_leading())
+            elif write.call.repeatable:
+                _answer(write, ApiError("may-have-committed", detail, True))
+        waiting, self._waiting = self._waiting, set()
+        for timeout in waiting:
+            if not timeout.expired():
+                timeout.reschedule(asyncio.get_running_loop().time())
+
+    async def _poll_outcome(
+        self, permit: Permit, position: Position, deadline: float
+    ) -> bool | None:
+        clock = asyncio.get_running_loop().time
+        waited = 0.0
+        while clock() < deadline and waited < RESOLVE_S:
+            try:
+                (epoch, _, began, _), _ = await self._state(
+                    permit, batch.end_of(position.epoch), deadline
+                )
+            except Retry as retry:
+                if isinstance(retry.__cause__, NotSent):
+                    return None
+                waited += _POLL_S
+                await asyncio.sleep(_POLL_S)
+            else:
+                return began > position.batches if epoch == position.epoch + 1 else None
+        return None
+
+    # Takeover.
+
+    async def _ready(self, call: Call, permit: Permit) -> Position:
+        replica = self._replica
+        if not call.stand_in and (self._position is None or not replica.trusted):
+            # A follower must not take over from the leader's writer.
+            await replica.check_role(permit, call.deadline)
+            if self._position is not None:
+                await replica.confirm(call, permit)
+        if self._position is None:
+            self._position = await self._take_over(call, permit)
+        return self._position
+
+    async def _take_over(self, call: Call, permit: Permit) -> Position:
+        replica, writer = self._replica, secrets.randbits(62) + 1
+        takeover = batch.takeover(writer)
+        (epoch, batches, _, _), own = await self._state(permit, takeover, call.deadline)
+        # A follower has got the leader's numbers, and its own have to become equal to them anyway.
+        if own and not await replica.is_first_since_seal(permit, takeover, call.deadline):
+            await replica.barrier(permit, call.deadline)  # lets followers learn of the commit
+            await replica.compare(call, permit, writer, (epoch, batches))
+        return Position(epoch, batches)
+
+    async def _state(
+        self, permit: Permit, statements: list[Sql], deadline: float
+    ) -> tuple[list[int], bool]:
+        """The row that these statements end with, and whether it is this replica's."""
+        target = f"/db/request?{_OPTIONS}&transaction"
+        results, own = await self._replica.through_log(
+            permit, target, orjson.dumps(statements), deadline
+        )
+        if error := next((result["error"] for result in results if "error" in result), None):
+            raise Retry(ApiError("storage-failed", str(error)))
+        return results[-1]["values"][0], own
+
+
+def _locked() -> ApiError:
+    detail = "database is locked: another transaction has kept the write lock for too long"
+    return ApiError("conflict", detail, code="SQLITE_BUSY")
+
+
+def _answer(write: _Write, answer: Outcome | Exception) -> None:
+    if write.answer.done():
+        return
+    if isinstance(answer, Exception):
+        write.answer.set_exception(answer)
+    else:
+        write.answer.set_result(answer)

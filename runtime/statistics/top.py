@@ -1,0 +1,87 @@
+"""Answers ``torpor top``: the databases and statements that take the most time.
+
+A request is counted by the node that its client has used, so each row is a sum over all nodes. No
+node can send all that it has. So the nodes first name their highest rows, and are then queried for
+the highest of all those, because a sum of the first responses would lack the nodes at which a row
+ranks lower.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable
+from typing import Any, Final
+
+import msgspec
+
+from protocol.state.node import NodeState
+from runtime import operations
+from runtime.channel.tally import NO_STATEMENT, Tally
+from runtime.network.network import Network
+from runtime.network.peer_query import PeerQuery
+from runtime.statistics.store import Key, highest
+from runtime.statistics.usage import Usage
+
+CANDIDATES: Final = 250
+"""So many databases, and so many statements, are in a node's response."""
+
+Rows = list[tuple[Key, Tally]]
+
+
+class _Question(msgspec.Struct):
+    given: operations.ReadTop
+    keys: list[Key] | None = None
+    """None: the node's highest rows."""
+
+
+class Top:
+    """``state`` is only read. ``shown`` gives the names of the nodes."""
+
+    def __init__(
+        self,
+        state: NodeState,
+        usage: Usage,
+        network: Network,
+        live: Callable[[], set[str]],
+        shown: Callable[[], dict[str, str]],
+    ) -> None:
+        self._state, self._usage, self._live, self._shown = state, usage, live, shown
+        self._query = PeerQuery(network, state.config.peer, "top", Rows, self._own_rows)
+
+    async def read(self, given: operations.ReadTop) -> dict[str, Any]:
+        """An :class:`runtime.operations.Top`."""
+        responses = await self._send(self._live(), _Question(given))
+        candidates = highest(_sums(responses.values()), given.sort, CANDIDATES)
+        responses = await self._send(responses, _Question(given, candidates))
+        sums = _sums(responses.values())
+        result: dict[str, Any] = {"databases": [], "statements": []}
+        for key in highest(sums, given.sort, given.limit):
+            (app, name, statement_id), tally = key, sums[key]
+            row = {"app": app, "name": name}
+            row |= {figure: getattr(tally, figure) for figure in operations.FIGURES}
+            if statement_id == NO_STATEMENT:
+                result["databases"].append(row)
+            else:
+                result["statements"].append(row | {"id": statement_id, "statement": tally.text})
+        missing = set(self._state.known) - self._state.retired - responses.keys()
+        return result | {"missing": sorted(self._shown().get(peer, peer) for peer in missing)}
+
+    async def _send(self, peers: Iterable[str], question: _Question) -> dict[str, Rows]:
+        return await self._query.send(peers, msgspec.json.encode(question).decode())
+
+    def _own_rows(self, subject: str) -> Rows:
+        question = msgspec.json.decode(subject, type=_Question)
+        given, keys, store = question.given, question.keys, self._usage.statements
+        store.keep(self._state.records)
+        tallies = dict(store.tallies(given.app, given.name))
+        if keys is None:
+            keys = highest(tallies, given.sort, CANDIDATES)
+        return [(key, tallies[key]) for key in keys if key in tallies]
+
+
+def _sums(responses: Iterable[Rows]) -> dict[Key, Tally]:
+    sums = defaultdict[Key, Tally](Tally)
+    for rows in responses:
+        for key, tally in rows:
+            sums[key].add(tally)
+    return sums

@@ -1,0 +1,42 @@
+"""The audit log of one node, on a real disk."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from runtime import audit
+from runtime.network.rpc import Rpc
+from runtime.operations import OPERATOR, Identity, ReadAudit
+
+
+def log_in(directory: Path) -> audit.AuditLog:
+    return audit.AuditLog(directory, Rpc(), "p", lambda: {"p": "one"}, set)
+
+
+async def test_R70_flood_of_audit_entries_evicts_only_those_of_its_own_application_and_scope(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(audit, "KEPT", 3)
+    log = log_in(tmp_path)
+    for caller in (OPERATOR, Identity("1", "other", "write"), Identity("2", "app", "admin")):
+        log.record(caller, "drop", {"app": "app"}, "ok")
+    for number in range(10):
+        log.record(Identity("3", "app", "write"), "create", {"name": number}, "ok")
+    await log.flush()
+    entries = (await log_in(tmp_path).read(ReadAudit())).entries
+    assert [entry.key for entry in entries] == ["3", "3", "3", "2", "1", "local"]
+    assert [entry.arguments["name"] for entry in entries[:3]] == [9, 8, 7]
+
+
+async def test_R70_entries_that_cannot_be_written_are_reported_and_written_later(
+    tmp_path: Path,
+) -> None:
+    (tmp_path / audit.FILE).mkdir()
+    log = log_in(tmp_path)
+    log.record(OPERATOR, "retire", {}, "ok")
+    assert (await log.read(ReadAudit())).missing == ["one"]
+    (tmp_path / audit.FILE).rmdir()
+    page = await log.read(ReadAudit())
+    assert ([entry.operation for entry in page.entries], page.missing) == (["retire"], [])

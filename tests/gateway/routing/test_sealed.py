@@ -1,0 +1,235 @@
+"""Reads of sealed replicas: a worker's frames, and how fast it releases a replica for a start."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+
+import httpx
+import psutil
+import pytest
+import trio
+from attrs import astuple, evolve
+
+from runtime.channel.frames import DatabaseRequest, ReadSealed, SealedAck, SealedReplica, WorkerLeft
+from runtime.gateway.routing.sealed import OLDEST_S, READERS
+from runtime.machine.file_stat import FileStat
+from tests.gateway.gateway_world import ENDLESS, World, gateway, kind_of, post
+from tests.gateway.sealed_world import ASLEEP, sealed_copy
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def copy(tmp_path: Path) -> SealedReplica:
+    return sealed_copy(tmp_path)
+
+
+@pytest.fixture
+async def asleep(copy: SealedReplica) -> AsyncIterator[World]:
+    async with gateway(rows=50) as world:
+        world.engine.refuse = ASLEEP
+        world.engine.sealed["one", "users"] = copy
+        yield world
+
+
+def closed(copy: SealedReplica) -> SealedReplica:
+    return SealedReplica(copy.app, copy.name, copy.incarnation, copy.generation + 1)
+
+
+async def acknowledged(world: World, generation: int) -> SealedAck:
+    return await world.engine.until(
+        lambda: next(
+            (
+                a
+                for a in world.engine.of(SealedAck)
+                if (a.generation, a.in_flight) == (generation, 0)
+            ),
+            None,
+        )
+    )
+
+
+async def test_P34_stale_read_reports_its_age_and_wakes_nothing(asleep: World) -> None:
+    async with asleep.client() as client:
+        for max_stale in (3600, "60m", "1h30m"):
+            answer = (
+                await post(client, "query", sql="SELECT count(*) AS n FROM t", max_stale=max_stale)
+            ).json()
+            assert 5 <= answer.pop("age_s") < 3600
+            assert answer == {"items": [{"n": 100}], "count": 1}
+    assert asleep.engine.of(DatabaseRequest) == []
+    assert len(asleep.engine.of(ReadSealed)) == 1, "what it was told once it knows"
+
+
+@pytest.mark.parametrize(
+    "members",
+    [
+        {"sql": "SELECT count(*) FROM t"},
+        {"sql": "SELECT count(*) FROM t", "max_stale": 0},
+        {"sql": "SELECT count(*) FROM t", "max_stale": "4s"},
+    ],
+    ids=str,
+)
+async def test_query_that_the_sealed_replica_cannot_answer_takes_the_ordinary_path(
+    asleep: World, members: dict[str, Any]
+) -> None:
+    async with asleep.client() as client:
+        assert kind_of(await post(client, "query", **members)) == ASLEEP.type
+    assert len(asleep.engine.of(DatabaseRequest)) == 1
+
+
+async def test_sealed_file_that_changed_after_the_stop_is_not_read(
+    asleep: World, copy: SealedReplica
+) -> None:
+    await trio.Path(copy.path).touch()
+    async with asleep.client() as client:
+        assert kind_of(await post(client, "query", sql="SELECT 1", max_stale="1h")) == ASLEEP.type
+
+
+async def test_sealed_file_that_is_missing_damaged_or_has_a_wal_is_not_read(
+    asleep: World, tmp_path: Path
+) -> None:
+    gone, logged, damaged = (sealed_copy(tmp_path, name) for name in ("gone", "logged", "damaged"))
+    await trio.Path(gone.path).unlink()
+    await trio.Path(f"{logged.path}-wal").write_bytes(b"frames")
+    await trio.Path(damaged.path).write_bytes(b"no database" * 1000)
+    damaged = evolve(damaged, stat=astuple(FileStat.of(damaged.path)))
+    async with asleep.client() as client:
+        for n, copy in enumerate((gone, logged, damaged)):
+            asleep.engine.sealed["one", f"db{n}"] = evolve(copy, name=f"db{n}")
+            sql = "SELECT count(*) FROM t"
+            answer = await post(client, "query", database=f"db{n}", sql=sql, max_stale="1h")
+            assert kind_of(answer) == ASLEEP.type, copy.path
+
+
+async def test_P34_a_sealed_read_changes_no_file_and_errors_wake_nothing(
+    asleep: World, copy: SealedReplica, tmp_path: Path
+) -> None:
+    async with asleep.client() as client:
+        missing = await post(client, "query", sql="SELECT * FROM nowhere", max_stale="1h")
+        assert kind_of(missing) == "sql-error"
+        checked = await post(client, "query", sql="PRAGMA integrity_check", max_stale="1h")
+        assert checked.json()["items"] == [{"integrity_check": "ok"}]
+    assert asleep.engine.of(DatabaseRequest) == []
+    assert astuple(FileStat.of(copy.path)) == copy.stat
+    assert [path.name for path in await trio.Path(tmp_path).iterdir()] == ["db.sqlite"]
+
+
+async def test_R36_sealed_replica_is_not_readable_by_another_application(asleep: World) -> None:
+    async with asleep.client("two") as client:
+        assert kind_of(await post(client, "query", sql="SELECT 1", max_stale="1h")) == ASLEEP.type
+
+
+async def test_sealed_replica_beyond_the_maximum_age_is_not_read_whatever_max_stale_allows(
+    copy: SealedReplica,
+) -> None:
+    old = copy.current_at - int(OLDEST_S * 1e6)
+    async with gateway() as world, world.client() as client:
+        world.engine.refuse = ASLEEP
+        world.engine.sealed["one", "users"] = evolve(copy, current_at=old)
+        for max_stale in ("30d", 1e9):
+            answer = await post(client, "query", sql="SELECT 1", max_stale=max_stale)
+            assert kind_of(answer) == ASLEEP.type
+
+
+async def test_invalid_max_stale_is_rejected(asleep: World) -> None:
+    async with asleep.client() as client:
+        for max_stale in ("soon", "30", "-1s", -1, "", True, [1]):
+            answer = await post(client, "query", sql="SELECT 1", max_stale=max_stale)
+            assert kind_of(answer) == "bad-request", max_stale
+
+
+async def test_stale_read_cannot_be_strong_and_obeys_the_row_limit(
+    asleep: World,
+) -> None:
+    async with asleep.client() as client:
+        strong = await post(client, "query", sql="SELECT 1", max_stale="1h", consistency="strong")
+        assert kind_of(strong) == "bad-request"
+        large = await post(client, "query", sql="SELECT * FROM t", max_stale="1h")
+        assert kind_of(large) == "too-many-rows"
+
+
+async def test_P34_closing_a_sealed_replica_interrupts_its_readers_and_reports_when_none_is_left(
+    asleep: World, copy: SealedReplica
+) -> None:
+    """Three clients run endless reads. They fall back to the ordinary path at once, which returns
+    an error in this test."""
+    answers: list[httpx.Response] = []
+
+    async def one(client: httpx.AsyncClient) -> None:
+        answers.append(await post(client, "query", sql=ENDLESS, max_stale="1h"))
+
+    async with asleep.client() as client:
+        assert "age_s" in (await post(client, "query", sql="SELECT 1", max_stale="1h")).json()
+        async with trio.open_nursery() as nursery:
+            for _ in range(3):
+                nursery.start_soon(one, client)
+            while used(asleep) < 0.5:  # some of them read
+                assert len(answers) == 0
+                await trio.sleep(0.02)
+            del asleep.engine.sealed["one", "users"]
+            asleep.host.send(1, closed(copy))
+            await acknowledged(asleep, copy.generation + 1)
+        assert [kind_of(answer) for answer in answers] == [ASLEEP.type] * 3
+        first, last = (ack.in_flight for ack in asleep.engine.of(SealedAck))
+        assert first > last == 0
+        assert kind_of(await post(client, "query", sql="SELECT 1", max_stale="1h")) == ASLEEP.type
+
+
+def used(world: World) -> float:
+    """Seconds of CPU time that the processes have used that read for its worker."""
+    seconds = 0.0
+    for sandbox in world.sandboxes():
+        with contextlib.suppress(psutil.NoSuchProcess):
+            seconds += sandbox.cpu_times().user
+    return seconds
+
+
+async def test_P34_close_for_an_earlier_incarnation_leaves_the_sealed_replica_open(
+    asleep: World, copy: SealedReplica
+) -> None:
+    async with asleep.client() as client:
+        await post(client, "query", sql="SELECT 1", max_stale="1h")
+        other = SealedReplica(copy.app, copy.name, "an earlier incarnation", 7)
+        asleep.host.send(1, other)
+        await acknowledged(asleep, 7)
+        assert "age_s" in (await post(client, "query", sql="SELECT 1", max_stale="1h")).json()
+
+
+async def test_P34_worker_that_does_not_release_a_sealed_replica_is_killed(
+    asleep: World, copy: SealedReplica
+) -> None:
+    async with asleep.client() as client:
+        await post(client, "query", sql="SELECT 1", max_stale="1h")
+        (worker,) = asleep.workers()
+        os.kill(worker.pid, signal.SIGSTOP)
+        asleep.host.send(1, closed(copy))
+        left = await asleep.engine.until(lambda: asleep.engine.of(WorkerLeft))
+    assert left == [WorkerLeft(1)]
+
+
+async def test_one_application_does_not_take_all_readers(
+    asleep: World, copy: SealedReplica
+) -> None:
+    asleep.engine.sealed["two", "users"] = evolve(copy, app="two", incarnation="two-users")
+    refused = trio.Event()
+
+    async def endless(client: httpx.AsyncClient) -> None:
+        if kind_of(await post(client, "query", sql=ENDLESS, max_stale="1h")) == "busy":
+            refused.set()
+
+    async with (
+        asleep.client(limits=httpx.Limits(max_connections=None)) as bad,
+        asleep.client("two") as good,
+        trio.open_nursery() as nursery,
+    ):
+        for _ in range(READERS + 1):
+            nursery.start_soon(endless, bad)
+        await refused.wait()
+        assert (await post(good, "query", sql="SELECT 1", max_stale="1h")).status_code == 200
+        nursery.cancel_scope.cancel()

@@ -1,0 +1,127 @@
+"""A worker reads the newest rows of a sleeping database from its sealed replica only if its node has confirmed, after the request arrived, that the database sleeps on (P35)."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import pytest
+from attrs import define, evolve, field
+
+from runtime.calls import Call, Caller
+from runtime.channel.frames import ReadSealed, SealedReplica
+from runtime.channel.worker_config import WorkerConfig
+from runtime.gateway.routing import sealed
+from runtime.gateway.routing.routes import Routes
+from runtime.machine import clock as since_boot
+from runtime.sql.gates import Gates
+from runtime.sql.messages import Outcome, Reply
+from runtime.sql.sandboxes import Source
+
+COPY = SealedReplica("one", "users", "one-users", 1, True, "the copy", proven=True)
+
+
+@define
+class Node:
+    """The worker's frames. ``read`` has the paths of the replicas that were read."""
+
+    frames: list[Any] = field(factory=list[Any])
+    read: list[str] = field(factory=list[str])
+
+    def checks(self) -> int:
+        return sum(isinstance(frame, ReadSealed) for frame in self.frames)
+
+
+@pytest.fixture(autouse=True)
+def every_file_is_sealed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sealed, "is_sealed", lambda _path, _stamp: True)
+
+
+def reader(node: Node) -> sealed.SealedReader:
+    clock = asyncio.get_running_loop().time
+    gates = Gates(1, 1e6, node.frames.append, clock)
+    config = WorkerConfig(worker=1, keys={})
+    return sealed.SealedReader(config, gates, Routes(clock), node.frames.append)
+
+
+async def read(here: sealed.SealedReader, node: Node, max_stale_s: float | None = None) -> object:
+    async def run(source: Source) -> Reply:
+        node.read += source.paths
+        return Reply("done", [Outcome()])
+
+    call = Call(Caller("one"), "", "query", b"", 1e6, asyncio.get_running_loop().time() + 1e6)
+    return await here.read(call, "users", max_stale_s, run)
+
+
+async def turns() -> None:
+    for _ in range(10):
+        await asyncio.sleep(0)
+
+
+def test_late_confirmation_is_not_used_for_a_read_that_arrived_after_it_was_requested(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def story() -> None:
+        node = Node()
+        here = reader(node)
+        monkeypatch.setattr(sealed, "NEWEST_S", 0)
+        assert await read(here, node) is None, "the node is too slow"
+        monkeypatch.setattr(sealed, "NEWEST_S", 1e6)
+        later = asyncio.create_task(read(here, node))
+        await turns()
+        here.learn(COPY)
+        await turns()
+        assert node.read == []
+        assert node.checks() == 2
+        here.learn(evolve(COPY, path="the same copy, later"))
+        assert await later is not None
+        assert node.read == ["the same copy, later"]
+
+    asyncio.run(story())
+
+
+def test_concurrent_stale_reads_share_one_check(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The reads accept stale rows, so one response of the node is enough for all of them."""
+    monkeypatch.setattr(sealed, "NODE_TIMEOUT_S", 1e6)
+
+    async def story() -> None:
+        node = Node()
+        here = reader(node)
+        reading = [asyncio.create_task(read(here, node, max_stale_s=3600)) for _ in range(20)]
+        await turns()
+        here.learn(evolve(COPY, current_at=since_boot.microseconds()))
+        assert None not in await asyncio.gather(*reading)
+        assert (node.checks(), len(node.read)) == (1, 20)
+
+    asyncio.run(story())
+
+
+def test_sealed_read_interrupted_by_a_start_is_retried_a_limited_number_of_times(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(sealed, "RETRY_S", (0, 0))
+    not_yet = SealedReplica("one", "users", retry=True)
+
+    async def story() -> None:
+        node = Node()
+        here = reader(node)
+        cut_off = asyncio.create_task(read(here, node))
+        await turns()
+        here.learn(COPY)
+        while not node.read:  # noqa: ASYNC110 (stop between the read and its answer)
+            await asyncio.sleep(0)
+        here.learn(evolve(not_yet, incarnation=COPY.incarnation, generation=2))
+        for answer in (not_yet, evolve(COPY, path="the retained copy", generation=3)):
+            await turns()
+            here.learn(answer)
+        assert await cut_off is not None
+        assert node.read == ["the copy", "the retained copy"]
+
+        without_result = asyncio.create_task(read(here, node))
+        for _ in range(3):
+            await turns()
+            assert not without_result.done()
+            here.learn(not_yet)
+        assert await without_result is None
+
+    asyncio.run(story())
