@@ -31,8 +31,8 @@ LEVELS: Final = {"debug": 10, "info": 20, "warning": 30, "error": 40}
 
 
 class Log:
-    """``level``: one of :data:`LEVELS`. ``access``: every request gets a line at any level;
-    otherwise successful ones are debug lines."""
+    """The log of one worker. ``level`` is one of :data:`LEVELS`. With ``access``, every request
+    gets a line at any level. Without it, successful requests are logged at the debug level."""
 
     def __init__(self, level: str, worker: int, *, access: bool = False) -> None:
         self._level = LEVELS.get(level, LEVELS["info"])
@@ -50,10 +50,11 @@ class Log:
         seconds: float,
         problem: str,
     ) -> None:
-        """Log one request. ``path``: one of ours, or empty. Failures of the gateway or its database
-        are warnings. Of ``busy``, only one a second is, since an overloaded worker has no time for
-        more."""
-        bad = status >= 500 and problem != "not-leading"  # that is how the leader is found
+        """Log one request. ``path`` must be one of the gateway's own paths, or empty. Failures of
+        the gateway or its database are warnings. Only one ``busy`` error a second is a warning,
+        since an overloaded worker has no time to log more."""
+        # `not-leading` is no failure, because it is part of the normal search for the leader.
+        bad = status >= 500 and problem != "not-leading"
         if problem == "busy" and (bad := time.monotonic() > self._busy_at + 1):
             self._busy_at = time.monotonic()
         if not self._access and self._level > (LEVELS["warning"] if bad else LEVELS["debug"]):
@@ -79,7 +80,8 @@ class Log:
     def slow_query(
         self, request_id: str, database: str, form: Normalized, seconds: float, problem: str
     ) -> None:
-        """The line has no names of tables or columns, because a log outlives an erasure."""
+        """Log a slow query. The line has no names of tables or columns, because a log outlives the
+        erasure of a database."""
         self._logger.warning(
             "slow query",
             request_id=request_id,

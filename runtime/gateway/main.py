@@ -109,7 +109,7 @@ class Components:
         storage: Storage,
         sets: KnownSets,
     ) -> None:
-        # The ways to a database.
+        # These components find a database and reach it.
         self.gates = gates = Gates(config.worker, config.lease_s, send, time.monotonic)
         routes = Routes(time.monotonic)
         self.queues = queues = Queues(config, gates, routes, send)
@@ -121,7 +121,7 @@ class Components:
         self.siblings = Siblings(self._forwarded)
         self.member_port = MemberPort(self._forwarded)
 
-        # Running statements.
+        # These components run statements.
         self.sandboxes = Sandboxes(config.of_sessions)
         peers = DivergenceCheck(config.worker, queues, self.forwarding, send, log)
         services = Services(gates, self.sandboxes, storage, peers, round(config.idempotency_ttl_s))
@@ -135,7 +135,7 @@ class Components:
             config, queues, router, self.sandboxes, sealed, self.sessions, gate, self.metrics.record
         )
 
-        # Clients.
+        # These components authenticate, limit and answer clients.
         self.callers = Callers(config, time.time, queues.describe)
         scheduler = Scheduler(config.of_one_application, CpuSaturation(time.monotonic).saturated)
         rate_limits = RateLimits(
@@ -213,7 +213,7 @@ class Worker:
         self._configured: asyncio.Future[WorkerConfig] = asyncio.get_running_loop().create_future()
         self._channel = _Channel(self)
         self._parts: Components | None = None
-        """None until the configuration has come."""
+        """The worker's components, or None until the configuration has arrived."""
         self._urls: dict[str, str] = {}
         self._server: Server | None = None
         self._public: ssl.SSLContext | None = None
@@ -240,7 +240,8 @@ class Worker:
             self._public = tls_pair.context(tls_pair.Pair(config.certificate, config.key))
         self._server = server = Server(self._listeners(parts, config))
         loop.add_signal_handler(signal.SIGTERM, self._stop, config.drain_s)
-        loop.add_signal_handler(signal.SIGINT, lambda: None)  # Ctrl-C is the node's
+        # Ignore Ctrl-C, because the node handles it and then stops its workers.
+        loop.add_signal_handler(signal.SIGINT, lambda: None)
         parts.sandboxes.prepare()
         async with asyncio.TaskGroup() as tasks:
             helpers = [
@@ -256,8 +257,8 @@ class Worker:
             await parts.sandboxes.end()
 
     def _listeners(self, parts: Components, config: WorkerConfig) -> list[Listener]:
-        """The sockets for clients, for clients of rqlite and for other gateways, as far as they
-        exist."""
+        """Return the listener for clients, and those for clients of rqlite and for other gateways
+        if the node has passed their sockets."""
         client_timeout, limit = config.client_timeout_s, config.client_connections
 
         def clients(socket: socket.socket, handler: Handler) -> Listener:
@@ -382,8 +383,9 @@ class Worker:
             self._channel.send(task.result())
 
     def _unpin(self, parts: Components, frame: SnapshotPending, tries: int) -> None:
-        """Answer as soon as no statement reads an old state of this database. A short one may: it
-        is run again."""
+        """Notify the node as soon as no session, long statement or export reads an old state of
+        this database. Short statements are ignored, because they can be run again. ``tries`` is the
+        number of polls that are left."""
         file = frame.file
         reads = parts.sessions.has_old_snapshot(file) or parts.sandboxes.reads_long(file)
         if reads or file in parts.exports.reading:
@@ -408,13 +410,14 @@ class Worker:
             self._parts.upstream.retire(before)
 
     def _stop(self, drain_s: float) -> None:
-        """The node stops. From now on the worker answers that queries should go elsewhere."""
+        """Handle SIGTERM, which means that the node is stopping. From now on the worker responds
+        that queries should go elsewhere."""
         if self._parts is not None:
             self._parts.gates.stopping = True
         self.end(drain_s, _GRACE_S)
 
     def orphaned(self, because: str) -> None:
-        """The node is dead, or may be: shut all gates and exit."""
+        """Shut all gates and exit, because the node is dead or may be."""
         if self._parts is not None:
             self._parts.gates.shut()
             self._parts.queues.shut()
@@ -423,8 +426,8 @@ class Worker:
         self.end(_ORPHANED_S, 0)
 
     def end(self, drain_s: float, idle_s: float) -> None:
-        """Accept nothing new, let requests in flight end within ``drain_s``, and end the process.
-        When this is called again, the earlier end counts."""
+        """Stop accepting connections, give requests in flight ``drain_s`` seconds to finish, and
+        end the process. If this is called more than once, the earliest deadline applies."""
         loop = asyncio.get_running_loop()
         if loop.time() + drain_s >= self._ends_at:
             return

@@ -17,20 +17,23 @@ def fingerprint_of(connection: ssl.SSLObject | None) -> bytes:
 
 
 def client(file: str, authority: str) -> ssl.SSLContext:
-    """For connections to other gateways. ``file``: PEM of our key and certificate. ``authority``:
-    PEM of the certificate that signs those of the other gateways."""
+    """Return the TLS context for connections to other gateways. ``file`` is the path of a PEM file
+    with this gateway's key and certificate. ``authority`` is the PEM text of the certificate that
+    signs those of the other gateways."""
     return _context(ssl.PROTOCOL_TLS_CLIENT, file, authority)
 
 
 def server(file: str, authority: str) -> ssl.SSLContext:
-    """For connections from other gateways."""
+    """Return the TLS context for connections from other gateways. The arguments are those of
+    :func:`client`."""
     return _context(ssl.PROTOCOL_TLS_SERVER, file, authority)
 
 
 def _context(purpose: int, file: str, authority: str) -> ssl.SSLContext:
     context = ssl.SSLContext(purpose)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
-    context.check_hostname = False  # the fingerprint identifies it at any address
+    # The fingerprint identifies the other gateway at any address.
+    context.check_hostname = False
     context.verify_mode = ssl.CERT_REQUIRED
     context.load_cert_chain(file)
     context.load_verify_locations(cadata=authority)

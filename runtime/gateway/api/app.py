@@ -156,8 +156,9 @@ class Gateway:
             finally:
                 scheduler.leave(caller.app, request.held)
         except ApiError as raised:
-            # With its traceback, it would form a cycle with this frame. Collecting those of many
-            # rejections would stop an overloaded worker for tens of milliseconds at a time.
+            # Drop the traceback, which would form a reference cycle with this frame. Collecting the
+            # cycles of many rejections would stop an overloaded worker for tens of milliseconds at
+            # a time.
             problem = raised.with_traceback(None)
         except HTTPException as error:  # from Starlette: the path exists, but not with this method
             allowed = (error.headers or {}).get("Allow", "")
@@ -173,7 +174,8 @@ class Gateway:
         # client does not take the response for complete.
         if problem is not None and not request.response_started:
             await send_error(request, problem if call is None else call.failure(problem))
-        path = request.path if request.path in self._paths else ""  # an unknown one may hold a key
+        # An unknown path is not logged, because it may contain a key.
+        path = request.path if request.path in self._paths else ""
         status, problem_type = (200, "") if problem is None else (problem.status, problem.type)
         took = time.monotonic() - began
         self._log.access(request.id, request.method, path, caller.app, status, took, problem_type)
@@ -286,7 +288,8 @@ class Gateway:
 
 
 def _router(endpoints: Iterable[Endpoint], at: Callable[[str], str]) -> Handler:
-    """``at`` maps an endpoint's name to its path."""
+    """Return a handler that routes to these endpoints through Starlette. ``at`` maps an endpoint's
+    name to its path."""
     routes = [
         Route(at(endpoint.path), asgi.Mounted(endpoint.answer), methods=[*endpoint.methods])
         for endpoint in endpoints

@@ -82,8 +82,8 @@ class Endpoint:
     """The type of the response's JSON body."""
     writes: bool = False
     keyed: bool | None = False
-    """Whether it accepts an ``Idempotency-Key``. False: a repetition does no harm, so a key is
-    ignored. None: a key is rejected, since its client would rely on it."""
+    """Whether the endpoint uses an ``Idempotency-Key``. With False, a key is ignored, because a
+    repetition does no harm. With None, a key is rejected, because the client would rely on it."""
     file: File | None = None
     problems: tuple[str, ...] = ()
     """Its problem types, besides those common to all endpoints."""
@@ -160,7 +160,7 @@ def begin_call(
     idempotency_key: str = "",
     creates: bool | None = None,
 ) -> Call:
-    """The call of a request whose body has arrived. Its time begins now. Raises
+    """Create the call for a request whose body has arrived. Its timeout starts now. Raises
     :class:`ApiError`."""
     deadline = time.monotonic() + timeout_s  # the event loop has the same clock
     call = Call(

@@ -149,8 +149,9 @@ class Handlers:
         return orjson.dumps({"foreign_keys": body.foreign_keys})
 
     async def databases(self, call: Call) -> bytes:
-        """Without a limit, all of them. The node's own cursor is never shown: it may be the name of
-        a database that the key does not open."""
+        """List the databases that the key opens: one page if the request has a limit, and otherwise
+        all. The node's own cursor is never shown, because it may be the name of a database that the
+        key does not open."""
         body = bodies.parameters(call.body, bodies.Listing)
         names, cursor = list[str](), body.cursor
         if "/" in cursor:
@@ -167,7 +168,7 @@ class Handlers:
                 return orjson.dumps({"databases": names})
 
     async def create(self, call: Call) -> bytes:
-        """Succeeds once the database answers, also if it was there before."""
+        """Create a database. This succeeds once the database answers, even if it existed before."""
         name = checked(call, bodies.decode(call.body, bodies.Named).database)
         call.audit("create", name=name)
         await self.executor.serve(call, PositionRequest(name, level="weak"))
@@ -175,7 +176,8 @@ class Handlers:
 
     async def info(self, call: Call) -> bytes:
         name = checked(call, bodies.decode(call.body, bodies.Named).database)
-        call.named.clear()  # it is polled, and is no use of the database
+        # Clients poll this endpoint, so it does not count as a use of the database.
+        call.named.clear()
         found = await self.queues.describe(call.app, name, call.deadline)
         if not call.caller.reaches(found.incarnation):
             raise unauthorized(DROPPED)
@@ -184,7 +186,8 @@ class Handlers:
         )
 
     async def drop(self, call: Call) -> bytes:
-        """With an id, drops only that incarnation, and nothing if it is already dropped."""
+        """Drop a database. If the request has an id, only that incarnation is dropped, and the
+        request succeeds if it was dropped already."""
         body = bodies.decode(call.body, bodies.Drop)
         name, incarnation = checked(call, body.database), body.id or ""
         call.audit("drop", name=name, **({"incarnation": incarnation} if incarnation else {}))
@@ -238,7 +241,8 @@ def _sets_pragma(request: Request) -> bool:
 
 
 def _max_stale_s(body: bodies.Query) -> float:
-    """Raises :class:`ApiError`."""
+    """Return ``max_stale`` in seconds. Raises :class:`ApiError` if it is invalid, or is combined
+    with strong consistency."""
     given = body.max_stale
     age = durations.seconds(given) if isinstance(given, str) else given
     if age is None or not 0 <= age < math.inf:

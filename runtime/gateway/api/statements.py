@@ -24,11 +24,12 @@ PER_TEXT: Final = 20
 """A request may have this many statements for each text that it may have."""
 
 Given = tuple[str, list[Any] | dict[str, Any] | None]
-"""A text, and its arguments as its body has them."""
+"""An SQL text and its arguments, in the form that they have in the request's body."""
 
 
 def all_given(queries: Sequence[str | bodies.Statement], config: WorkerConfig) -> list[Given]:
-    """Raises :class:`ApiError`."""
+    """Return each query as a pair of text and arguments. Raises :class:`ApiError` if there are too
+    many queries."""
     if len(queries) > config.statements:
         detail = f"{len(queries)} statements; at most {config.statements} are allowed"
         raise ApiError("too-many-statements", detail)
@@ -52,8 +53,8 @@ async def parse(
     scheduler: Scheduler,
     convert: Callable[[Any], Any] = _value,
 ) -> list[Statement]:
-    """The statements of these texts. Other requests may run between two texts. ``convert`` makes a
-    value for SQLite of an argument. Raises :class:`ApiError` if the texts exceed a limit."""
+    """Split the texts into statements. Other requests may run between two texts. ``convert`` turns
+    an argument into a value for SQLite. Raises :class:`ApiError` if the texts exceed a limit."""
     statements: list[Statement] = []
     limit = PER_TEXT * config.statements
     for entry, (sql, given) in enumerate(texts):
@@ -85,8 +86,8 @@ def is_longer(sql: str, limit: int) -> bool:
 
 
 def in_transaction(statements: list[Statement]) -> list[Statement]:
-    """Statements within a transaction of the gateway's, with the BEGIN and the COMMIT that it
-    needs. The client may bring these itself. Raises :class:`ApiError` for any other ones."""
+    """Wrap the statements in BEGIN and COMMIT, unless the client has sent these as the first and
+    last statement. Raises :class:`ApiError` if any other statement begins or ends a transaction."""
     first = bool(statements) and statements[0].verb in lexer.BEGINS
     last = bool(statements) and statements[-1].verb == "commit"
     for statement in statements[first : len(statements) - last]:
@@ -128,15 +129,17 @@ def form_of(body: bodies.Query | bodies.Exec | bodies.Transaction | bodies.Sessi
 
 
 def digest_of(call: Call, request: Request) -> str:
-    """Two requests are the same when their statements, arguments and forms are, however their JSON
-    was written."""
+    """Return the digest that is stored with an idempotency key. Two requests have the same digest
+    if their endpoints, statements, arguments and forms are equal, however their JSON was
+    written."""
     same = (call.endpoint, request.packed().statements, request.form)
     return hashlib.sha256(msgspec.msgpack.encode(same, order="sorted")).hexdigest()[:32]
 
 
 def answers(statements: Sequence[Statement], outcome: Outcome, *more: bytes) -> list[bytes]:
-    """A JSON object for each of the client's texts that has run to its end: the result of its last
-    statement, with ``more`` members. If it has several, ``results`` has those of all."""
+    """Return a JSON object for each of the client's texts that has run to its end. The object is
+    the result of the text's last statement, with the members in ``more`` added. If the text has
+    several statements, the member ``results`` lists the results of all of them."""
     if len(statements) == len(outcome.results) == 1:
         return [outcome.results[0].json(*more)]
     by_entry: dict[int, list[Result]] = {}

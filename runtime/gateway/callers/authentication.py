@@ -42,21 +42,22 @@ from runtime.sql.sets import SYSTEM_APP
 KEYS_WITHIN_S: Final = 5.0
 """How long a new worker waits for its keys, on an unknown key or a readiness check."""
 LONGEST_SHOWN: Final = 80
-"""Characters of an application's name that an error repeats."""
+"""The maximum number of characters of an application's name that an error repeats."""
 
 
 GENERATIONS: Final = 100_000
-"""Databases whose token generation a worker caches."""
+"""The maximum number of databases whose token generation a worker caches."""
 
 REMEMBERED: Final = 4_096
-"""Credentials whose caller a worker caches."""
+"""The maximum number of credentials whose caller a worker caches."""
 
 Describe = Callable[[str, str, float, str], Awaitable[Described]]
 """:meth:`runtime.gateway.routing.queues.Queues.describe`."""
 
 
 class Callers:
-    """``wall``: Unix time, by which keys and tokens expire."""
+    """Authenticates the requests of one worker. ``wall`` returns the Unix time, by which keys and
+    tokens expire."""
 
     def __init__(self, config: WorkerConfig, wall: Callable[[], float], describe: Describe) -> None:
         self._ring = KeyRing(config.keys, config.scopes)
@@ -65,7 +66,7 @@ class Callers:
         self.tokens = Tokens(config.issuers, wall, config.token_keys)
         self._describe = describe
         self._generations = OrderedDict[str, int | None]()
-        """By incarnation. None: it was dropped."""
+        """The token generation of each incarnation, or None for one that was dropped."""
         self._known: dict[str, tuple[Caller, float]] = {}
         """The callers of recent credentials, and when each expires. Every frame that could revoke
         one replaces this by an empty dictionary."""
@@ -75,7 +76,8 @@ class Callers:
         self._rotated = asyncio.Event()
 
     def rotated(self, keys: tuple[TokenKey, ...]) -> None:
-        """The cluster secret was rotated."""
+        """Use the new token keys after a rotation of the cluster secret, and resume the requests
+        that wait for them."""
         self.tokens.use(keys)
         self._known = {}
         self._rotated.set()
@@ -162,7 +164,8 @@ class Callers:
         return replace(caller, credential=credential), key.expires or math.inf
 
     async def _verified(self, text: str) -> Verified:
-        """Another node may have signed it with a secret that is still on its way here."""
+        """Verify a token. If its secret is unknown, wait for a rotation, because another node may
+        have signed the token with a secret that has not arrived here yet."""
         deadline = asyncio.get_running_loop().time() + KEYS_WITHIN_S
         with suppress(TimeoutError):
             while True:
@@ -177,7 +180,9 @@ class Callers:
         raise unauthorized("the token was signed with a secret that this cluster does not have")
 
     async def _check_generation(self, token: Verified) -> None:
-        """A higher generation than the known one is valid: this node has yet to learn of it."""
+        """Raise :class:`ApiError` if the token was revoked or its database was dropped. A token
+        with a higher generation than the known one is valid, because this node has yet to learn of
+        that generation."""
         incarnation = token.caller.incarnation
         if incarnation not in self._generations:
             await self._fetch_generation(token.caller)
@@ -190,7 +195,8 @@ class Callers:
             raise unauthorized("the token was revoked")
 
     async def _fetch_generation(self, caller: Caller) -> None:
-        """The response arrives through :meth:`described`."""
+        """Request the token generation of the caller's database from the node. The response is
+        cached by :meth:`described`."""
         with suppress(TimeoutError):  # libSQL's clients do not retry while a node starts
             async with asyncio.timeout(KEYS_WITHIN_S):
                 await self._synced.wait()
@@ -205,7 +211,9 @@ class Callers:
 
 
 def _of_tenant(caller: Caller) -> Caller:
-    """Whoever writes the migration sets runs SQL in the databases of all applications."""
+    """Return the caller, unless it belongs to the system application. That is reserved for
+    operators, because whoever writes its migration sets can run SQL in the databases of all
+    applications."""
     if caller.app == SYSTEM_APP:
         raise ApiError("forbidden", f"the application {SYSTEM_APP} is reserved for operators")
     return caller

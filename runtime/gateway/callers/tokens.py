@@ -74,8 +74,8 @@ def signing_key(secret: bytes) -> bytes:
 
 
 def verification_key(algorithm: str, data: bytes) -> Any:
-    """The key that verifies signatures. Raises :class:`BadKey`. Most of all, this prevents that a
-    public key is used as a secret."""
+    """Return the key that verifies signatures. Raises :class:`BadKey` if ``data`` does not fit the
+    algorithm. Above all, this check prevents a public key from being used as an HS256 secret."""
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
     from cryptography.hazmat.primitives.serialization import load_pem_public_key
 
@@ -101,11 +101,13 @@ class Verified:
     caller: Caller
     expires: float
     generation: int = 0
-    """With ``caller.incarnation``: the token generation in which it was issued."""
+    """The token generation in which the token was issued. It applies only if ``caller.incarnation``
+    is set."""
 
 
 class Tokens:
-    """``wall``: Unix time. ``keys``: the cluster's own; empty if there is no cluster."""
+    """Issues and verifies tokens. ``wall`` returns the Unix time. ``keys`` are the cluster's own
+    signing keys, and are empty if there is no cluster."""
 
     def __init__(
         self,
@@ -114,7 +116,8 @@ class Tokens:
         keys: tuple[TokenKey, ...] = (),
     ) -> None:
         if issuers:
-            importlib.import_module("jwt")  # now, not while the first token waits
+            # Import the library now, so that the first request with a token does not wait for it.
+            importlib.import_module("jwt")
         self._issuers = [
             (issuer, verification_key(issuer.algorithm, issuer.key)) for issuer in issuers
         ]
@@ -149,8 +152,8 @@ class Tokens:
         return jwt.encode(timed, own.key, _OWN.algorithm, headers), expires
 
     def verified(self, token: str) -> Verified:
-        """What this token says. Whether it was revoked is not checked. Raises :class:`ApiError` and
-        :class:`UnknownSecret`."""
+        """Verify a token's signature and times, and return its caller. Revocation is not checked
+        here. Raises :class:`ApiError` and :class:`UnknownSecret`."""
         if len(token) > _LONGEST:
             raise unauthorized(f"the token is longer than {_LONGEST} characters")
         import jwt
@@ -242,7 +245,8 @@ class Tokens:
 
 
 def _time(claims: dict[str, Any], name: str) -> float:
-    """A NumericDate. Raises :class:`ApiError`."""
+    """Return the claim ``name`` in Unix seconds. Raises :class:`ApiError` if it is not a
+    NumericDate (RFC 7519)."""
     value = claims[name]
     if isinstance(value, bool) or not isinstance(value, int | float) or not abs(value) < 2**63:
         raise unauthorized(f"the token's claim {name!r} is no time")

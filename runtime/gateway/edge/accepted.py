@@ -10,7 +10,8 @@ from runtime.gateway.edge.parse_budget import InputBuffer, ParseBudget
 RATE: Final = 32 << 10
 """The fewest bytes a second that a client must send or read, once its timeout has passed."""
 _LARGE: Final = 1 << 20
-"""With responses of this size, the next sweep would limit their memory too late."""
+"""A blocked response of more than this many bytes triggers the check of unread memory at once,
+because the next sweep would come too late."""
 
 
 class Owner(Protocol):
@@ -38,12 +39,14 @@ class Accepted(asyncio.Protocol):
         self.created_at = self.since = self._loop.time()
         """When the connection and its present phase began, in loop time."""
         self.blocked_since = 0.0
-        """Loop time since which a response waits for a slow client; 0: none does."""
+        """The loop time since which a response has been waiting for a slow client, or 0 if none is
+        waiting."""
         self._blocked_bytes = 0
 
     @property
     def application(self) -> str:
-        """That of the latest request with a valid key. Empty: no request has had any effect."""
+        """The application of the latest request with a valid key. If it is empty, no request has
+        had any effect."""
         raise NotImplementedError
 
     @property
@@ -52,12 +55,13 @@ class Accepted(asyncio.Protocol):
 
     @property
     def unserved(self) -> bool:
-        """The gateway does nothing for this client, whose next request may be half here."""
+        """Whether the gateway has no work in progress for this client. A part of the next request
+        may have arrived."""
         return False
 
     @property
     def idle(self) -> bool:
-        """Nothing is in flight, as far as this side knows."""
+        """Whether no request is in flight, as far as this side knows."""
         return False
 
     @property
@@ -80,13 +84,13 @@ class Accepted(asyncio.Protocol):
         return bool(self.blocked_since) and self.blocked_since + self._blocked_bytes / RATE < before
 
     def leave(self) -> None:
-        """The worker stops: end after the requests that have begun."""
+        """End the connection after the requests that have begun, because the worker is stopping."""
 
     def make_room(self) -> None:
-        """The listener is full: end as soon as that loses no request."""
+        """End the connection as soon as that loses no request, because the listener is full."""
 
     def check_timeouts(self, now: float) -> None:
-        """End whatever takes too long. ``now``: loop time."""
+        """End the connection if it has exceeded a timeout. ``now`` is the loop time."""
 
     def pause_writing(self) -> None:
         self._input.pause_writing()

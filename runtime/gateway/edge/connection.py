@@ -50,11 +50,11 @@ _REQUEST: Final = 8
 DISCARD_S: Final = 0.01
 """The pause between two reads of a body whose request is answered already."""
 KEEP_ALIVE_S: Final = 75
-"""Longer than clients keep an idle connection (httpx 5 s, browsers a minute). So the client closes
-it first, and only the client knows whether it is about to send."""
+"""How long an idle connection is kept. This is longer than clients keep one (httpx 5 s, browsers a
+minute), so that the client closes it first. Only the client knows whether it is about to send."""
 
 _AT_ONCE: Final = 8 << 10
-"""A response of this size reaches its client without waiting for it."""
+"""A response of up to this many bytes is delivered without waiting for the client to read."""
 _BUFFERED: Final = 64 << 10
 """The bytes of a body that may wait for its handler, and of a response in the transport."""
 
@@ -73,7 +73,8 @@ def _target(url: bytes) -> tuple[str, bytes]:
 
 
 class Connection(Accepted):
-    """``client_timeout``: seconds for the head of a request."""
+    """One HTTP connection of a client. ``client_timeout`` is the number of seconds that the client
+    has for the head of a request."""
 
     def __init__(self, handler: Handler, client_timeout: float, owner: Owner) -> None:
         super().__init__(owner)
@@ -94,7 +95,8 @@ class Connection(Accepted):
         self._application = ""  # of the last request with a key
         self._sent = 0  # bytes of responses since the client last waited for one
         self._linger_until = 0.0  # its last response may be in transit until then; 0: none
-        self._parts = 0  # of this slice
+        # The number of headers and chunks in the current slice (see `COSTLY`).
+        self._parts = 0
         self._url = b""
         self._headers: dict[bytes, bytes] = {}
         self._fields = 0  # headers and trailers of this request
@@ -104,11 +106,13 @@ class Connection(Accepted):
         self._pieces = 0
         self._closed = 0.0  # when it was first seen closing
         self._pending_error: ApiError | None = None
-        """It is sent after the responses to earlier requests, and nothing more is read."""
+        """An error that is sent after the responses to earlier requests. While it is set, no more
+        input is parsed."""
 
     def _new_parser(self) -> httptools.HttpRequestParser:
         parser = httptools.HttpRequestParser(self)
-        # Otherwise bytes behind a request with `Connection: close` would cost it its response.
+        # Without this leniency, bytes after a request with `Connection: close` would be a parse
+        # error, and that request would lose its response.
         parser.set_dangerous_leniencies(lenient_data_after_close=True)
         return parser
 
@@ -179,7 +183,8 @@ class Connection(Accepted):
             self._exchanges[-1].keep_alive = False
 
     def make_room(self) -> None:
-        """End with the next response. Requests behind it never begin."""
+        """Close the connection after the next response. Pipelined requests behind it are never
+        started."""
         self.leaving = True
         if self._exchanges and not self._exchanges[0].response_started:
             self._exchanges[0].keep_alive = False
@@ -231,7 +236,8 @@ class Connection(Accepted):
             self.transport.close()
 
     def _has_unsent(self) -> bool:
-        """Whether the system has bytes for the client. If it has none, no layer above it has."""
+        """Whether the kernel has undelivered bytes for the client. If it has none, no layer above
+        it has any."""
         fileno = self.transport.get_extra_info("socket").fileno()
         return any(fcntl.ioctl(fileno, termios.TIOCOUTQ, bytes(4)))
 
@@ -292,13 +298,16 @@ class Connection(Accepted):
             self._input.receive(data)
 
     def parse_size(self) -> int:
-        """A body of known length costs the same in one piece as a slice does."""
+        """Return how many bytes to parse next, or 0 while a pipelined request waits. The rest of a
+        body of known length is taken in one piece, because that costs no more than a slice."""
         return 0 if len(self._exchanges) > 1 else max(SLICE, self._length - self._received)
 
     def parse(self, data: bytes) -> None:
         self._unread += len(data)
         self._parts = 0
-        self._pieces -= self._phase == _BODY  # this cut is not the client's
+        # The gateway made the cut between two slices, so it does not count as a chunk of the
+        # client's.
+        self._pieces -= self._phase == _BODY
         try:
             while True:
                 try:
@@ -327,7 +336,8 @@ class Connection(Accepted):
             self._input.resume_reading()
 
     def _upgrade(self, rest: bytes) -> bool:
-        """Whether the connection is a WebSocket from here on, or has ended."""
+        """Try to upgrade to a WebSocket. Return True if the connection was handed over or rejected,
+        and False if the request has to be served as plain HTTP."""
         if self._exchanges or self._parser.get_method() != b"GET":
             return False
         handler = None

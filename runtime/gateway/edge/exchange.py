@@ -73,11 +73,11 @@ class ClientRequest:
     database: str = ""
     """The database that its address or its credentials name, if its body does not."""
     in_transaction: bool = False
-    """It seems to continue a transaction, or its body has not arrived yet and may do so. This only
-    moves it ahead within its application."""
+    """Whether the request seems to continue a transaction, or may do so because its body has not
+    arrived yet. This only gives it priority over other requests of its application."""
     call: Call | None = None
     scheduler: Scheduler
-    """Set once it has admitted the request."""
+    """The scheduler, which is set once it has admitted the request."""
     held: int = 0
     """The bytes of its body that count towards its application's memory."""
     sent: int = 0
@@ -90,11 +90,11 @@ class ClientRequest:
 
 
 class Exchange(ClientRequest):
-    """A request on an HTTP connection, which also sets ``keep_alive`` and the attributes that
-    follow it."""
+    """A request on an HTTP connection, and its response. The connection sets ``keep_alive`` and the
+    attributes that follow it."""
 
     response_headers: Headers = ()
-    """Whatever response it gets has these headers too."""
+    """Headers that are added to any response to this request."""
     response_complete: bool = False
     unsent: int = 0
     """The bytes of the response that wait here for a slow client."""
@@ -110,10 +110,10 @@ class Exchange(ClientRequest):
     _continued: bool = False
     _head: bytes = b""
     _left: int | None = None
-    """The bytes that the response must still have. None: it is chunked."""
+    """The number of bytes that the response's body still lacks, or None if it is chunked."""
 
     def notify(self) -> None:
-        """More of the body has arrived, or the connection has ended."""
+        """Wake the handler, because more of the body has arrived or the connection has ended."""
         if self._news is not None and not self._news.done():
             self._news.set_result(None)
 

@@ -88,7 +88,7 @@ class Listener:
 
     @property
     def busy(self) -> bool:
-        """There are connections, some are being made, or a request outlives its connection."""
+        """Whether any connection is open or in its handshake, or any request is still running."""
         return bool(self._opening or self.connections or self.tasks)
 
     def leave(self) -> None:
@@ -104,7 +104,7 @@ class Listener:
             connection.transport.close()
 
     def abort(self) -> None:
-        """End whatever is left."""
+        """Cancel all remaining handshakes and requests, and abort all connections."""
         if self._tick is not None:
             self._tick.cancel()
         for task in (*self._opening, *self.tasks):

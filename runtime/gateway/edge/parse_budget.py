@@ -29,7 +29,7 @@ class Reader(Protocol):
     def anonymous(self) -> bool: ...
 
     def parse_size(self) -> int:
-        """How many bytes it takes now, or 0."""
+        """Return how many bytes the reader accepts now, which may be 0."""
         ...
 
     def parse(self, data: bytes) -> None: ...
@@ -43,7 +43,8 @@ class ParseBudget:
         self._queues = deque[InputBuffer](), deque[InputBuffer](), deque[InputBuffer]()
         """The connections that wait: those with a key, those without, and the costly ones."""
         self._until = 0.0
-        """When this iteration's budget ends. 0: nothing was parsed in it."""
+        """The monotonic time at which this iteration's budget ends, or 0 if nothing was parsed in
+        it yet."""
 
     def left(self) -> bool:
         """Whether this iteration has time for one more slice."""
@@ -58,7 +59,8 @@ class ParseBudget:
         self.left()
 
     def _next(self) -> None:
-        """Each queue gets at least one slice, so that none starves."""
+        """Begin a new budget, and resume the waiting connections. Each queue gets at least one
+        slice, so that none starves."""
         self._until = 0.0
         for queue in filter(None, self._queues):
             more = True
@@ -105,7 +107,8 @@ class InputBuffer:
             self._reader.parse(bytes(data))
 
     def _update(self) -> None:
-        """Queue up if there is something to parse, and read only if there is nothing."""
+        """Join the budget's queue if there is input to parse, and read from the socket only if
+        there is none."""
         if not self._queued and self._wanted():
             self._queued = True
             self._budget.wait(self, self._reader)
@@ -120,7 +123,7 @@ class InputBuffer:
         return self._reader.parse_size()
 
     def discard(self) -> None:
-        """Nothing more will be parsed."""
+        """Discard the unparsed input, because nothing more will be parsed."""
         self.unparsed, self.read_paused = _NOTHING, False
         self._update()
 

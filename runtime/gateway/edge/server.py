@@ -17,7 +17,7 @@ from typing import Final
 from runtime.gateway.edge.listener import Listener
 
 _POLL_S: Final = 0.02
-"""Between two checks while the server stops."""
+"""The interval between two checks while the server stops."""
 
 
 class Server:

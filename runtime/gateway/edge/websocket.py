@@ -32,8 +32,9 @@ _KEEP_ALIVE: Final = {socket.TCP_KEEPIDLE: 60, socket.TCP_KEEPINTVL: 15, socket.
 
 
 def _keep_alive(transport: asyncio.Transport) -> None:
-    """End the connection two minutes after its client's machine has vanished. It would keep its
-    place for ever. A ping would not do: some clients answer it only during a request."""
+    """Enable TCP keepalive, which ends the connection two minutes after its client's machine has
+    vanished. Otherwise the connection would count towards the limit for ever. A WebSocket ping
+    would not work, because some clients answer it only during a request."""
     raw = transport.get_extra_info("socket")
     with contextlib.suppress(OSError):  # it has ended already
         raw.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
@@ -107,7 +108,8 @@ class WebSocket(Accepted):
         text = message.decode()
         try:
             async with self._sending:
-                # In pieces, because TLS would hide a large write from the limits.
+                # Write in pieces, because TLS would hide one large write from the limits for slow
+                # clients.
                 for at in range(0, len(text), PIECE):
                     if self._input.write_paused:
                         await self._input.drain()
@@ -124,7 +126,7 @@ class WebSocket(Accepted):
         self.pause(False)
 
     def pause(self, paused: bool) -> None:
-        """Whether to stop reading messages."""
+        """Stop or resume reading messages."""
         self._paused = paused and self._closed_at == math.inf
         if self._paused or self._input.write_paused:
             self._input.pause_reading()
@@ -132,7 +134,8 @@ class WebSocket(Accepted):
             self._input.resume_reading()
 
     def done(self) -> None:
-        """A request has ended."""
+        """Note that a request has ended. If the connection is to be closed and has no work left,
+        close it."""
         self.since = self._loop.time()
         if self._leaving and self.unserved:
             self.close(

@@ -32,7 +32,7 @@ all its clients. It still comes before the default ``wake_timeout``."""
 KILL_MARGIN_S: Final = 1.0
 """How long a worker has to end after its own drain."""
 _ITERATIONS: Final = 6
-"""Loop iterations that a frame and its response need."""
+"""The number of loop iterations that a frame and its response need."""
 
 log = structlog.stdlib.get_logger("gateway")
 
@@ -47,9 +47,9 @@ class WorkerProcess:
     outgoing: trio.MemorySendChannel[bytes]
     pending: trio.MemoryReceiveChannel[bytes]
     last_seen: float
-    """When it last sent something, in trio's time."""
+    """When the worker last sent a frame, in trio's time."""
     joined: bool = False
-    """It serves."""
+    """Whether the worker has reported that it serves."""
     closing: dict[str, tuple[int, float]] = field(factory=dict[str, tuple[int, float]])
     """Incarnation → the generation that closed its sealed replica, and when. The entry stays until
     no reader is left."""
@@ -78,8 +78,8 @@ class WorkerProcess:
             del self.closing[ack.incarnation]
 
     async def write(self) -> None:
-        """Write all queued frames at once. A loop iteration of a busy node takes 0.1 s, so one by
-        one they would be seconds late."""
+        """Write frames to the worker, always all queued ones at once. A loop iteration of a busy
+        node takes 0.1 s, so frames that were written one by one would be seconds late."""
         try:
             async for first in self.pending:
                 more = self.pending.statistics().current_buffer_used
@@ -124,7 +124,8 @@ class WorkerProcess:
                 self.kill("a start waits for its readers")
 
     async def kill_when_late(self, stopping: trio.Event, drain_s: float) -> None:
-        """Kill it if it still runs ``drain_s`` after ``stopping``."""
+        """Kill the worker if it still runs ``drain_s`` seconds, and a margin, after ``stopping`` is
+        set."""
         await stopping.wait()
         await trio.sleep(drain_s + KILL_MARGIN_S)
         self.process.kill()
@@ -146,7 +147,7 @@ class Slot:
 
     worker: WorkerProcess | None = None
     started: trio.Event = field(factory=trio.Event)
-    """Its first worker serves, or has ended."""
+    """Set once the slot's first worker serves, or has ended."""
     left: trio.Event = field(factory=trio.Event)
     scope: trio.CancelScope = field(factory=trio.CancelScope)
 

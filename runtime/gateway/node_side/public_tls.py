@@ -74,7 +74,8 @@ class PublicTls:
             before = now
 
     def _read(self) -> bool:
-        """Read the files. True when they contain another pair."""
+        """Read the files, and return True if they contain a valid pair other than the current
+        one."""
         try:
             pair = tls_pair.read(*self._files)
         except InvalidPair as unfit:

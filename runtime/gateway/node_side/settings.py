@@ -49,9 +49,12 @@ def worker_config(settings: Settings) -> WorkerConfig:
         parameters=gateway.max_parameters,
         rows=gateway.max_rows,
         result_bytes=gateway.max_result,
-        keep_free=2 * settings.node.disk_reserve,  # so that they never make the node short
+        # Twice the reserve is kept free, so that the workers never make the node short of disk
+        # space.
+        keep_free=2 * settings.node.disk_reserve,
         session_bytes=gateway.max_session_memory,
-        # A little more, so that it is seen to be full, and deletes still have room.
+        # Allow a little more than the limit, so that the database is detected as full and deletes
+        # still have room.
         database_bytes=limit + min(SLACK, limit // 8) * 2,
         client_connections=gateway.max_connections,
         client_timeout_s=gateway.client_timeout,

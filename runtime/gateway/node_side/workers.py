@@ -121,7 +121,7 @@ class PendingSnapshots:
             self._running[frame.number].answered(frame.worker)
 
     def left(self, worker: int) -> None:
-        """This worker has ended."""
+        """Stop waiting for a worker that has ended."""
         for snapshot in self._running.values():
             snapshot.answered(worker)
 
@@ -169,9 +169,9 @@ class GatewayHost:
     managed: Callable[[Operate | Audited], None] = lambda _: None
     """Is called with each management request, and each change for the audit log."""
     url: str = field(default="", init=False)
-    """Where it serves, as soon as it does."""
+    """The URL for clients. It is empty until the socket is bound."""
     rqlite_url: str = field(default="", init=False)
-    """Where it serves clients of rqlite, if it does."""
+    """The URL for clients of rqlite, or empty if they are not served."""
     snapshots: PendingSnapshots = field(init=False)
     _running: dict[int, WorkerProcess] = field(factory=dict[int, WorkerProcess], init=False)
     _sets: dict[str, bytes] = field(factory=dict[str, bytes], init=False)
@@ -179,7 +179,7 @@ class GatewayHost:
     _submitted: dict[tuple[int, int], trio.MemorySendChannel[Submitted]] = field(
         factory=dict[tuple[int, int], trio.MemorySendChannel[Submitted]], init=False
     )
-    """By the numbers of the worker and of the request."""
+    """The channels for the responses to submitted requests, by worker number and request number."""
     _numbers: Iterator[int] = field(factory=itertools.count, init=False)
     _started: int = field(default=0, init=False)
     _local_key: str = field(init=False, repr=False)
@@ -327,29 +327,31 @@ class GatewayHost:
         return [receiver.number for receiver in receivers]
 
     def take_writes(self, taken: bool) -> None:
-        """Whether this node accepts writes from now on."""
+        """Notify the workers whether this node accepts writes from now on."""
         self._reconfigure(Writes(taken), writes=taken)
 
     def limit(self, full: Full) -> None:
-        """These databases and applications hold as much as they may, and no others."""
+        """Send the workers the complete list of databases and applications that have reached their
+        storage limit."""
         self._reconfigure(full, full=full)
 
     def allow(self, limits: AppLimits) -> None:
-        """These applications have limits of their own, and no others."""
+        """Send the workers the complete list of applications that have limits of their own."""
         self._reconfigure(limits, limits=limits)
 
     def use_token_keys(self, keys: tuple[TokenKey, ...]) -> None:
         self._reconfigure(TokenKeys(keys), token_keys=keys)
 
     async def pause(self, incarnation: str, run: int, seconds: float, within: float) -> bool:
-        """Let no query begin at this run of rqlited for ``seconds``; 0 ends a pause. Returns
-        whether those in flight have ended after ``within`` seconds."""
+        """Keep new queries from this run of rqlited for ``seconds``. A value of 0 ends a pause.
+        Returns whether the queries in flight have ended within ``within`` seconds."""
         return await self.snapshots.confirmed(
             lambda number: Pause(number, incarnation, run, seconds), within
         )
 
     def publish(self, frame: MigrationSets | SetsLoaded) -> None:
-        """Send this to every worker that runs or starts, and to later ones."""
+        """Send the frame to every worker that is running or starting, and keep it for later
+        workers."""
         data = self._sets[frame.app if isinstance(frame, MigrationSets) else ""] = pack(frame)
         for worker in self._running.values():
             worker.send(data)
@@ -392,8 +394,8 @@ class GatewayHost:
         )
 
     def _reconfigure(self, frame: ToWorker, **changes: Any) -> None:
-        """Send this to every worker that runs or starts, and put it into the settings for later
-        ones."""
+        """Send the frame to every worker that is running or starting, and apply ``changes`` to the
+        configuration that later workers get."""
         self.config = attrs.evolve(self.config, **changes)
         data = pack(frame)
         for worker in self._running.values():

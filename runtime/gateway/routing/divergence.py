@@ -28,7 +28,8 @@ _POLL_S: Final = 0.003
 
 @frozen
 class DivergenceCheck:
-    """The other members of this worker's databases. ``send`` takes frames for the node."""
+    """Fetches the positions of the other members of this worker's databases. ``send`` queues a
+    frame for the node."""
 
     worker: int
     queues: Queues
@@ -46,15 +47,16 @@ class DivergenceCheck:
     async def positions(
         self, gate: Gate, hops: tuple[Hop, ...], of: Call, writer: int
     ) -> AsyncIterator[tuple[int, int]]:
-        """The position of each other member that responds within :data:`WAIT_S`.
-        ``hops``: those that are known so far."""
+        """Yield the position (epoch, batch count) of each other member that responds within
+        :data:`WAIT_S`. ``hops`` are the members' gateways as far as they are known."""
         clock = asyncio.get_running_loop().time
         request = PositionRequest(gate.name, writer)
         call = Call(Caller(gate.app), of.request_id, "", b"", WAIT_S, clock() + WAIT_S)
         while not hops and clock() < call.deadline:
             await asyncio.sleep(_POLL_S)  # the database has just woken
             hops = await self.others(gate, call.deadline)
-        # Tasks, so that the slower responses arrive too, and their connections stay open.
+        # Run each request in a task, so that the slower responses are still received after the
+        # caller has stopped iterating, and their connections stay open.
         fetching = [asyncio.create_task(self._fetch(hop, call, request)) for hop in hops]
         self._fetching.update(fetching)
         for task in fetching:

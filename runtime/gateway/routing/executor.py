@@ -41,7 +41,7 @@ _MARGIN_S: Final = 0.1
 
 @frozen
 class Executor:
-    """Runs the requests of one worker. All its coroutines raise :class:`ApiError`."""
+    """Runs the requests of one worker. Any of its coroutines may raise :class:`ApiError`."""
 
     config: WorkerConfig
     queues: Queues
@@ -110,7 +110,7 @@ class Executor:
         return await self.router.run(call, request, place, _read)
 
     async def _read_sealed(self, call: Call, request: Request) -> Outcome | None:
-        """The outcome from a sealed replica, or None if the database is awake or has to wake."""
+        """Read from a sealed replica. Return None if the database is awake or has to wake."""
         reader, name = self.sealed_reader, request.database
         run = partial(self.sandboxes.read, call, request)
         if request.max_stale_s:
@@ -141,8 +141,9 @@ class Executor:
             raise ApiError("hibernating", detail)
 
     async def read_as_new(self, call: Call, request: Request) -> Outcome:
-        """Answer a read of a database that does not exist as a new one would: without tables. If it
-        would have those of a set, it is created, provided that a write of this caller may."""
+        """Answer a read of a database that does not exist, as a new database without tables would.
+        If a migration set would give it tables, create the database instead, provided that a write
+        by this caller could create it."""
         if self.schema_gate.has_schema(call, request.database):
             return await self.execute(replace(call, creates=self.config.writes_create), request)
         return await self.execute(call, request, Source.empty(call.caller.app, request.database))
@@ -181,7 +182,7 @@ async def _position(
 
 
 def _error_type(request: Request, outcome: Outcome) -> str:
-    """Empty if all statements have succeeded."""
+    """Return the error type for the metrics, or an empty string if all statements succeeded."""
     if outcome.error is not None:
         return outcome.error.type
     failed = request.keep_going and any(result.is_error for result in outcome.results)
@@ -189,7 +190,8 @@ def _error_type(request: Request, outcome: Outcome) -> str:
 
 
 def _unless_behind(outcome: Outcome) -> Outcome:
-    """A missing migration fails the whole call, also where statements have errors of their own."""
+    """Return the outcome, or raise its error if the database lacks a migration. That fails the
+    whole call, even in a dialect that reports an error for each statement."""
     if outcome.error is not None and outcome.behind:
         raise ApiError(outcome.error.type, outcome.error.detail)
     return outcome

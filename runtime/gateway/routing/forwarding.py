@@ -33,11 +33,13 @@ AVOID_S: Final = 15.0
 """How long a failed gateway is tried last. By then the node has missed a dead machine's heartbeat,
 and lists it last."""
 CONNECT_S: Final = 2.0
-"""From the start of a connection to its greeting. Normally some milliseconds."""
+"""The timeout from the start of a connection to its greeting, which normally takes some
+milliseconds."""
 UNREACHED_S: Final = 1.3
-"""A machine that sends no TCP acknowledgement for this long is down. Its kernel responds however
-busy its gateway is, and ours keeps the time however busy this worker is. The kernel checks only
-when it retransmits: after 0.2, 0.6, 1.4 and 3 s, or later on a slow network."""
+"""A machine that sends no TCP acknowledgement for this long counts as down. The remote kernel
+acknowledges however busy its gateway is, and the local kernel measures the time however busy this
+worker is. It checks the timeout only when it retransmits: after 0.2, 0.6, 1.4 and 3 s, or later on
+a slow network."""
 _NOT_ENTERED: Final = ("not-a-member", "not-leading", "stopping")
 """A member's gateway fails with these types only when the call may be sent to another one."""
 _MEMBER_IS_HEALTHY: Final = ("may-have-committed", "not-leading", "query-timeout", "busy")
@@ -102,12 +104,14 @@ class Forwarding:
         raise Retry(most_useful(errors))
 
     def abandon(self, incarnation: str) -> None:
-        """This database has a new leader, and the old one may never respond."""
+        """Stop waiting for the calls that were sent with this incarnation. The database has a new
+        leader, and the old one may never respond."""
         for link in self._links.values():
             link.abandon(incarnation)
 
     def link(self, hop: Hop) -> Link:
-        """The link to this gateway. It may still be connecting."""
+        """Return the link to this gateway, and open one if necessary. It may still be
+        connecting."""
         link = self._links.get(hop)
         if link is None or not link.usable:
             connect = partial(self._connect, hop)
@@ -129,8 +133,8 @@ class Forwarding:
         )
 
     def best_first(self, hops: Sequence[Hop]) -> Sequence[Hop]:
-        """The gateways in the order in which they are tried. If all have failed, the one that
-        failed last comes last."""
+        """Return the gateways in the order in which to try them. Those that have failed recently
+        come last, with the most recent failure at the very end."""
         if len(hops) == 1:
             return hops
         return sorted(hops, key=lambda hop: self._avoided[hop] if self.avoids(hop) else 0.0)
@@ -152,5 +156,6 @@ class Forwarding:
 
 
 def most_useful(errors: Sequence[ApiError]) -> ApiError:
-    """A follower's error, which shows that the database is up, or else the last one."""
+    """Choose the error to report. Prefer a follower's error, because it shows that the database is
+    up. Otherwise take the last error."""
     return next((error for error in errors if error.type == "not-leading"), errors[-1])

@@ -45,8 +45,8 @@ STALL_S: Final = 3.0
 """A gateway that does not answer a ping for this long is stalled. A busy one must make it in time,
 because an abandoned write is in doubt."""
 IDLE_S: Final = 30.0
-"""A link is closed after this time without calls. Its other side may have vanished meanwhile, and
-the next write would be in doubt."""
+"""A link is closed after this time without calls. Its other end may have vanished meanwhile, and
+the outcome of the next write on it would then be unknown."""
 _GRACE_S: Final = 1.0
 """After a call's deadline, the receiver has this long to report that it has ended the call."""
 HEADER: Final = struct.Struct(">IBQ")
@@ -68,7 +68,7 @@ class Kind:
     """A part of a file. The next one follows only after :attr:`CONTINUE`."""
     CONTINUE = 5
     CANCEL = 6
-    """Nobody wants the rest of the file."""
+    """The caller no longer wants the rest of the file."""
     PING = 7
     HELLO = 8
     """The greeting, and the response to a ping."""
@@ -82,7 +82,8 @@ class Abandoned(Broken):
 
 @define(eq=False)
 class _Large:
-    """A message of which ``rest`` is still to be sent. ``owner``: its application."""
+    """A large message that is being sent in pieces. ``rest`` is the part that is still to be sent,
+    and ``owner`` is the application to which the message counts."""
 
     kind: int
     number: int
@@ -91,7 +92,7 @@ class _Large:
 
 
 class _Frames(asyncio.Protocol):
-    """What both ends of a link have in common."""
+    """The framing and the output queue, which both ends of a link share."""
 
     transport: asyncio.Transport
 
@@ -196,9 +197,9 @@ class Link(_Frames):
     ) -> None:
         super().__init__()
         self.usable = True
-        """It takes further calls."""
+        """Whether the link accepts further calls."""
         self.established = False
-        """The other end was checked and has greeted, so calls may have reached it."""
+        """Whether the other end was verified and has greeted, so that calls may have reached it."""
         self._peer, self._pings = peer, pings
         self._numbers = count(1)
         self._pending: dict[int, _Pending] = {}
@@ -295,8 +296,9 @@ class Link(_Frames):
             self._finish(number, Broken(because) if self.established else NotSent(because))
 
     def _sweep(self) -> None:
-        """Check the deadlines, and whether the other end is alive. Silence is counted in sweeps,
-        so that time in which this worker did not run does not count."""
+        """Check the deadlines of the calls, and whether the other end is alive. Silence is measured
+        in sweeps instead of seconds, so that a pause of this worker is not blamed on the other
+        end."""
         if not self._pending:
             self._idle, self._silent_sweeps = True, 0
             self._timer = self._loop.call_later(IDLE_S if self.usable else 0, self.retire)
@@ -346,8 +348,9 @@ class Link(_Frames):
 
 
 def interrupted(call: Call, link: Link, error: Broken | TimeoutError) -> ApiError:
-    """The error of a call whose link has failed, if it may be sent elsewhere. Otherwise this raises
-    :class:`ApiError`: the call is late, or may have written and cannot be repeated."""
+    """Return the error for a call whose link has failed, if the call may be sent elsewhere. Raise
+    :class:`ApiError` instead if the call has timed out, or may have written and cannot be
+    repeated."""
     if isinstance(error, TimeoutError):
         raise ApiError("query-timeout", call.too_late, call.writes and link.established) from None
     if not call.repeatable:
@@ -358,7 +361,8 @@ def interrupted(call: Call, link: Link, error: Broken | TimeoutError) -> ApiErro
 
 
 class IncomingLink(_Frames):
-    """The end that answers calls. Each runs in a task, which is in ``tasks`` meanwhile."""
+    """The end of a link that answers calls. Each call runs in a task, which is kept in ``tasks``
+    until it ends."""
 
     def __init__(self, answer: Answer, tasks: set[asyncio.Task[None]]) -> None:
         super().__init__()
@@ -366,7 +370,8 @@ class IncomingLink(_Frames):
         self._answer, self._tasks = answer, tasks
         self._running: dict[int, asyncio.Task[None]] = {}
         self._continued: dict[int, asyncio.Future[None]] = {}
-        """For each call that has sent a chunk: done when the next one is wanted."""
+        """A future for each call that has sent a chunk. It is done when the caller requests the
+        next chunk."""
 
     def leave(self) -> None:
         """Ask the other end to close the link. Calls that still arrive are answered."""
@@ -377,7 +382,8 @@ class IncomingLink(_Frames):
         self._send(Kind.HELLO)
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002
-        """Calls run to their end, as for a client that has left. Only transfers stop."""
+        """Cancel the file transfers. Other calls run to their end, as they do when a client
+        disconnects."""
         self.closed.set_result(None)
         self._large.clear()
         for number in self._continued:
@@ -390,7 +396,8 @@ class IncomingLink(_Frames):
         elif kind == Kind.PING:
             self._send(Kind.HELLO)
         elif kind == Kind.CANCEL and number in self._running:
-            # Later, because a task that is cancelled before it has begun would not clean up.
+            # Cancel in the next iteration, because a task that is cancelled before it has started
+            # would not run its cleanup.
             self._loop.call_soon(self._running[number].cancel)
         elif (continued := self._continued.get(number)) is not None and not continued.done():
             continued.set_result(None)
@@ -412,7 +419,7 @@ class IncomingLink(_Frames):
             problem = Problem(error.type, error.detail, error.may_have_committed, error.code)
             self._send(Kind.PROBLEM, number, encode(problem))
         finally:
-            # Not in a callback of the task, which would cost a loop iteration.
+            # Clean up here, because a done callback on the task would cost a loop iteration.
             self._tasks.discard(self._running.pop(number))
             self._continued.pop(number, None)
 

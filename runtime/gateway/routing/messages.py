@@ -17,15 +17,16 @@ from runtime.sql.messages import Outcome, Request, encode
 
 
 class SetForeignKeys(Struct, frozen=True, array_like=True, tag=True):
-    """Changes the database's setting. The result is None."""
+    """Turns the enforcement of foreign keys on or off for a database. The result is None."""
 
     database: str
     enabled: bool
 
 
 class PositionRequest(Struct, frozen=True, array_like=True, tag=True):
-    """Requests a member's epoch and batch count, as a pair: those right after the takeover with the
-    number ``writer``, or the present ones if that is 0. ``level`` is rqlite's."""
+    """Requests a member's position, as a pair of epoch and batch count. The result is the position
+    right after the takeover with the number ``writer``, or the current position if ``writer`` is 0.
+    ``level`` is rqlite's read consistency level."""
 
     database: str
     writer: int = 0
@@ -40,7 +41,8 @@ class Migrate(Struct, frozen=True, array_like=True, tag=True):
 
 
 class Migrated(Struct, frozen=True):
-    """The database has at least schema ``number``. ``fault``: why it lacks a later one."""
+    """The result of :class:`Migrate`. The database has at least schema ``number``. If the next
+    migration has failed, ``fault`` says why."""
 
     number: int
     fault: Fault | None = None
@@ -101,7 +103,8 @@ RESULTS: Final[dict[type, msgspec.msgpack.Decoder[Any]]] = {
 
 
 def pack(call: Call, work: Work, now: float) -> bytes:
-    """The message for a call. ``now``: loop time."""
+    """Encode a call and its work as a message. ``now`` is the loop time, which turns the deadline
+    into the number of seconds that are left."""
     caller = call.caller
     return encode(
         Forwarded(

@@ -40,7 +40,7 @@ from runtime.problems import ApiError
 from runtime.sql.gates import Gates, Permit
 
 _UNKNOWN: Final = ("stopping", "query-timeout", "members-unheard")
-"""After these problems, a change that was sent to the node may have happened."""
+"""After an error of these types, a change that was sent to the node may still have happened."""
 _FIRST_PAUSE_S: Final = 0.02
 _LONGEST_PAUSE_S: Final = 0.25
 """The longest backoff. After an rqlited has died, the node may report its gate as open until it
@@ -49,7 +49,8 @@ notices the exit."""
 
 _ToNode = DatabaseRequest | ListNames | DropDatabase | Describe | RevokeTokens | Operate
 _Key = tuple[str, str, bool, bool]
-"""Application, name, whether the query came from another gateway, and whether it may create."""
+"""The key of a queue: the application, the database's name, whether the query came from another
+gateway, and whether it may create the database."""
 
 
 @define(eq=False)
@@ -59,14 +60,15 @@ class _Queue:
     pending: Request | None = None
     """The request to the node that is outstanding for all of them."""
     extended: float = 0.0
-    """Loop time until which they wait at least, because the start has made progress."""
+    """The loop time to which the queries' wait was extended, because the wake has made progress."""
     full: str = ""
     """Why the request waits for a slot of ``max_databases``, if it does or did."""
     waiters: set[asyncio.Future[None]] = field(factory=set[asyncio.Future[None]])
 
 
 class Queues:
-    """The queues of one worker, and its other requests to the node. ``send`` takes frames."""
+    """The queues of one worker, and its other requests to the node. ``send`` queues a frame for the
+    node."""
 
     def __init__(
         self,
@@ -138,8 +140,10 @@ class Queues:
         await asyncio.sleep(seconds)
 
     async def _wait_once(self, key: _Key, until: float, deadline: float) -> float:
-        """Wait until the gate opens or the node answers. Progress of the start moves ``until``, at
-        most to ``deadline``; returns where it is then. Raises the node's cause."""
+        """Wait until the gate opens or the node responds, but only until the loop time ``until``.
+        Progress of the wake extends ``until``, at most to ``deadline``. Returns the new value of
+        ``until``. Raises :class:`ApiError` with the node's error, or on a timeout or a full
+        queue."""
         if not self._gates.serving:
             raise ApiError("stopping", "this gateway has lost its node")
         config = self._config
@@ -193,8 +197,9 @@ class Queues:
             self._drop_if_over(key, queue)
 
     def progressed(self, app: str, name: str, full: str) -> None:
-        """The start of this database has advanced: its queries wait anew. With ``full`` it
-        waits for a slot, and they wait until their deadlines."""
+        """Restart the timeout of the waiting queries, because the wake of this database has made
+        progress. If ``full`` is not empty, the wake waits for a slot of ``max_databases``, and the
+        queries wait until their own deadlines."""
         until = asyncio.get_running_loop().time() + self._config.wait_timeout_s
         for flags in product((False, True), repeat=2):
             if queue := self._queues.get((app, name, flags[0], flags[1])):
@@ -208,8 +213,9 @@ class Queues:
     async def describe(
         self, app: str, name: str, deadline: float, incarnation: str = ""
     ) -> Described:
-        """Fetch what the directory says about the database of this name, or that ``incarnation``
-        was dropped. Wakes nothing. Raises :class:`ApiError`."""
+        """Fetch the directory's description of the database with this name. If ``incarnation`` is
+        given and was dropped, the response says that instead. This does not wake the database.
+        Raises :class:`ApiError`."""
         request = Describe(self._config.worker, self._next(), app, name, incarnation)
         return await self._answer(request, deadline)
 
@@ -218,8 +224,8 @@ class Queues:
         await self._answer(RevokeTokens(self._config.worker, self._next(), incarnation), deadline)
 
     async def drop(self, app: str, name: str, deadline: float, incarnation: str = "") -> None:
-        """Have a database dropped. ``incarnation``: only this one, which the node has described
-        under this name. Raises :class:`ApiError`."""
+        """Request that the node drop a database. If ``incarnation`` is given, only that incarnation
+        is dropped, which the node must have described under this name. Raises :class:`ApiError`."""
         order = DropDatabase(
             self._config.worker, self._next(), app, name, time.monotonic(), incarnation
         )
@@ -232,8 +238,9 @@ class Queues:
     async def operate(
         self, operation: Operation, call: Call, arguments: bytes, *, changes: bool = False
     ) -> bytes:
-        """Have the node run a management operation. Returns the body of the response. ``changes``:
-        although the operation is not audited. Raises :class:`ApiError`."""
+        """Have the node run a management operation, and return the body of the response. Set
+        ``changes`` if the operation changes something although it is not audited, so that a timeout
+        is reported as an unknown outcome. Raises :class:`ApiError`."""
         what = (operation.name, arguments, call.caller.who, call.request_id)
         order = Operate(self._config.worker, self._next(), *what, time.monotonic())
         try:
@@ -284,7 +291,7 @@ class Queues:
             del self._direct[request.request]
 
     def opened(self, app: str, name: str) -> None:
-        """The gate of this database has opened."""
+        """Resume the queries that wait for this database, because its gate has opened."""
         for forwarded, creates in product((False, True), repeat=2):
             queue = self._queues.get((app, name, forwarded, creates))
             for waiter in queue.waiters if queue else ():
@@ -332,7 +339,7 @@ class Queues:
             answer.set_result(frame)
 
     def shut(self) -> None:
-        """The node is dead: fail every wait."""
+        """Fail every waiting query and request, because the node is dead."""
         for queue in self._queues.values():
             for waiter in queue.waiters:
                 if not waiter.done():

@@ -50,11 +50,13 @@ STAND_IN_S: Final = 5.0
 """How long a stand-in is used before the leader's gateway is tried again."""
 SUSPECT_AFTER_S: Final = 0.1
 SUSPECT_EVERY_S: Final = 0.5
-"""The least time between two such reports about one database."""
+"""The minimum interval between two reports to the node that a database's leader is suspect."""
 _MIN_RETRY_S: Final = 0.5
-"""With less time left, a call is not tried again. Its client gets the cause, not just a timeout."""
+"""A call that has less time left than this is not retried, so that its client gets the cause of the
+failure instead of a timeout."""
 _OPENS_S: Final = 0.25
-"""After a wake, the gates of the members open at about the same time."""
+"""How long a call waits for the local gate if the database is known to be awake. The wait is short,
+because after a wake the gates of all members open at about the same time."""
 _PEER_S: Final = 3.0
 _POLL_S: Final = 0.05
 
@@ -70,7 +72,7 @@ class Local:
     replica: Replica
     writer: Writer
     claim: str
-    """The name under which the worker with its writer listens."""
+    """The socket name that the worker with this database's writer listens on (see ``siblings``)."""
 
 
 W = TypeVar("W", bound=Work)
@@ -80,13 +82,13 @@ Here = Callable[[Call, W, Local, Permit], Awaitable[T]]
 
 
 class _Try(msgspec.Struct):
-    """What does not change while one round tries the members."""
+    """The arguments that stay the same while one round tries the members."""
 
     work: Work
     place: Place
     here: Here[Any, Any]
     permit: Permit | None
-    """None: this node has no replica that is awake."""
+    """The permit for the local replica, or None if this node has no replica that is awake."""
 
 
 @frozen
@@ -94,14 +96,15 @@ class _Server:
     """The member that last served a database."""
 
     hop: Hop | None
-    """None: this node."""
+    """The member's gateway, or None if the member is this node."""
     role: Role
     until: float
     """Loop time at which the leader is searched again."""
 
 
 def _addressed(call: Call, role: Role) -> Call:
-    """The call for a member in this role. Whatever role this node was given is not passed on."""
+    """Return the call with the flags for a member in this role. The role that this node was given
+    is not passed on."""
     relay, stand_in = role == "relay", role == "stand-in"
     if (call.relay, call.stand_in) == (relay, stand_in):
         return call
@@ -109,8 +112,9 @@ def _addressed(call: Call, role: Role) -> Call:
 
 
 def _certain(call: Call, result: T) -> T:
-    """The result of a call of which an earlier try may have written. If it shows that its key is
-    stored, no such try can happen any more. Any other error is raised as in doubt."""
+    """Return the result of a call whose earlier attempt may have written. A result that shows that
+    the idempotency key is stored settles the doubt, because the earlier attempt can no longer
+    commit. Any other error is raised as one that may have committed."""
     error = result.error if isinstance(result, Outcome) and not result.repeated else None
     if error is not None and error.type not in FINAL:
         raise ApiError(error.type, error.detail, True, code=error.code)
@@ -119,7 +123,7 @@ def _certain(call: Call, result: T) -> T:
 
 
 class Router:
-    """All calls of one worker that concern an awake database."""
+    """Routes all calls of one worker that need an awake database."""
 
     def __init__(
         self,
@@ -137,7 +141,7 @@ class Router:
         self._forwarding, self._siblings = forwarding, siblings
         self._gates, self._storage = services.gates, services.storage
         self._locals: dict[str, Local] = {}
-        """By incarnation."""
+        """The databases that are awake on this node, by incarnation."""
         self._elected: set[str] = set()
         """The incarnations that have had an election since their wake."""
         self._servers: dict[tuple[str, str], _Server] = {}
@@ -154,15 +158,16 @@ class Router:
     # Frames from the node.
 
     def opened(self, gate: Gate) -> None:
-        """A gate has opened, perhaps to an rqlited that has restarted."""
+        """Handle the opening of a gate, behind which rqlited may have restarted."""
         if (local := self._locals.get(gate.incarnation)) and local.replica.gate != gate:
             local.replica.reopened(gate)
             if local.claim != self._claim(gate):
-                # It has a new password. Workers that differ in the claim would each be the writer.
+                # rqlited has a new password, which changes the claim. Drop the old claim, because
+                # workers with different claims would each become the writer.
                 self.forget(gate.incarnation)
 
     def new_leader(self, incarnation: str) -> None:
-        """The local rqlited has another leader, or has lost the one that it had."""
+        """Handle the news that the local rqlited has a new leader, or has lost its leader."""
         if self._gates.has_open(incarnation):
             self._elected.add(incarnation)
         if local := self._locals.get(incarnation):
@@ -171,13 +176,13 @@ class Router:
             local.replica.doubt()
             gate = local.replica.gate
             server = self._servers.pop((gate.app, gate.name), None)
-            # The old leader's machine may be down. A relay's is not: this rqlited may only now have
-            # noticed the broken link that the relay bridges.
+            # Avoid the old leader, because its machine may be down. Do not avoid a relay: this
+            # rqlited may only now have noticed the broken link that the relay bridges.
             if server is not None and server.hop is not None and server.role == "leader":
                 self._forwarding.avoid(server.hop)
 
     def forget(self, incarnation: str) -> None:
-        """The database hibernates, or was dropped."""
+        """Discard all state for a database that hibernates or was dropped."""
         self._suspected.pop(incarnation, None)
         self._elected.discard(incarnation)
         if local := self._locals.pop(incarnation, None):
@@ -186,7 +191,8 @@ class Router:
             self._servers.pop((local.replica.gate.app, local.replica.gate.name), None)
 
     def leave(self) -> None:
-        """This worker is being replaced. Its successor becomes the writer of its databases."""
+        """Release all claims, because this worker is being replaced. Its successor then becomes the
+        writer of its databases."""
         self._leaving = True
         for local in self._locals.values():
             self._siblings.release(local.claim)
@@ -194,7 +200,8 @@ class Router:
     # Calls.
 
     def local(self, permit: Permit) -> Local:
-        """The database behind this permit."""
+        """Return the local database that this permit is for. Raises :class:`Retry` if it is no
+        longer awake."""
         if (local := self._locals.get(permit.incarnation)) is None:
             gate = self._gates.of(permit)
             if gate is None:
@@ -209,7 +216,8 @@ class Router:
         return local
 
     def _claim(self, gate: Gate) -> str:
-        """The password is in it, so no other user of the machine can take the name first."""
+        """Return the socket name that a worker binds to become the database's writer. The name is
+        derived from rqlited's password, so that no other user of the machine can bind it first."""
         secret = f"{gate.url.rpartition('@')[0]} {gate.file} {self._config.peer}"
         return hashlib.sha256(secret.encode()).hexdigest()[:32]
 
@@ -240,7 +248,8 @@ class Router:
                 raise ApiError("query-timeout", call.too_late)
             if call.caller.forwarded:
                 raise ApiError("not-leading", problem.detail)
-            # Counted from the first failure: that try may have waited long for a disk.
+            # The time for retries counts from the first failure, because the first attempt may have
+            # waited long for a disk.
             until = min(until, self._clock() + self._config.wait_timeout_s)
             self._routes.drop(call.caller.app, name)
             # While no member responds at all, request a new route only once.
@@ -276,13 +285,15 @@ class Router:
     async def _round(
         self, call: Call, attempt: _Try, hops: tuple[Hop, ...], detours_from: float, tries: int
     ) -> Any:
-        """Try each member once as the leader; after the loop time ``detours_from`` also as a relay,
-        and then one as a stand-in. ``tries``: the rounds before. Raises :class:`Retry`."""
+        """Try each member once as the leader. After the loop time ``detours_from``, also try each
+        as a relay, and then one as a stand-in. ``tries`` is the number of earlier rounds. Raises
+        :class:`Retry` if no member serves the call."""
         permit, name = attempt.permit, attempt.work.database
         if permit is not None and (not call.may_be_forwarded or attempt.place == "any replica"):
             return await self._here(call, attempt)
         if permit is not None:
-            self.local(permit)  # so that it is notified of a new leader
+            # Register the database, so that this worker handles a change of its leader.
+            self.local(permit)
             call = msgspec.structs.replace(call, awake=True)
         key = (call.caller.app, name)
         failures: list[ApiError] = []
@@ -346,7 +357,8 @@ class Router:
         return result
 
     def _cached(self, call: Call, key: tuple[str, str]) -> _Server | None:
-        """The member that last served the database, unless this call has to search the leader."""
+        """Return the member that last served the database, or None if this call has to search for
+        the leader."""
         server = self._servers.get(key)
         if server is None or (call.relay and server.role != "leader"):
             return None
@@ -399,10 +411,11 @@ class Router:
         raise Retry(ApiError("unavailable", "that node cannot be reached"))
 
     async def way(self, call: Call, name: str, tries: int) -> Permit | tuple[Hop, ...]:
-        """Where the call can go: a permit to the local replica, or the gateways of the nodes that
-        serve the database. ``tries``: how many have led nowhere. Raises :class:`ApiError`."""
-        # Queries whose clients have left may stay for ever. They must not keep out an application
-        # that has only a few of them.
+        """Return a permit for the local replica, or the gateways of the nodes that serve the
+        database. ``tries`` is the number of attempts that have failed so far. Raises
+        :class:`ApiError`."""
+        # Queries whose clients have left may stay in flight for ever. So the limit rejects only
+        # applications that have many queries in flight, and cannot lock out the others.
         in_flight, limit = (
             self._gates.in_flight + self._forwarding.in_flight,
             self._config.in_flight,
@@ -422,7 +435,8 @@ class Router:
                 name,
                 min(call.deadline, self._clock() + _OPENS_S) if call.awake else call.deadline,
                 forwarded=call.caller.forwarded,
-                # A database takes room on several nodes for good.
+                # Creation needs the write scope and free quota, because a database permanently
+                # takes space on several nodes.
                 creates=wanted and call.caller.may("write") and room,
                 failed_tries=tries,
             )
@@ -440,8 +454,8 @@ class Router:
         return self._if_reached(call, way) if isinstance(way, Permit) else way
 
     def _if_reached(self, call: Call, permit: Permit) -> Permit:
-        """Release the permit and raise :class:`ApiError`, if it is for another database of the name
-        than the caller's token."""
+        """Return the permit if the caller may use this incarnation. If the caller's token is for
+        another database of the same name, release the permit and raise :class:`ApiError`."""
         if call.caller.reaches(permit.incarnation):
             return permit
         self._gates.leave(permit)

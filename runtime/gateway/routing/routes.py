@@ -10,7 +10,7 @@ from runtime.channel.frames import Hop
 ROUTE_S: Final = 5.0
 """How long a route from the node is cached."""
 ROUTES: Final = 10_000
-"""Databases whose routes are remembered."""
+"""The maximum number of databases whose routes are cached."""
 
 
 class Routes:
@@ -24,13 +24,15 @@ class Routes:
     def learn(self, app: str, name: str, hops: tuple[Hop, ...]) -> None:
         """Remember a route that the node has reported."""
         key = (app, name)
-        self._known.pop(key, None)  # the newest stands last
+        # Remove the old entry first, so that the dictionary stays ordered by age.
+        self._known.pop(key, None)
         if len(self._known) >= ROUTES:
             del self._known[next(iter(self._known))]
         self._known[key] = (self._clock() + ROUTE_S, hops)
 
     def get(self, app: str, name: str) -> tuple[Hop, ...]:
-        """The gateways, the best first. Empty when the node has reported none, or too long ago."""
+        """Return the database's gateways, the best first. The result is empty if no route is
+        cached, or if it has expired."""
         until, hops = self._known.get((app, name), (0.0, ()))
         return hops if self._clock() < until else ()
 

@@ -35,13 +35,14 @@ from runtime.sql.sandboxes import seconds_until
 from runtime.sql.sets import MigrationSet
 
 ENDPOINT: Final = "migrate"
-"""Where the node submits a :class:`Migrate`."""
+"""The name of the endpoint to which the node submits a :class:`Migrate`."""
 LOADING_S: Final = 5.0
 """How long the calls of a new worker wait for the sets. Then they run without them."""
 RETRY_S: Final = 10.0
 """A worker tries a migration that has failed again after this time, or when the sets change."""
 _MARGIN_S: Final = 2.0
-"""A migration ends this long before its call, so that its timeout is a failure with a name."""
+"""A migration times out this long before its call does, so that the timeout can be reported as the
+failure of that migration."""
 _ITS_FAULT: Final = frozenset(
     {
         *("sql-error", "sql-refused", "sql-too-deep", "too-many-parameters", "internal-error"),
@@ -49,7 +50,8 @@ _ITS_FAULT: Final = frozenset(
         *("limit-exceeded", "query-timeout", "quota-reached"),
     }
 )
-"""The errors of a migration or of its database's data. Any other may pass, such as a full disk."""
+"""The error types that are caused by a migration or by its database's data. Any other error, such
+as a full disk, may be transient."""
 _NODE: Final = Caller("", key_id=LOCAL, operator=True)
 
 
@@ -73,7 +75,8 @@ class KnownSets:
         return sets.set_of(self.of_app.get(app, ()), name)
 
     async def wait(self) -> None:
-        """Until they are loaded. One database that is down must not stop all others."""
+        """Wait until the sets are loaded, but for at most :data:`LOADING_S`. If the database that
+        stores them is down, that must not stop all other databases."""
         if not self.loaded.is_set():
             with suppress(TimeoutError):
                 async with asyncio.timeout(LOADING_S):
@@ -82,7 +85,8 @@ class KnownSets:
 
 
 class SchemaGate:
-    """``timeout_s``: how long the migration of one database may take."""
+    """Brings a database up to the schema of its set before a call runs. ``timeout_s`` is how long
+    the migration of one database may take."""
 
     def __init__(
         self,
@@ -95,12 +99,13 @@ class SchemaGate:
         self._known, self._router, self._queues = known, router, queues
         self._running: dict[tuple[str, str, int, str], asyncio.Task[Migrated]] = {}
         self._locks = WeakValueDictionary[str, asyncio.Lock]()
-        """By incarnation."""
+        """A lock for each incarnation, which lets only one migration run at a time."""
 
     # The first gateway.
 
     def applies(self, call: Call) -> bool:
-        """Whether a call has to go through :meth:`run`. This is all that other applications pay."""
+        """Whether a call has to go through :meth:`run`. This check is the only cost for
+        applications that have no migration sets."""
         known = self._known
         in_question = call.app in known.of_app or not known.loaded.is_set()
         return in_question and call.migrates
@@ -113,8 +118,8 @@ class SchemaGate:
     async def run(
         self, call: Call, request: Request, attempt: Callable[[Call, Request], Awaitable[Outcome]]
     ) -> Outcome:
-        """The result of ``attempt``, on at least the schema of the database's set. Raises
-        :class:`ApiError`."""
+        """Run ``attempt`` and return its result. If the database is behind its set, migrate it and
+        run ``attempt`` again. Raises :class:`ApiError`."""
         await self._known.wait()
         name = request.database
         if (found := self._known.of(call.app, name)) is None:
@@ -135,7 +140,8 @@ class SchemaGate:
         return await attempt(needing(migrated.number), request)
 
     async def _shared(self, call: Call, name: str, number: int) -> Migrated:
-        """All calls wait for one migration, which may outlast them."""
+        """Wait for the database's migration, and start it if necessary. All calls share one task,
+        which may outlast them."""
         key = (call.app, name, number, call.caller.incarnation)
         if (task := self._running.get(key)) is None:
             task = self._running[key] = asyncio.create_task(self._on_demand(call, name, number))
@@ -148,7 +154,9 @@ class SchemaGate:
         return task.result()
 
     async def _on_demand(self, call: Call, name: str, number: int) -> Migrated:
-        """It needs no more rights of its client than a read: the set's owner has ordered it."""
+        """Migrate a database for a client's call, and report a failure to the node. The client
+        needs only the right to read, because it is the set's owner who has ordered the
+        migration."""
         loop = asyncio.get_running_loop()
         caller = Caller(call.app, incarnation=call.caller.incarnation)
         own = Call(caller, call.request_id, "", b"", self._timeout_s, loop.time() + self._timeout_s)
@@ -167,8 +175,8 @@ class SchemaGate:
     # The writer.
 
     async def migrate(self, call: Call, wanted: Migrate) -> Migrated:
-        """Have the database's writer migrate it. Raises :class:`ApiError` only for causes that may
-        pass."""
+        """Have the database's writer migrate it. Raises :class:`ApiError` only for transient
+        causes. The failure of a migration itself is in the result."""
         call = replace(call, writes=True, once=True, creates=False)
         return await self._router.run(call, wanted, "writer", self._one_at_a_time)
 
@@ -176,17 +184,20 @@ class SchemaGate:
         self, call: Call, wanted: Migrate, local: Local, permit: Permit
     ) -> Migrated:
         await self._known.wait()
-        # A repeat would change nothing, but an undo would take it for the migration itself.
+        # Run one migration at a time. A repeated migration would change nothing, but an undo would
+        # mistake it for the original one.
         async with self._locks.setdefault(permit.incarnation, asyncio.Lock()):
             return await self._apply(call, local, permit, wanted)
 
     async def _apply(self, call: Call, local: Local, permit: Permit, wanted: Migrate) -> Migrated:
-        """The set is looked up for each migration, so that a pause or an undo stops the rest."""
+        """Apply the missing migrations in order. The set is looked up again before each one, so
+        that a pause or an undo stops the remaining ones."""
         call = replace(call, deadline=call.deadline - _MARGIN_S)
         has = 0
         while (found := self._known.of(call.app, wanted.database)) is not None:
             plan, last = found.plan, min(wanted.number, found.allowed)
-            # A new database gets many in one commit. An undo needs a position after `previous`.
+            # A new database gets many migrations in one commit. That commit stops at `previous`,
+            # because an undo needs a position after that migration.
             number = max(has + 1, min(found.previous, last))
             if number > last or plan.at(number) is None:
                 break

@@ -40,12 +40,13 @@ from runtime.sql.sandbox import files
 from runtime.sql.sandboxes import Source
 
 READERS: Final = 200
-"""Readers of one application in one worker, those that wait for a process included. Beyond it, a
-query fails with `busy`."""
+"""The maximum number of readers of one application in one worker, including those that wait for a
+process. Beyond it, a stale read fails with `busy`, and a current read wakes the database."""
 NODE_TIMEOUT_S: Final = 0.5
 """How long a query waits for the node's response before it goes the ordinary way."""
 NEWEST_S: Final = 1.0
-"""The same, if the node has to consult the other members first."""
+"""How long a query waits for the node's response if the node has to consult the other members
+first."""
 GIVEN_UP_S: Final = 0.02
 """How long a start waits for killed readers. They usually exit within milliseconds, but on a busy
 machine the start must not wait until they are scheduled."""
@@ -60,7 +61,8 @@ _Name = tuple[str, str]
 
 @define(eq=False)
 class _Check:
-    """Whether a replica has the newest rows. The result holds for queries that arrived earlier."""
+    """A request to the node to confirm that a replica has the newest rows. Its result is valid only
+    for queries that arrived before it was sent."""
 
     sent_at: float
     answer: asyncio.Future[SealedReplica]
@@ -73,7 +75,8 @@ class _Reading:
     app: str
     incarnation: str
     result: asyncio.Task[Reply | None]
-    """Cancelled to end the process. Done when the process has closed the file."""
+    """The task of the read. Cancelling it ends the process, and it is done when the process has
+    closed the file."""
     void: asyncio.Future[SealedReplica]
     """Done when the replica was closed, with the message that closed it."""
 
@@ -87,7 +90,7 @@ class SealedReader:
     routes: Routes
     """Receives the nodes that may have a replica, when this node has none."""
     send: Callable[[ReadSealed | SealedReadServed | SealedAck], None]
-    """Takes frames for the node."""
+    """Queues a frame for the node."""
     _open: dict[_Name, SealedReplica] = field(factory=dict[_Name, SealedReplica], init=False)
     _closed: dict[str, SealedReplica] = field(factory=dict[str, SealedReplica], init=False)
     """Incarnation → the message that closed its replica, as long as readers are in it."""
@@ -97,7 +100,7 @@ class SealedReader:
     _checks: dict[_Name, _Check] = field(factory=dict[_Name, _Check], init=False)
     _readings: set[_Reading] = field(factory=set[_Reading], init=False)
     _visited: set[str] = field(factory=set[str], init=False)
-    """Incarnations of which the node knows that a client has come back during this sleep."""
+    """The incarnations for which the node has already been notified of a read during this sleep."""
 
     # Messages from the node.
 
@@ -203,7 +206,7 @@ class SealedReader:
         return None
 
     async def whole(self, call: Call, name: str) -> BinaryIO | None:
-        """An open file with the newest rows of the database. None means that it has to
+        """Return an open file with the newest rows of the database, or None if the database has to
         wake."""
         replica = await self._newest(call, name)
         if replica is None or not call.caller.reaches(replica.incarnation):
@@ -244,10 +247,10 @@ class SealedReader:
             self.send(SealedReadServed(self.config.worker, replica.incarnation))
 
     async def _newest(self, call: Call, name: str) -> SealedReplica | None:
-        """The replica, if the node confirms that it has the newest rows (P35). A check that is
-        already running was sent too early for this query. It is kept until its response comes, even
-        if nobody waits: otherwise a later check would take that response, and could miss a
-        write."""
+        """Return the replica if the node confirms that it has the newest rows (P35), or else None.
+        A check that is already running was sent too early for this query, so the query waits for it
+        and then sends another. A check is kept until its response comes, even if no query waits for
+        it. Otherwise a later check would take that response, and could miss a write."""
         key, clock = (call.app, name), asyncio.get_running_loop().time
         came, pauses = clock(), iter(RETRY_S)
         if not call.caller.forwarded and self.routes.get(*key):
@@ -280,7 +283,8 @@ class SealedReader:
 async def _while_sealed(
     replica: SealedReplica, run: Callable[[Source], Coroutine[Any, Any, Reply]]
 ) -> Reply | None:
-    """None: the file is not, or no longer, what the clean stop left; or it cannot be read."""
+    """Call ``run`` on the replica's file. Return None if the file cannot be read, or if it differs
+    from what the clean stop left, before or after the read."""
     if not is_sealed(replica.path, replica.stat):
         return None
     try:
@@ -297,8 +301,8 @@ async def _while_sealed(
 
 
 async def exported(replica: SealedReplica) -> BinaryIO | None:
-    """A sealed replica for an export. None: the database has to wake, for example because it has
-    started meanwhile. The start never waits for this."""
+    """Open a sealed replica for an export. Return None if the export has to use the awake database,
+    for example because it has started meanwhile. The start never waits for this function."""
     try:
         file = await files.exported([replica.path])
     except ApiError:

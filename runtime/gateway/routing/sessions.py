@@ -59,7 +59,7 @@ _ENDED: Final = 10_000
 """A worker remembers the outcome of this many ended sessions."""
 _ENDED_BYTES: Final = 4096
 _WINDOW: Final = 16
-"""At least so many statements of a step go to its sandbox at a time."""
+"""The minimum number of a step's statements that are sent to its sandbox at a time."""
 _ORIGINS: Final = 32
 _TOKEN: Final = re.compile(
     r"([0-9A-Za-z]+)\.([0-9a-f]{16})\.([0-9a-f]{8,9}-[0-9a-f]{32}-[0-9a-f]{24})\.([a-z0-9_-]+)"
@@ -71,15 +71,16 @@ _INTERRUPTED: Final = Failure(
 
 @frozen
 class Token:
-    """What a client knows of its session."""
+    """The token by which a client names its session."""
 
     peer: str
-    """The node that has it."""
+    """The peer id of the node that has the session."""
     worker: str
-    """The worker of that node."""
+    """The id of the worker that has the session."""
     id: str
-    """The time at which it began, in Unix seconds; then :func:`_short` of its incarnation, and a
-    random number; then the :attr:`Caller.credential` that has opened it."""
+    """Three parts, joined by hyphens: the time at which the session began (Unix seconds, in hex),
+    :func:`_short` of its incarnation followed by a random number, and the :attr:`Caller.credential`
+    that opened the session."""
     database: str
 
     def __str__(self) -> str:
@@ -113,31 +114,33 @@ def _short(incarnation: str) -> str:
 
 @define(eq=False)
 class Session:
-    """One session. After its end it is kept for a while, without what it has held."""
+    """One session. After its end it is kept for a while, without its sandbox, permit and lock, so
+    that a repeated step can still be answered."""
 
     token: Token
     app: str
     local: Local
     permit: Permit
     sandbox: Sandbox | None
-    """None: it has ended."""
+    """The session's own sandbox, or None once the session has ended."""
     stand_in: bool
     used: float
     last: Reply | None = None
     """The last reply of its sandbox, without outcomes and changes."""
     locked_at: float | None = None
-    """When it got the write lock, in loop time."""
+    """The loop time at which the session got the write lock, or None if it does not hold it."""
     origins: list[object] = field(factory=list[object])
     steps: asyncio.Lock = field(factory=asyncio.Lock)
     number: int = 0
-    """That of the last step."""
+    """The number of the last step."""
     texts: int = 0
-    """A hash of its statements. Its outcome would be no answer to other ones."""
+    """A hash of the last step's statements. A repeated step must match it, because the kept outcome
+    would be wrong for other statements."""
     answer: Outcome | ApiError | None = None
     """The answer to the last step."""
     because: str = "it has ended"
     committed: bool | None = False
-    """Whether its last step has committed; None: that is not known."""
+    """Whether the last step has committed, or None if that is not known."""
 
     @property
     def in_transaction(self) -> bool:
@@ -176,7 +179,8 @@ class Sessions:
         return await self._router.run(call, request, "writer", self._begin)
 
     async def _begin(self, call: Call, request: Request, local: Local, permit: Permit) -> Outcome:
-        """Run the first step, in a new session on this node. If it raises, there is none."""
+        """Run the first step in a new session on this node. If this raises, no session is left
+        open."""
         assert request.step is not None
         name = request.database
         sandbox = await self._services.sandboxes.for_session(call.app, name, local.replica.source)
@@ -212,7 +216,8 @@ class Sessions:
             self._ended.popitem(last=False)
 
     def _answered(self, session: Session, answer: Outcome | ApiError | None) -> None:
-        """Keep the answer to its last step, in case that is repeated."""
+        """Keep the answer to the session's last step, in case the client repeats that step. An
+        ended session does not keep a large answer."""
         large = session.sandbox is None and isinstance(answer, Outcome) and _is_large(answer)
         session.answer = None if large else answer
         session.used = self._clock()
@@ -271,7 +276,8 @@ class Sessions:
             if ran.error is not None and ran.behind:
                 raise ApiError(ran.error.type, ran.error.detail)
             done, rest = rest[: len(ran.results)], rest[len(ran.results) :]
-            # The sandbox stops at each commit, so to send all the rest again would be quadratic.
+            # The sandbox stops at each commit, so sending all remaining statements every time would
+            # take quadratic time.
             window = max(_WINDOW, 2 * len(done))
             outcome.results += ran.results
             outcome.error, outcome.state = ran.error, ran.state or outcome.state
@@ -344,7 +350,8 @@ class Sessions:
             elif (session := self._find(call, token)) is not None:
                 if (outcome := await self._in_order(call, session, request, step)) is not None:
                     return outcome
-                # It is reported only once the outcome is certain.
+                # Remove the warning of doubt from the cause, because the cause is reported only
+                # once the outcome is certain.
                 because = session.because.partition("; it may still happen")[0]
                 if session.committed is False:
                     return Outcome(error=Failure(GONE, because), nonce=step.nonce)
@@ -371,7 +378,8 @@ class Sessions:
     async def _in_order(
         self, call: Call, session: Session, request: Request, step: Step
     ) -> Outcome | None:
-        """The outcome of a step, after all earlier ones. None: the session has ended."""
+        """Run a step after all earlier ones, and return its outcome. A repeated step gets the kept
+        answer. Return None if the session has ended without an answer for this step."""
         number = step.number
         try:
             async with asyncio.timeout_at(call.deadline):
@@ -407,8 +415,9 @@ class Sessions:
             session.steps.release()
 
     async def _resolve(self, call: Call, token: Token, lost: Request) -> Outcome:
-        """The outcome that is stored under the key of a step whose session is lost. If there is
-        none, the step has not happened, and its failure is stored so that it never can."""
+        """Return the outcome that is stored under the key of a step whose session is lost. If there
+        is none, the step has not committed, and a failure is stored under its key so that it never
+        can."""
         if time.time() - token.began > self._config.idempotency_ttl_s / 2:
             raise ApiError(GONE, "its outcome is no longer stored: check the data", call.writes)
         resolving = msgspec.structs.replace(call, once=True, creates=False, settling=True)
@@ -416,7 +425,8 @@ class Sessions:
             return await self._router.run(resolving, lost, "writer", self._fence)
         except ApiError as problem:
             if problem.type == "no-such-database":
-                # It may have committed before, and `undrop` would bring its rows back.
+                # The step may have committed before the drop, and `undrop` would bring its rows
+                # back.
                 detail = "its database was dropped, and its outcome with it"
                 raise ApiError(GONE, detail, call.writes) from None
             # A client that sends a commit may have sent one before.
@@ -432,10 +442,11 @@ class Sessions:
             self.end(session, "a request for its outcome has rolled it back")
         return await local.writer.submit(call, permit, lost)
 
-    # Ending those that nobody uses.
+    # Ending sessions that are obsolete or idle.
 
     def forget(self, incarnation: str) -> None:
-        """The database was restored or dropped, or has left this node."""
+        """End the sessions of a database that was restored or dropped, or has left this node. A
+        session that is running a step is skipped."""
         for session in [*self._open.values()]:
             if session.permit.incarnation == incarnation and not session.steps.locked():
                 self.end(session, "its database was restored, dropped or moved")
@@ -451,7 +462,8 @@ class Sessions:
         )
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Accept steps from other workers, and end sessions that exceed a timeout, until
+        cancelled."""
         self._siblings.claim(self._worker_id)
         while True:
             await asyncio.sleep(_POLL_S)

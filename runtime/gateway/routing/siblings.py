@@ -25,7 +25,7 @@ from runtime.sql.upstream.connection import Broken, NotSent
 _CREDENTIALS: Final = struct.Struct("3i")
 _BACKLOG: Final = 4096
 _GREETING_S: Final = 10.0
-"""The node replaces a worker that is stalled for half this long."""
+"""The timeout for another worker's greeting."""
 _PEER: Final = "another worker of this gateway"
 
 
@@ -34,18 +34,19 @@ def _address(name: str) -> str:
 
 
 def _check(connection: socket.socket) -> None:
-    """Raises PermissionError."""
+    """Raise PermissionError if the other end is a process of another user."""
     found = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
     if _CREDENTIALS.unpack(found)[1] != os.getuid():
         raise PermissionError("a process of another user")
 
 
 async def _connect(name: str, link: Link) -> None:
-    """Raises OSError."""
+    """Connect ``link`` to the worker that listens under this name. Raises OSError."""
     ours = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
         ours.setblocking(False)
-        ours.connect(_address(name))  # at once: nobody has to be waited for, or it fails
+        # Connecting to a Unix socket succeeds or fails at once, so there is nothing to await.
+        ours.connect(_address(name))
         _check(ours)
     except OSError:
         ours.close()
@@ -54,19 +55,20 @@ async def _connect(name: str, link: Link) -> None:
 
 
 class Siblings:
-    """``answer``: runs a call that another worker has sent."""
+    """One worker's links to and from the other workers of its node. ``answer`` runs a call that
+    another worker has sent."""
 
     def __init__(self, answer: Answer) -> None:
         self._answer = answer
         self._loop = asyncio.get_running_loop()
         self._listeners: dict[str, socket.socket] = {}
         self._incoming: dict[IncomingLink, str] = {}
-        """Each with the name under which it was accepted."""
+        """The incoming links, each with the name under which it was accepted."""
         self._links: dict[str, Link] = {}
         self._tasks: set[asyncio.Task[None]] = set()
 
     def claim(self, name: str) -> bool:
-        """Listen under this name from now on. False: another worker does."""
+        """Listen under this name from now on. Return False if another worker has the name."""
         if name in self._listeners:
             return True
         if (link := self._links.get(name)) is not None and link.usable:
@@ -93,7 +95,8 @@ class Siblings:
                     link.leave()
 
     async def end(self) -> None:
-        """The worker ends: wait until the others have their results and have closed their links."""
+        """Release all names, and wait until the other workers have their results and have closed
+        their links."""
         for name in [*self._listeners]:
             self.release(name)
         if self._tasks:
@@ -121,8 +124,8 @@ class Siblings:
         del self._incoming[link]
 
     async def call(self, name: str, call: Call, work: Work) -> Any:
-        """The result from the worker with this name. Raises :class:`Retry` if there is none, or its
-        node does not lead; and :class:`ApiError`."""
+        """Send a call to the worker with this name, and return its result. Raises :class:`Retry` if
+        there is no such worker or its node does not lead, and otherwise :class:`ApiError`."""
         if (link := self._links.get(name)) is None or not link.usable:
             self._links = {known: link for known, link in self._links.items() if link.usable}
             link = self._links[name] = Link(

@@ -44,7 +44,7 @@ class StallDetector:
         self._upstream = upstream
         self._probes = Upstream(2)
         self._monitors: dict[str, asyncio.Task[None]] = {}
-        """One for each URL that leaves a query without a response."""
+        """A monitoring task for each rqlited URL that has left a query without a response."""
         self._clock = asyncio.get_running_loop().time
 
     def poll(self) -> None:
@@ -54,7 +54,7 @@ class StallDetector:
                 self._monitors[url] = asyncio.create_task(self._monitor(gate))
 
     def renewed(self, url: str) -> None:
-        """The node has started this rqlited again, or has ended it for good."""
+        """Clear the stall of an rqlited that the node has restarted or stopped for good."""
         self._gates.stalled.discard(url)
 
     async def _monitor(self, gate: Gate) -> None:
@@ -63,7 +63,8 @@ class StallDetector:
         try:
             while url in stalled or url in self._upstream.unanswered(SLOW_S):
                 alive, now = await self._is_alive(gate), self._gates.at(url)
-                # Behind a closed gate it is just being started again, and does not serve yet.
+                # The stall ends only when the gate is open. Behind a closed gate, rqlited is still
+                # being restarted and does not serve yet.
                 if alive and url in stalled and now is not None and now.open:
                     stalled.discard(url)
                 await asyncio.sleep(SLOW_S)
@@ -72,8 +73,8 @@ class StallDetector:
             del self._monitors[url]
 
     async def _is_alive(self, gate: Gate) -> bool:
-        """Wait for a probe, and meanwhile divert queries if possible. False: the process has
-        exited."""
+        """Send a probe and wait for its response. If it is late, divert queries to other members
+        where possible. Return False if the process has exited."""
         probe = asyncio.ensure_future(self._probe(gate.url))
         steps = round(STALL_S / _STEP_S)
         while steps and not probe.done():
