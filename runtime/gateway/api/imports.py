@@ -34,15 +34,18 @@ from runtime.sql.messages import BEHIND
 from runtime.sql.sandbox import files
 
 _TRIES: Final = 3
-"""A log also grows without a write, for example by an election."""
+"""How often the restore of an empty database is tried. It fails if the log has grown, which also
+happens without a write, for example in an election."""
 _CONTENTS: Final = "SELECT type, name FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*' LIMIT 1"
 _FREE_PAGES: Final = 4
 """An upload may be this many times the size of a database, since its free pages are not copied."""
 _ROOM: Final = 4
-"""A file may have this fraction of the free disk space. History and replica copy it."""
+"""A file may take the free disk space divided by this number, because the history and the replica
+each copy it."""
 _PIECE: Final = 1 << 20
 NODE_ITSELF: Final = Caller("", key_id=operations.LOCAL, operator=True)
-"""The gateway has authorized and audited the request, so it calls the node's own operations."""
+"""The caller for the node's own operations. The gateway may use it because it has already
+authorized and audited the client's request."""
 
 
 @frozen
@@ -84,8 +87,8 @@ class Imports:
             await asyncio.to_thread(file.write, pending)
 
     async def _target(self, call: Call, given: bodies.Import) -> bool:
-        """The setting of foreign keys that the database has, or would get. Raises
-        :class:`ApiError` if the import is sure to fail, which spares building the file."""
+        """Return the setting of foreign keys that the database has, or would get. Raises
+        :class:`ApiError` if the import is certain to fail, which saves building the file."""
         try:
             if not given.replace:
                 await self._check_empty(call, given.database)
@@ -133,14 +136,17 @@ class Imports:
             in_doubt = call.failure(problem).may_have_committed
             raise
         finally:
-            if not in_doubt:  # the members may still fetch it; then it expires
+            # After an unknown outcome the members may still fetch the staged file, so it is left to
+            # expire.
+            if not in_doubt:
                 with suppress(ApiError):
                     await self._operate(call, "import end", name, **staged)
 
     async def _fill(
         self, call: Call, name: str, staged: dict[str, Any], foreign_keys: bool
     ) -> bytes:
-        """Restore a database that is empty. ``foreign_keys``: its setting before the build."""
+        """Restore an empty database to the staged file. ``foreign_keys`` is the setting that the
+        database had before the file was built."""
         admin = msgspec.structs.replace(
             call, caller=msgspec.structs.replace(call.caller, scope="admin")
         )
@@ -179,7 +185,8 @@ class Imports:
             raise _not_empty("it has a record of migrations")
 
     async def _operate(self, call: Call, operation: str, /, name: str, **given: object) -> bytes:
-        """Only ``import`` changes a database."""
+        """Run one of the node's import operations, as the node itself. Of these, only ``import``
+        changes a database."""
         as_node = msgspec.structs.replace(call, caller=NODE_ITSELF)
         arguments = orjson.dumps({"app": call.app, "name": name} | given)
         what = operations.OPERATIONS[operation]
@@ -190,7 +197,8 @@ class Imports:
 
 def _derived(call: Call, endpoint: str, **body: object) -> Call:
     """A request to another endpoint on behalf of this one."""
-    call = msgspec.structs.replace(call, schema=0, migrates=False)  # it would not stay empty
+    # Do not migrate the database, because it would no longer be empty.
+    call = msgspec.structs.replace(call, schema=0, migrates=False)
     return msgspec.structs.replace(
         call, endpoint=endpoint, body=orjson.dumps(body), writes=False, creates=False
     )

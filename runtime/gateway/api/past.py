@@ -47,16 +47,18 @@ class _Kept:
 
 @define(eq=False)
 class Past:
-    """``slots`` bounds how many files are built, and searches run, at a time."""
+    """The history endpoints of one worker. ``slots`` limits how many files are built, and how many
+    searches run, at a time."""
 
     queues: Queues
     storage: Storage
     slots: Slots
     _kept: dict[str, _Kept] = field(factory=dict[str, _Kept], init=False)
-    """At most one for each application."""
+    """The past state that was last queried, for each application."""
 
     async def _node(self, call: Call, operation: str, name: str, **arguments: object) -> bytes:
-        """The directory is queried first: this node may not know a new database yet."""
+        """Have the node run a history operation on a database. The directory is queried first,
+        because this node may not know a new database yet."""
         found = await self.queues.describe(call.app, name, call.deadline)
         which = {"app": call.app, "name": name, "incarnation": found.incarnation}
         given = orjson.dumps(which | arguments)
@@ -106,7 +108,8 @@ class Past:
             return await self._node(call, "fork", name, fork=fork, at=body.at, ttl=ttl_s or 0)
 
     async def restore(self, call: Call) -> bytes:
-        """No quota applies: the rows were there before, and a restore may be what frees room."""
+        """Restore a database to a past state. No quota applies, because the rows were there before,
+        and a restore may be what frees space."""
         body = bodies.decode(call.body, bodies.Restore)
         name = checked(call, body.database)
         if bool(body.at) == bool(body.before) or body.at == NOW:
@@ -118,12 +121,13 @@ class Past:
     # Reads with ``at``.
 
     async def _materialized(self, call: Call, name: str, **which: str) -> Path:
-        """A new file from the node, which the caller deletes."""
+        """Have the node build a file with a past state, and return its path. The caller must delete
+        the file."""
         with self.slots.held(call.app, "history request"):
             return Path(orjson.loads(await self._node(call, "materialize", name, **which))["path"])
 
     async def exported(self, call: Call, name: str, at: str) -> BinaryIO:
-        """An open file without a name, for an export. Raises :class:`ApiError`."""
+        """Return a past state as an open, unlinked file for an export. Raises :class:`ApiError`."""
         _require_admin(call)
         path = await self._materialized(call, name, at=at)
         try:
@@ -132,8 +136,8 @@ class Past:
             await asyncio.to_thread(path.unlink, missing_ok=True)
 
     async def source(self, call: Call, name: str, at: str) -> Source:
-        """The file for a query. The node resolves ``at`` each time, so a file that was kept never
-        answers for a database that was dropped. Raises :class:`ApiError`."""
+        """Return the file for a query of a past state. The node resolves ``at`` each time, so a
+        cached file never answers for a database that was dropped. Raises :class:`ApiError`."""
         _require_admin(call)
         found: dict[str, Any] = orjson.loads(await self._node(call, "resolve", name, at=at))
         state = incarnation, position = found["id"], found["position"]
@@ -151,7 +155,7 @@ class Past:
 
 
 def _unlinked(path: Path) -> Source:
-    """Take a file's name away, so that it cannot outlive this process."""
+    """Open a file and unlink it, so that it cannot outlive this process."""
     descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     source = Source(str(path), (f"/proc/self/fd/{descriptor}",), cached=False)
     weakref.finalize(source, os.close, descriptor)

@@ -54,7 +54,8 @@ _STATEMENT_ERRORS: Final = ("sql-error", "sql-refused", "sql-too-long", "sql-too
 
 
 class RqliteInterface:
-    """``ready`` raises :class:`ApiError` while requests should go to another gateway."""
+    """The endpoints of rqlite's API. ``ready`` raises :class:`ApiError` while requests should go to
+    another gateway."""
 
     def __init__(
         self, sql: Handlers, callers: Callers, ready: Callable[[], Awaitable[None]]
@@ -71,7 +72,7 @@ class RqliteInterface:
         """The methods and the handler of each path."""
 
     async def identify(self, exchange: Exchange) -> tuple[Caller, Handler]:
-        """The caller of a request, and what answers it. Raises :class:`ApiError`."""
+        """Return the caller and the handler of a request. Raises :class:`ApiError`."""
         if b"origin" in exchange.headers:
             # Browsers remember this listener's passwords, and send them with the requests of any
             # site's pages.
@@ -150,7 +151,8 @@ class RqliteInterface:
 def _request_of(
     operation: str, options: Mapping[str, str], database: str, parsed: list[Statement]
 ) -> tuple[Request, set[int]]:
-    """The request, and the indexes of the texts that are left out of it because they write."""
+    """Return the request, and the indexes of the texts that were left out of it because they
+    write."""
     rejected: set[int] = set()
     if operation == "query":  # only those texts fail, and the others read one snapshot anyway
         rejected = {statement.entry for statement in parsed if writes([statement])}
@@ -188,19 +190,20 @@ def _response_of(
 
 
 def _results(parsed: list[Statement], outcome: Outcome, atomic: bool) -> dict[int, bytes]:
-    """One for each text: that of its last statement. A transaction ends with its first error."""
+    """Return the result of each text by its index, which is the result of the text's last
+    statement. A transaction ends with its first error."""
     error = outcome.error
     if error is not None and not (atomic and error.type in _STATEMENT_ERRORS):
         raise statements.error_of(error)
     results: dict[int, bytes] = {}
     for statement, result in zip(parsed, outcome.results, strict=False):
-        # rqlite's counts are its connection's, so they outlast a COMMIT.
+        # In rqlite the row counts belong to the connection, so a COMMIT does not reset them.
         keeps = statement.verb in lexer.CONTROL and not result.is_error
         if statement.entry >= 0 and not (keeps and statement.entry in results):
             results[statement.entry] = result.json()
     if error is not None:
         entry = parsed[min(len(outcome.results), len(parsed) - 1)].entry
-        # The error of our own COMMIT is that of the last text.
+        # If the COMMIT that the gateway has added fails, report that as the last text's error.
         results[entry if entry >= 0 else max(results, default=0)] = orjson.dumps(
             {"error": error.detail}
         )
@@ -247,7 +250,7 @@ def _text(member: Any) -> statements.Given:
 
 
 def _value(value: Any) -> Any:
-    """A parameter. An array of numbers stands for bytes."""
+    """Convert a parameter to a value for SQLite. An array of numbers stands for bytes."""
     if type(value) is int and not -(1 << 63) <= value < 1 << 63:
         raise ApiError("bad-request", "an integer is beyond 64 bits")
     if value is None or isinstance(value, str | int | float):

@@ -21,7 +21,8 @@ from runtime.sql import lexer
 from runtime.sql.messages import Outcome, Request, State, Statement, Step, writes
 
 _HOLDING: Final = lexer.CONTROL | {"create temp"}
-"""After one of these, a session may hold something."""
+"""After a statement with one of these verbs, a session may hold a transaction or a temporary
+object."""
 _TOO_LARGE: Final = ("too-many-rows", "result-too-large")
 
 

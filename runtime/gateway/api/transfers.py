@@ -30,25 +30,27 @@ _CHUNK: Final = 1 << 18
 
 @define(eq=False)
 class Exports:
-    """``slots`` bounds how many exports this worker runs, for clients and other gateways. Its
-    coroutines send a file to the call's ``sink``, and raise :class:`ApiError`."""
+    """The exports of one worker. ``slots`` limits how many run at a time, for clients and other
+    gateways together. The coroutines send a file to the call's ``sink``, and raise
+    :class:`ApiError`."""
 
     slots: Slots
     _router: Router
     _sealed: SealedReader
     _past: Past
     reading: list[str] = field(factory=list[str], init=False)
-    """The files of awake databases that are being exported. A Raft snapshot would abort that."""
+    """The files of awake databases that are being exported. A Raft snapshot would abort such an
+    export."""
 
     async def run(self, call: Call) -> bytes:
-        """For a client."""
+        """Export a database for a client."""
         body = bodies.decode(call.body, bodies.Export)
         at = body.at if isinstance(body.at, str) else None
         await self._export(call, Export(checked(call, body.database)), at)
         return b""
 
     async def forwarded(self, call: Call, work: Export) -> None:
-        """For another gateway."""
+        """Export a database for another gateway, which has forwarded the call."""
         with self.slots.held(call.app, "export"):
             await self._export(call, work, None)
 
@@ -66,7 +68,8 @@ class Exports:
 
     async def _here(self, call: Call, work: Export, local: Local, permit: Permit) -> None:
         replica = local.replica
-        # After a read, the files have every acknowledged write, also those of a stand-in.
+        # Run a read first. After it, the files have every acknowledged write, including those of a
+        # stand-in.
         request = Request([Statement("SELECT 1", "select")], database=work.database)
         await replica.read(call, permit, request, "weak")
         path = replica.gate.file

@@ -31,13 +31,14 @@ def _signature(credential: str, database: str, content: bytes) -> bytes:
 
 
 def write(credential: str, database: str, saved: Saved, texts: Texts) -> bytes:
-    """A baton, as ASCII that needs no escapes in JSON."""
+    """Encode and sign a stream's state as a baton, in ASCII that needs no escapes in JSON."""
     content = encode((saved, texts.by_id))
     return base64.urlsafe_b64encode(_signature(credential, database, content) + content)
 
 
 def read(credential: str, database: str, baton: str | None) -> tuple[Saved, Texts]:
-    """The stream of a baton, or a new one. Raises :class:`ApiError`."""
+    """Return the stream's state from a baton, or that of a new stream if there is no baton. Raises
+    :class:`ApiError` if the baton is invalid."""
     if not baton:
         return Saved(), Texts({})
     try:

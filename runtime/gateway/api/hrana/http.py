@@ -32,7 +32,8 @@ from runtime.problems import ApiError
 
 SOCKET: Final = "/db/NAME/"
 _UPLOAD: Final = "v1/upload"
-"""Not Hrana: Turso's import into an empty database, which is at the same address."""
+"""The path of Turso's import into an empty database. It is not a part of Hrana, but has the same
+base URL."""
 _OPERATIONS: Final = ("v2/pipeline", "v3/pipeline", "v3/cursor", "v1/execute", "v1/batch", _UPLOAD)
 PATHS: Final = frozenset(SOCKET + operation for operation in ("", *_OPERATIONS))
 """What logs and metrics show in place of the paths."""
@@ -98,8 +99,9 @@ def database_of(in_path: str | None, headers: ByName, domain: str) -> str:
 
 
 def call_of(request: ClientRequest, message: bytes, config: WorkerConfig) -> Call:
-    """The call for one message of a client, whose caller is known. It counts as a write, because an
-    unexpected exception may come after one. Each of its runs knows better."""
+    """Create the call for one message of an authenticated client. The call counts as a write,
+    because an unexpected exception may come after a write. Each run then sets the flag for its own
+    statements."""
     timeout_s = max(config.transaction_timeout_s, config.query_timeout_s)
     return begin_call(request, "", message, timeout_s, writes=True)
 
@@ -112,8 +114,8 @@ class Http:
         self._runs, self._config, self._callers = runs, runs.config, callers
 
     async def identify(self, exchange: Exchange) -> tuple[Caller, Handler]:
-        """The caller of a request at a path that :func:`serves` accepts, and what answers it.
-        Raises :class:`ApiError`."""
+        """Return the caller and the handler of a request whose path :func:`serves` accepts. Raises
+        :class:`ApiError`."""
         found = _PATH.fullmatch(exchange.path)
         assert found is not None
         operation = found["known"] or found["other"] or found["below"] or ""
@@ -122,7 +124,8 @@ class Http:
             return Caller(ANONYMOUS), _replica_info
         if operation not in _OPERATIONS and re.fullmatch(_REPLICATION, operation):
             return Caller(ANONYMOUS), _no_replicas
-        if operation in _PROBES:  # clients ask without their token
+        # Clients send these probes without their token.
+        if operation in _PROBES:
             return Caller(ANONYMOUS), _supported
         if operation not in _OPERATIONS:
             detail = "this is Hrana in JSON: use a libSQL client, or POST to v2/pipeline"
@@ -130,7 +133,8 @@ class Http:
         caller = await self._callers.of(headers)
         check_application(headers, caller)
         exchange.path = SOCKET + operation
-        if found["unnamed"]:  # relative to /db/NAME, the client has replaced NAME
+        # The client's URL lacks the last slash, so resolving the relative path has replaced NAME.
+        if found["unnamed"]:
             raise ApiError("not-found", _NO_NAME)
         exchange.database = database_of(found["name"], headers, self._config.domain)
         if exchange.method != "POST":
@@ -172,7 +176,8 @@ class Http:
                 stream, texts = opened(cursor.baton)
                 request = messages.Batch(cursor.batch)
                 texts.resolve(request, config.body_bytes)
-                # The baton comes first, and depends on the outcome. So the batch runs before it.
+                # The baton is the first line of the response, but depends on the outcome. So the
+                # whole batch runs before anything is sent.
                 entries = await cursor_entries(stream, request)
                 exchange.begin(200, "application/x-ndjson")
                 lines = [head(stream.saved, texts) + b"}", *islice(entries, _ENTRIES)]
@@ -191,7 +196,7 @@ class Http:
     async def _pipeline(
         self, call: Call, pipeline: _Pipeline, stream: Stream, texts: Texts
     ) -> tuple[list[bytes], bool]:
-        """The result of each request, and whether the stream is closed."""
+        """Run a pipeline. Return the result of each request, and whether the stream was closed."""
         # Everything is checked first, so that a broken pipeline has no effect.
         results: list[bytes] = []
         left, closed = self._config.body_bytes, False
@@ -227,7 +232,8 @@ class Http:
         return results, closed
 
     async def _version_1(self, operation: str, body: bytes, stream: Stream) -> bytes:
-        """One request on a stream of its own. Raises :class:`Error`."""
+        """Answer a request of Hrana version 1, which runs on a stream of its own. Raises
+        :class:`Error`."""
         request: messages.StreamRequest
         if operation.endswith("execute"):
             request = messages.Execute(decode(_EXECUTE, body).stmt)
@@ -255,8 +261,9 @@ async def _supported(exchange: Exchange) -> None:
 
 
 async def _replica_info(exchange: Exchange) -> None:
-    """After an error here, an embedded replica tries gRPC, and reports any error of that as a
-    timeout. After a success it requests ``export``, and shows the error that it gets there."""
+    """Answer an embedded replica's ``info`` request with a success, so that its user sees a useful
+    error later. After an error here, the client would try gRPC and report any failure as a timeout.
+    After a success it requests ``export``, and shows the error that it gets there."""
     await exchange.respond(b'{"current_generation":1}')
 
 

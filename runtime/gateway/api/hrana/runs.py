@@ -42,7 +42,8 @@ class Runs:
         lowest is used first."""
 
     async def execute(self, call: Call, request: Request, *, commits: bool) -> Outcome:
-        """Execute a run. ``commits``: it may commit something. Raises :class:`ApiError`."""
+        """Execute a run. ``commits`` says whether the run may commit something. Raises
+        :class:`ApiError`."""
         step, slot = request.step, None
         call = replace(call, writes=commits, once=step is None, doubt=Doubt())
         if step is None and commits:
@@ -66,12 +67,13 @@ class Runs:
                 heapq.heappush(self._free, slot)
 
     def _creates(self, call: Call) -> bool:
-        """These clients cannot create a database, and read or BEGIN before their first write."""
+        """Whether a read or a BEGIN may treat a missing database as a new one. libSQL's clients
+        cannot create a database, and they read or send BEGIN before their first write."""
         return self.config.writes_create and call.caller.may("write")
 
     async def _begin(self, call: Call, request: Request) -> Outcome:
-        """Wait for room, since a database has a limited number of sessions. Other clients retry
-        after ``busy``."""
+        """Begin a session, and retry while the database is at its limit of sessions. Other clients
+        retry after ``busy`` themselves, but libSQL's do not."""
         call = replace(call, creates=self._creates(call))
         while True:
             try:

@@ -54,7 +54,7 @@ _FETCHED: Final = 2_000
 Serve = Callable[
     [ClientRequest, Identify[ClientRequest], SendError[ClientRequest]], Awaitable[None]
 ]
-"""Answers a request as the gateway answers any."""
+"""The gateway's function that authenticates, admits, answers and logs a request."""
 
 
 class _OpenStream(Struct, tag="open_stream"):
@@ -126,8 +126,8 @@ class _Open:
 
 @frozen
 class Sockets:
-    """What the sockets of one worker share. ``slots``: shares the connections among tenants, so
-    that the idle sockets of one do not displace the connections of others."""
+    """The state that the sockets of one worker share. ``slots`` divides the connections among
+    tenants, so that the idle sockets of one tenant do not displace the connections of others."""
 
     runs: Runs
     callers: Callers
@@ -135,7 +135,7 @@ class Sockets:
     slots: Slots
 
     def handler(self, path: str, headers: ByName) -> Socket | None:
-        """For a request that asks for a WebSocket. None: it is not one for Hrana."""
+        """Return the handler for a WebSocket upgrade, or None if the request is not for Hrana."""
         offered = headers.get(b"sec-websocket-protocol", b"").replace(b" ", b"").split(b",")
         version = next((_VERSIONS[name] for name in _VERSIONS if name in offered), 0)
         name = path.removeprefix("/db/").removesuffix("/") if path != "/" else ""
@@ -150,9 +150,9 @@ class Sockets:
 
 
 class Socket:
-    """The streams of one connection. ``database``: its name, or why the handshake has named none.
-    Clients show that better as the response to their hello. ``headers``: those of the handshake
-    that hold for each request."""
+    """The streams of one connection. ``database`` is the database's name, or the error if the
+    handshake has named none. That error is sent as the response to the hello, where clients show it
+    better. ``headers`` are the headers of the handshake that apply to every request."""
 
     def __init__(
         self, shared: Sockets, database: str | ApiError, version: int, headers: ByName
@@ -160,7 +160,7 @@ class Socket:
         self._headers = headers
         self.subprotocol = f"hrana{version}"
         self.application = ""
-        """Empty until the client is authenticated."""
+        """The client's application, which is empty until the client is authenticated."""
         self._shared, self._database, self._version = shared, database, version
         self._scheduler, self._limit = shared.runs.scheduler, shared.runs.config.body_bytes
         self._token = ""
@@ -177,12 +177,12 @@ class Socket:
 
     @property
     def working(self) -> bool:
-        """It has requests in flight."""
+        """Whether the socket has requests in flight."""
         return bool(self._tasks)
 
     @property
     def holding(self) -> bool:
-        """It has something that closing the socket would undo."""
+        """Whether the socket has a cursor or a session, which closing it would end."""
         return bool(self._cursors) or any(
             socket_stream.stream.saved.session is not None
             for socket_stream in self._streams.values()
@@ -341,7 +341,8 @@ class Socket:
         work: _Work | Error | None,
         hello: asyncio.Task[None] | None,
     ) -> None:
-        """``work``: None if the request has taken effect already."""
+        """Run a request in its stream's order, and send the response. ``work`` is None if the
+        request has taken effect already."""
         async with nullcontext() if opened is None else opened.order:
             if hello is not None:
                 await hello
@@ -386,7 +387,8 @@ class Socket:
             passing = problem.type in ("rate-limited", "busy")
             error = messages.error_of(problem)
             answers.append(error if passing else problem)
-            opened.entries = iter([error_entry(error)])  # in case it was to open a cursor
+            # If the request was to open a cursor, a fetch from that cursor gets the error.
+            opened.entries = iter([error_entry(error)])
 
         request = ClientRequest("SOCKET", http.SOCKET, b"", self._headers)
         request.in_transaction = opened.stream.saved.session is not None

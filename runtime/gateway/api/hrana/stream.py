@@ -49,7 +49,8 @@ TEXT_CHARACTERS: Final = 5_000
 """The most stored SQL texts, and the length of each. libSQL's server has the same limit, so clients
 store no longer ones. It bounds the work that the few bytes of a reference can cause."""
 _CLOSE_S: Final = 2.0
-"""How long closing a stream waits for its session. One that is not reached ends by its timeout."""
+"""How long closing a stream waits for its session. A session that cannot be reached ends by its own
+timeout."""
 _NEXT_MESSAGE_S: Final = 0.05
 """How long a pragma on a socket waits for a ``close_stream`` that was sent together with it."""
 _FORM: Final = Form(rows=True, hrana=True)
@@ -67,7 +68,7 @@ _OF_STATEMENT: Final = (*SQL, *ROWS, "result-too-large", FORBIDDEN)
 fails too: it was written for a database that works, and BEGIN may be what has failed."""
 
 Answer = Result | Error | None
-"""What became of a step. None: its condition was false."""
+"""The result or error of a step, or None if its condition was false."""
 _Split = dict[str, tuple[tuple[str, str], ...]]
 """The statements of the texts of one batch, so that a stored text is split and kept only once."""
 
@@ -79,7 +80,7 @@ class Step(Struct):
     condition: Condition | None = None
     want_rows: bool = True
     read_only: bool = False
-    """It is libSQL's ``BEGIN TRANSACTION READONLY``."""
+    """Whether the statement is libSQL's ``BEGIN TRANSACTION READONLY``."""
 
 
 class Saved(Struct, array_like=True):
@@ -89,13 +90,14 @@ class Saved(Struct, array_like=True):
     session: str | None = None
     """The token of its session on the leader, while it has one."""
     number: int = 0
-    """That of the last run in this session."""
+    """The number of the last run in the session."""
     in_transaction: bool = False
     read_only: bool = False
     lost: str = ""
-    """Why its transaction was rolled back, until the client ends it."""
+    """Why the stream's transaction was rolled back. This stays set until the client ends the
+    transaction."""
     has_written: bool = False
-    """It has run an INSERT, UPDATE or DELETE."""
+    """Whether the stream has run an INSERT, UPDATE or DELETE."""
 
 
 @define
@@ -105,7 +107,8 @@ class Texts:
     by_id: dict[int, str]
 
     def apply(self, request: messages.StoreSql | messages.CloseSql) -> bytes:
-        """The response. Raises :class:`Error` and :class:`ApiError`."""
+        """Store or remove a text, and return the response. Raises :class:`Error` and
+        :class:`ApiError`."""
         if isinstance(request, messages.CloseSql):
             self.by_id.pop(request.sql_id, None)
             return b'{"type":"close_sql"}'
@@ -146,8 +149,9 @@ class Texts:
 
 
 class Stream:
-    """``version``: of the protocol. Call :meth:`receive` for each message of the client, before its
-    requests. Their texts have to be resolved."""
+    """One Hrana stream. ``version`` is the protocol version. Call :meth:`receive` for each message
+    of the client, before answering its requests. The texts of those requests must have been
+    resolved by :meth:`Texts.resolve`."""
 
     def __init__(self, runs: Runs, database: str, version: int, saved: Saved) -> None:
         self.saved = saved
@@ -160,10 +164,10 @@ class Stream:
     def receive(self, call: Call) -> None:
         self._call = call
         self._broken: Error | None = None
-        """The rest of this message fails with it."""
+        """The error with which the rest of this message fails, if any."""
         self._statements_left = PER_TEXT * self._config.statements
         self.result_bytes = 0
-        """Of the rows for this message so far."""
+        """The size of the results for this message so far, in bytes."""
 
     async def answer(self, request: messages.StreamRequest) -> bytes:
         """The response to a request, as JSON. Raises :class:`Error`, and :class:`ApiError` if the
@@ -185,7 +189,8 @@ class Stream:
                 return b'{"type":"get_autocommit","is_autocommit":%b}' % answer
 
     async def batch(self, request: messages.Batch) -> list[Answer]:
-        """What became of each step. Raises as :meth:`answer` does."""
+        """Run a batch, and return the answer to each step. Raises the same errors as
+        :meth:`answer`."""
         self._count(len(request.batch.steps))
         steps: list[Step] = []
         split: _Split = {}
@@ -199,7 +204,8 @@ class Stream:
         """Roll back what is open."""
         saved, self.saved = self.saved, Saved(self.saved.state, has_written=self.saved.has_written)
         if saved.session is not None:
-            # With this scope, a session that is lost is not fenced. That would need a write.
+            # Use the read scope, so that a lost session is not fenced. Fencing it would need a
+            # write.
             caller = replace(self._call.caller, scope="read", charge=None)
             call = replace(self._call, caller=caller, deadline=time.monotonic() + _CLOSE_S)
             step = SessionStep(saved.session, saved.number + 1, close=True)
@@ -218,8 +224,8 @@ class Stream:
             raise self._broken
 
     async def _statements_of(self, text: str, limit: int) -> tuple[tuple[str, str], ...]:
-        """As :func:`lexer.split`, after other requests have had their time. Raises
-        :class:`Error`."""
+        """Split a text as :func:`lexer.split` does. If the text is large, let other requests run
+        first. Raises :class:`Error`."""
         longest = self._config.sql_bytes
         await self._runs.scheduler.yield_if_large(self._call.caller.app, text)
         if is_longer(text, longest):
@@ -301,7 +307,7 @@ class Stream:
         ]
 
     async def _without_database(self, step: Step) -> Result | Error | None:
-        """The answer to a step, if the stream itself knows it."""
+        """Return the answer to a step if the stream knows it without the database, or else None."""
         saved, statement = self.saved, step.statement
         if isinstance(statement, Error):
             return self._broken or statement
@@ -328,8 +334,8 @@ class Stream:
         return _ONE_DESCRIBED if statement.verb == lexer.DESCRIBE else _ONE
 
     def _plan(self, steps: list[Step], answers: list[Answer], until: int) -> tuple[list[int], bool]:
-        """The next steps that would run if all of them succeeded, and whether they need a session.
-        The first of them is known to run."""
+        """Return the indexes of the next steps that would run if all of them succeeded, and whether
+        they need a session. The condition of the first step is already known to hold."""
         first, has_session = len(answers), self.saved.session is not None
         is_open, read_only = self.saved.in_transaction, self.saved.read_only
         run: list[int] = []
@@ -360,7 +366,8 @@ class Stream:
         return (run[:begin], False) if begin else (run, True)
 
     async def _run(self, steps: list[Step], answers: list[Answer], until: int) -> int | None:
-        """Execute the next run, and append its answers. Returns the step that has failed."""
+        """Execute the next run, and append its answers. Return the index of the step that has
+        failed, or None."""
         saved = self.saved
         run, in_session = self._plan(steps, answers, until)
         statements = [
@@ -396,8 +403,8 @@ class Stream:
             if not ended and self._rolls_back(steps, answers):
                 saved.in_transaction, saved.lost = True, error.message
             else:
-                # The later steps depend on what this error does to the transaction, which ended
-                # with its request. Nothing of it has happened, so it runs again, in a session.
+                # The later steps depend on what this error does to the transaction, but that has
+                # ended with its request. None of it was committed, so run it again in a session.
                 del answers[began:]
         elif in_session and was_open and (isinstance(ran, ApiError) or not saved.in_transaction):
             saved.in_transaction, saved.lost = True, error.message
@@ -471,7 +478,7 @@ class Stream:
         raise violation("this baton was used before: send that of the last response")
 
     def _read(self, outcome: Outcome | ApiError) -> tuple[list[Result], Error | None, str]:
-        """The results of a run, its error, and the problem type of that."""
+        """Return the results of a run, its error, and the problem type of that error."""
         if isinstance(outcome, ApiError):
             self._broken = messages.error_of(evolve(outcome, detail=shortened(outcome.detail)))
             return [], self._broken, outcome.type
@@ -510,7 +517,7 @@ def _commits(statements: list[Statement], is_open: bool, in_session: bool) -> bo
 
 
 def _is_whole(result: Result) -> bool:
-    """Large rows are not stored with an outcome."""
+    """Whether a stored result is complete. Large rows are not stored with an outcome."""
     return bool(result.rows) or result.counts.startswith(_NO_COLUMNS)
 
 
@@ -519,7 +526,7 @@ def _json(result: Result) -> bytes:
 
 
 def batch_result(answers: list[Answer]) -> bytes:
-    """Hrana's ``BatchResult``."""
+    """Encode the answers as Hrana's ``BatchResult``."""
     results = [_json(answer) if isinstance(answer, Result) else b"null" for answer in answers]
     errors = [answer.json() if isinstance(answer, Error) else b"null" for answer in answers]
     return b'{"step_results":[%b],"step_errors":[%b]}' % (b",".join(results), b",".join(errors))
