@@ -42,7 +42,8 @@ _HEADERS: Final = (
 
 
 def pages() -> dict[str, Handler]:
-    """What answers each path. No path of a request is ever looked up on the disk."""
+    """Return the handler for each path. The table is built in advance, so the path of a request is
+    never looked up on the disk."""
     found = (path for path in FILES.rglob("*") if path.suffix in _TYPES)
     files = {PREFIX + path.relative_to(FILES).as_posix(): _File(path) for path in found}
     return {**files, PREFIX: files[f"{PREFIX}index.html"], PREFIX.rstrip("/"): _redirect}
@@ -53,14 +54,14 @@ async def _redirect(exchange: Exchange) -> None:
 
 
 class _File:
-    """It is read at the first request for it."""
+    """The handler for one file of the console. The file is read when it is first requested."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
 
     @cached_property
     def _contents(self) -> tuple[bytes, bytes, bytes]:
-        """Its bytes, the same compressed, and its ETag."""
+        """The file's bytes, the same bytes compressed with gzip, and its ETag."""
         body = self._path.read_bytes()
         tag = b'W/"%b"' % hashlib.sha256(body).hexdigest()[:32].encode()
         return body, gzip.compress(body, 3, mtime=0), tag

@@ -22,9 +22,11 @@ from runtime.sql.messages import Statement
 from runtime.statistics.normalization import UNKNOWN, normalized
 
 STATEMENTS_OF_DATABASE: Final = 64
-"""In one report. The requests with further statements count only towards their database."""
+"""The maximum number of distinct statements of one database in one report. Requests with further
+statements count only towards their database."""
 TALLIES: Final = 500
-"""A report is sent early when it has so many, which bounds the worker's memory and the frame."""
+"""A report is sent early when it has this many tallies, which bounds the worker's memory and the
+size of the frame."""
 NORMALIZING: Final = 0.05
 """The fraction of a worker's time for normalizing one application's texts. Beyond it, and after a
 burst of as many seconds, its requests count only towards their database."""
@@ -55,7 +57,8 @@ class RequestMetrics:
     def count_response(
         self, path: str, status: int, problem: str, seconds: float, sent: int
     ) -> None:
-        """``path``: one of ours, or empty, so that no client can make up new series."""
+        """Count one response. ``path`` must be one of the gateway's own paths, or empty, so that no
+        client can create new time series."""
         self._outcomes[path, status, problem] += 1
         self._durations.observe(seconds)
         self._sent += sent
@@ -97,7 +100,8 @@ class RequestMetrics:
             self.report()
 
     def report(self) -> None:
-        """A quiet worker sends nothing."""
+        """Send the counts since the last report to the node, and reset them. A worker that has
+        served nothing sends nothing."""
         if self._outcomes or self._statements:
             served = Served(
                 self._worker,

@@ -87,7 +87,8 @@ class _TokenBody(_Strict, frozen=True):
 @frozen
 class _Request:
     call: Call
-    """Has the body. The calls made from it share its audit entries and its charge to the rate."""
+    """The call with the request's body. Calls that are derived from it share its audit entries and
+    its charge to the rate limit."""
     name: str
     """The database or group in the path."""
     query: bytes
@@ -99,7 +100,7 @@ _Handler = Callable[[_Request], Awaitable[object]]
 
 
 class Platform:
-    """``endpoints``: our own, by path."""
+    """Turso's Platform API in one worker. ``endpoints`` are Torpor's own endpoints, by path."""
 
     def __init__(
         self,
@@ -127,7 +128,8 @@ class Platform:
         self._handler = asgi.mount(self._router)
 
     async def identify(self, exchange: Exchange) -> tuple[Caller, Handler]:
-        """The organization in the path must be the key's application. Raises :class:`ApiError`."""
+        """Return the caller and the handler of a request. Raises :class:`ApiError` unless the
+        organization in the path is the key's application, and the key has the scope ``admin``."""
         app = exchange.path.removeprefix(PREFIX).partition("/")[0]
         caller = await self._callers.who(presented(exchange.headers), app)
         if caller.app != app:
@@ -183,7 +185,8 @@ class Platform:
         return {"database": self._shown(request, request.name, info["id"], info["hibernating"])}
 
     async def _usage(self, request: _Request) -> object:
-        """Rows that were read or written are not counted, so the response has no such members."""
+        """Report a database's size. Torpor does not count the rows that were read or written, so
+        the response has no such members."""
         info = await self._run(request, "info", database=request.name)
         page = await self._run(
             request, "admin/database/list", app=request.call.app, prefix=request.name, limit=1
@@ -200,7 +203,8 @@ class Platform:
         body = bodies.decode(request.call.body, _Create)
         name, seed = checked(request.call, body.name), body.seed
         _check_group(body.group)
-        _host_of(request)  # before anything has changed
+        # Validate the Host header now, before anything has changed.
+        _host_of(request)
         if body.is_schema:
             raise ApiError("bad-request", "schema databases are not supported: leave is_schema out")
         if seed is not None and seed.type != "database_upload":  # its file follows in v1/upload
@@ -210,7 +214,8 @@ class Platform:
             at = seed.timestamp or NOW
             forked = await self._run(request, "fork", database=seed.name, name=name, at=at)
             return {"database": self._shown(request, name, forked["id"], True)}
-        # Not our `create`, which also succeeds if the name exists: two tenants would share it.
+        # Do not use the `create` endpoint, which also succeeds if the name exists. Two tenants
+        # would then share one database.
         request.call.audit("create", name=name)
         call = msgspec.structs.replace(self._call(request, "create", b""), caller=NODE_ITSELF)
         arguments = orjson.dumps({"app": request.call.app, "name": name})
@@ -220,13 +225,15 @@ class Platform:
         return {"database": self._shown(request, name, orjson.loads(created)["id"], False)}
 
     async def _delete(self, request: _Request) -> object:
-        """By its id, so that a delayed request drops nothing newer than what it found."""
+        """Drop the database by its id, so that a delayed request cannot drop a newer database of
+        the same name."""
         info = await self._run(request, "info", database=request.name)
         await self._run(request, "drop", database=request.name, id=info["id"])
         return {"database": request.name}
 
     def _shown(self, request: _Request, name: str, id_: str, sleeping: bool) -> dict[str, Any]:
-        """``Hostname`` is what a client puts after ``libsql://``."""
+        """Describe a database in Turso's format. ``Hostname`` is what a client puts after
+        ``libsql://``."""
         host, domain = _host_of(request), self._config.domain
         hostname = f"{host[0].decode()}/db/{name}/"
         if domain and "_" not in name:  # certificates do not cover such a label
@@ -301,7 +308,8 @@ def _host_of(request: _Request) -> re.Match[bytes]:
 
 
 def _seconds(expiration: str) -> float | None:
-    """Turso's durations are ours, and may begin with weeks."""
+    """Return an expiration in seconds, or None for ``never``. Turso's durations have the same
+    format as Torpor's, but may begin with weeks."""
     if expiration == "never":
         return None
     weeks = _WEEKS.fullmatch(expiration)

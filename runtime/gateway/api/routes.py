@@ -34,7 +34,7 @@ DIRECTORY: Final = (
     *("bad-request", "body-too-large", "invalid-name", "busy", "stopping", "query-timeout"),
     *("no-such-database", "members-unheard", "instance-failed"),
 )
-"""Those of a call that needs only the directory's record of a database."""
+"""The problems of a call that needs only the directory's record of a database."""
 PAST: Final = (*DATABASE, "not-in-history")
 SQL: Final = (
     *("sql-error", "sql-refused", "sql-too-long", "sql-too-deep"),
@@ -44,7 +44,7 @@ ROWS: Final = ("too-many-rows", "value-not-exact")
 
 
 def endpoints_of(sql: Handlers) -> tuple[Endpoint, ...]:
-    """Those that need the database itself, or its entry in the directory."""
+    """Return the endpoints that need the database itself, or its entry in the directory."""
     config = sql.config
     json = Bounds(config.query_timeout_s, config.body_bytes)
     several = Bounds(config.transaction_timeout_s, config.body_bytes)
@@ -231,7 +231,7 @@ def endpoints_of(sql: Handlers) -> tuple[Endpoint, ...]:
 
 
 def history_endpoints(sql: Handlers) -> tuple[Endpoint, ...]:
-    """Those that the gateway's own node answers."""
+    """Return the endpoints for a database's history, which the gateway's own node answers."""
     past, config = sql.past, sql.config
     bounds = Bounds(config.transfer_timeout_s, 16 << 10)
     changed = (*PAST, "conflict", "rejected", "origin-unavailable")

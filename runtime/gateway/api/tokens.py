@@ -54,7 +54,8 @@ class TokenEndpoints:
             raise ApiError("bad-request", detail)
         name = checked(call, body.database)
         call.audit("token create", name=name, scope=body.scope, expires_in=lifetime_s)
-        if call.caller.key_id == BY_TOKEN:  # it would outlive its own expiry
+        # A token that could issue tokens could outlive its own expiry.
+        if call.caller.key_id == BY_TOKEN:
             raise ApiError(
                 "forbidden", "a token cannot issue tokens: use an API key of scope admin"
             )

@@ -25,7 +25,8 @@ from runtime.sql.upstream.connection import Broken, NotSent
 _CREDENTIALS: Final = struct.Struct("3i")
 _BACKLOG: Final = 4096
 _GREETING_S: Final = 10.0
-"""The timeout for another worker's greeting."""
+"""The timeout for another worker's greeting. A worker that is stalled for half this long loses its
+lease, and the node replaces it."""
 _PEER: Final = "another worker of this gateway"
 
 

@@ -70,8 +70,9 @@ class Stmt(Sql):
 
 
 class Condition(Struct, gc=False):
-    """One class for all types. For a tagged union, the decoder would first skip to the member
-    ``type``, and so read a nested condition again at each level."""
+    """The condition of a step. One class serves all types of condition, because for a tagged union
+    the decoder would first skip to the member ``type``, and so read a nested condition again at
+    each level."""
 
     type: Literal["ok", "error", "not", "and", "or", "is_autocommit"]
     step: int = -1
@@ -158,12 +159,12 @@ _CODES: Final = {
     "sql-refused": "SQL_PARSE_ERROR",
     "bad-request": "PROTOCOL_ERROR",
 }
-"""By problem type. Any other type is its own code, in upper case."""
+"""Hrana's error code for each problem type. Any other type is its own code, in upper case."""
 _SYNTAX: Final = ("syntax error", "incomplete input", "unrecognized token")
 
 
 def error_of(problem: ApiError) -> Error:
-    """What a libSQL client gets for a problem."""
+    """Translate a problem into the error that a libSQL client gets."""
     detail = problem.detail or status_and_title(problem.type)[1]
     if problem.may_have_committed:
         cause = detail.partition("; it may still happen")[0]
@@ -180,13 +181,14 @@ def error_of(problem: ApiError) -> Error:
 
 
 def violation(detail: str) -> ApiError:
-    """The client has broken the protocol, which ends its stream or its socket."""
+    """Return the error for a client that has broken the protocol. It ends the stream or the
+    socket."""
     return ApiError("bad-request", detail)
 
 
 def decode(decoder: msgspec.json.Decoder[T], message: bytes) -> T:
-    """Half of a surrogate pair, which a string of JavaScript may have, becomes U+FFFD, as it does
-    when libSQL's client writes to a local file. Raises :class:`ApiError`."""
+    """Decode a message. Half of a surrogate pair, which a JavaScript string may contain, becomes
+    U+FFFD, as it does when libSQL's client writes to a local file. Raises :class:`ApiError`."""
     check_allocations(message, b"[{")  # members cost nothing here, since objects become structs
     try:
         try:
@@ -199,7 +201,8 @@ def decode(decoder: msgspec.json.Decoder[T], message: bytes) -> T:
 
 
 def check_condition(condition: Condition | None, step: int, depth: int = 0) -> None:
-    """Raises :class:`ApiError` unless it is complete, and refers only to steps before this one."""
+    """Raise :class:`ApiError` unless the condition is complete, and refers only to steps before
+    ``step``."""
     if depth > _CONDITION_DEPTH:
         raise violation("a condition is nested too deeply")
     if condition is None or condition.type == "is_autocommit":
@@ -217,7 +220,8 @@ def check_condition(condition: Condition | None, step: int, depth: int = 0) -> N
 
 
 def holds(condition: Condition | None, earlier: Sequence[object], autocommit: bool) -> bool:
-    """``earlier``: for each step before, its result, its :class:`Error`, or None if skipped."""
+    """Whether a condition holds. ``earlier`` has an entry for each earlier step: its result, its
+    :class:`Error`, or None if it was skipped."""
     if condition is None:
         return True
     match condition.type:
