@@ -40,7 +40,8 @@ Sql = list[Any]
 POSITION: Final = "SELECT epoch, batches, began, writer FROM state"
 """See :class:`runtime.pages.layout.State`."""
 LARGEST: Final = 64 << 20
-"""Bytes of a batch as JSON. History does not decompress much more than this."""
+"""The largest size of a batch as JSON, in bytes. History does not decompress much more than
+this."""
 
 _NEXT_EPOCH: Final = "UPDATE state SET epoch = epoch + 1, began = batches, writer = "
 _STAGE_ROWS: Final = 2 * STAGE_BYTES
@@ -84,7 +85,8 @@ class Batch:
     foreign_keys: bool | None = None
 
     def statements(self, after: Position) -> list[Sql]:
-        """The batch that follows this position of its writer. Raises :class:`Invalid`."""
+        """Return the statements of this batch, for a writer at the position ``after``. Raises
+        :class:`Invalid`."""
         accepted = _accepted(after)
         statements = [_fence(after, self.changes, self.origins)]
         if self.changes is not None:
@@ -99,7 +101,8 @@ class Batch:
 
 
 def encoded(statements: list[Sql]) -> bytes:
-    """The body of a request to rqlited. Raises :class:`Invalid`."""
+    """Encode statements as the body of a request to rqlited. Raises :class:`Invalid` if the body
+    exceeds :data:`LARGEST`."""
     body = orjson.dumps(statements)
     if len(body) > LARGEST:
         raise Invalid("the batch is too large")
@@ -112,20 +115,20 @@ def is_accepted(results: Sequence[dict[str, Any]]) -> bool:
 
 
 def takeover(writer: int) -> list[Sql]:
-    """Begins the next epoch. After it, no earlier batch can take effect any more. The last result
-    is the row of :data:`POSITION`."""
+    """Return the statements that begin the next epoch. After them, no earlier batch can take effect
+    any more. The last result is the row of :data:`POSITION`."""
     return [[f"{_NEXT_EPOCH}?", writer], ["DELETE FROM staged"], [POSITION]]
 
 
 def end_of(epoch: int) -> list[Sql]:
-    """Ends this epoch, unless another writer has. The last result is the row of
-    :data:`POSITION`."""
+    """Return the statements that end this epoch, unless another writer has ended it already. The
+    last result is the row of :data:`POSITION`."""
     return [[f"{_NEXT_EPOCH}0 WHERE epoch = ?", epoch], [POSITION]]
 
 
 def stage(after: Position, number: int, edits: bytes | None) -> list[Sql]:
-    """The batch that stores a stage, whose edits are in MessagePack. The stage 0 first deletes all
-    earlier ones, and without edits it only does that. Raises :class:`Invalid`."""
+    """Return the batch that stores one stage. ``edits`` is in MessagePack. Stage 0 first deletes
+    all earlier stages, and does nothing else if ``edits`` is None. Raises :class:`Invalid`."""
     accepted = _accepted(after)
     statements = [_fence(after, None, ())]
     if not number:
@@ -155,7 +158,7 @@ def _fence(after: Position, changes: ChangeSet | None, origins: Sequence[object]
 
 
 def _accepted(after: Position) -> str:
-    """The condition of every statement that follows the fence."""
+    """Return the condition of every statement that follows the fence."""
     return f"(SELECT epoch = {after.epoch} AND head NOT NULL FROM state)"
 
 
@@ -177,8 +180,9 @@ def _apply(changes: ChangeSet, accepted: str) -> Iterator[Sql]:
 
 
 def _as_json(edits: Edits) -> str:
-    """Rqlited 8.26 has no arguments that are blobs. One long argument is cheaper for it than many
-    short ones, and than a long statement, which it would compress."""
+    """Validate the edits, and encode them as one JSON object of hexadecimal strings. Rqlited 8.26
+    has no arguments that are blobs. One long argument is cheaper for it than many short ones, and
+    than a long statement, which it would compress."""
     if len(edits) + sum(map(len, edits.values())) >= 2 * STAGE_BYTES:
         raise Invalid("the edits should have been divided into stages")
     if not all(map(is_valid_edit, edits, edits.values())):

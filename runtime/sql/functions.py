@@ -38,8 +38,8 @@ def add_functions(db: Any) -> None:
 
 
 def _regexp(pattern: Any, value: Any) -> bool | None:
-    """``value REGEXP pattern``. SQLite leaves this to the application. Turso has PCRE, and Django
-    and SQLAlchemy have Python's expressions, which lack only some of its features."""
+    """Implement ``value REGEXP pattern``. SQLite leaves this to the application. Turso has PCRE,
+    and Django and SQLAlchemy have Python's expressions, which lack only some of its features."""
     if pattern is None or value is None:
         return None
     pattern, value = (

@@ -93,7 +93,7 @@ class Gates:
         self._leased_until = self.clock() + self.lease_s
 
     def shut(self) -> None:
-        """Let no query in any more, for good."""
+        """Stop admitting queries, permanently."""
         self._shut = True
 
     @property
@@ -153,8 +153,8 @@ class Gates:
             drained()
 
     def again(self, permit: Permit) -> Permit:
-        """Another permit for work that may outlive the query which began it. The gate may be closed
-        by now: its database waits for that query anyway."""
+        """Issue a second permit, for work that may outlive the query which began it. This is safe
+        even if the gate has closed by now, because the database waits for that query anyway."""
         assert not permit.released
         self._counts[permit.incarnation].in_flight += 1
         self.in_flight += 1
@@ -166,7 +166,8 @@ class Gates:
         return sum(self._counts[gate.incarnation].in_flight for gate in gates if gate.app == app)
 
     def of(self, permit: Permit) -> Gate | None:
-        """The gate that this permit came through, as it is now."""
+        """Return the current state of the gate that issued this permit, or None if it was
+        removed."""
         return self._routes.get(permit.incarnation)
 
     def has_open(self, incarnation: str) -> bool:

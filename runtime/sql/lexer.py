@@ -38,12 +38,13 @@ _PARAMETER: Final = re.compile(
 )
 _CACHED: Final = 2048
 _CACHED_STATEMENTS: Final = 8
-"""A text is remembered with its statements if it has no more characters and semicolons."""
+"""The result of splitting a text is cached if the text has at most ``_CACHED`` characters and at
+most this many semicolons."""
 
 DML: Final = frozenset({"insert", "update", "delete"})
 DDL: Final = frozenset({"create", "create temp", "alter", "drop", "analyze", "pragma optimize"})
 MIGRATE: Final = "apply migration"
-"""No text has this verb. See :meth:`runtime.sql.plans.Plan.statement`."""
+"""The verb of :meth:`runtime.sql.plans.Plan.statement`. No SQL text has this verb."""
 WRITES: Final = DML | DDL | {"reindex", "vacuum", "pragma header", "begin immediate", MIGRATE}
 """The verbs of statements that may need the write lock."""
 READS: Final = frozenset({"select", "explain"})
@@ -66,17 +67,17 @@ _HEADER: Final = ("user_version", "application_id")
 
 
 def quoted(name: str) -> str:
-    """A name as an SQL identifier."""
+    """Quote a name as an SQL identifier."""
     return '"{}"'.format(name.replace('"', '""'))
 
 
 def literal(text: str) -> str:
-    """A text as an SQL literal."""
+    """Quote a text as an SQL literal."""
     return "'{}'".format(text.replace("'", "''"))
 
 
 def unquoted(token: str) -> str:
-    """The name or text that a token stands for."""
+    """Return the name or text that a token stands for."""
     if token[:1] == "[":
         return token[1:-1]
     if token[:1] in ("'", '"', "`"):
@@ -85,14 +86,15 @@ def unquoted(token: str) -> str:
 
 
 def tokens(sql: str, at: int = 0) -> Iterator[str]:
-    """The tokens from offset ``at`` on, without comments. An operator comes as its characters."""
+    """Yield the tokens from offset ``at`` on, without comments. Each character of an operator is a
+    separate token."""
     while found := _TOKEN.match(sql, at):
         at = found.end()
         yield found[1]
 
 
 def spans(sql: str) -> Iterator[tuple[int, int]]:
-    """Where each token begins and ends."""
+    """Yield the offsets at which each token begins and ends."""
     at = 0
     while found := _TOKEN.match(sql, at):
         at = found.end()
@@ -100,24 +102,24 @@ def spans(sql: str) -> Iterator[tuple[int, int]]:
 
 
 def comments(sql: str) -> Iterator[tuple[int, int]]:
-    """Where each comment begins and ends."""
+    """Yield the offsets at which each comment begins and ends."""
     return (found.span() for found in _COMMENTS.finditer(sql) if found[1])
 
 
 def words(sql: str, count: int, at: int = 0) -> list[str]:
-    """The first ``count`` tokens in lower case, padded with empty texts."""
+    """Return the first ``count`` tokens in lower case, padded with empty texts."""
     found = [token.lower() for token in islice(tokens(sql, at), count)]
     return found + [""] * (count - len(found))
 
 
 def parameters(sql: str) -> Iterator[str]:
-    """Each occurrence of a parameter, as it is written."""
+    """Yield each occurrence of a parameter, as it is written."""
     return filter(None, _PARAMETER.findall(sql))
 
 
 def split(sql: str, limit: int) -> tuple[tuple[str, str], ...]:
-    """The text and the verb of each statement, without its semicolon. There is always at least one.
-    It stops after ``limit + 1`` statements."""
+    """Return the text, without its semicolon, and the verb of each statement. There is always at
+    least one. A long text is split no further than ``limit + 1`` statements."""
     if len(sql) <= _CACHED and sql.count(";") <= _CACHED_STATEMENTS:
         return _split_short(sql)
     return tuple(islice(_split(sql), limit + 1))
@@ -153,7 +155,8 @@ def _is_trigger(sql: str, at: int) -> bool:
 
 
 def verb(sql: str) -> str:
-    """What one statement does: a member of one of the sets above, ``attach`` or ``detach``."""
+    """Classify one statement. Returns a member of one of the sets above, ``attach``, ``detach``, or
+    an empty string if the first word is unknown."""
     (first,) = words(sql, 1)
     if first == "with":
         return _after_with(sql)
@@ -187,7 +190,7 @@ def _after_with(sql: str) -> str:
 
 
 def pragma(sql: str) -> tuple[str, str | None]:
-    """The name of a pragma in lower case, and its value if it has one."""
+    """Return the name of a pragma in lower case, and its value if it has one."""
     rest = list(islice(tokens(sql), 1, 9))
     if rest[1:2] == ["."]:
         del rest[:2]

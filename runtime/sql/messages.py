@@ -40,8 +40,8 @@ _Short = Annotated[str, Meta(max_length=PRAGMA_CHARACTERS)]
 
 
 class Statement(Struct, frozen=True, array_like=True):
-    """One statement. ``verb``: see :func:`runtime.sql.lexer.verb`. ``entry``: the index of
-    the client's text that it is part of; -1 if the gateway has added it."""
+    """One SQL statement. ``verb`` classifies it (see :func:`runtime.sql.lexer.verb`). ``entry`` is
+    the index of the client's text that contains it, or -1 if the gateway has added it."""
 
     sql: str
     verb: str
@@ -51,14 +51,15 @@ class Statement(Struct, frozen=True, array_like=True):
     """Hrana's arguments by name, besides those by position. The sandbox merges the two."""
     sql_of: int = -1
     args_of: int = -1
-    """Only in a packed request: the earlier statements that have its text and its arguments."""
+    """In a packed request, ``sql_of`` and ``args_of`` are the indexes of the earlier statements
+    that hold this statement's text and arguments. Otherwise they are -1."""
 
 
 verb_of: Final = attrgetter("verb")
 
 
 def writes(statements: Iterable[Statement]) -> bool:
-    """Whether they may need the write lock."""
+    """Return whether any of the statements may need the write lock."""
     return not WRITES.isdisjoint(map(verb_of, statements))
 
 
@@ -69,11 +70,12 @@ class Form(Struct, frozen=True, array_like=True):
     """Rows are arrays, with ``columns`` and ``types`` beside them. Otherwise they are objects."""
     big_integers_as_text: bool = False
     rqlite: bool = False
-    """As rqlite writes them. The remaining members are its options."""
+    """Results are written as rqlite writes them. ``blob_array`` and ``timings`` are its options."""
     blob_array: bool = False
     timings: bool = False
     hrana: bool = False
-    """As members of Hrana's ``StmtResult``. The columns are among the counts."""
+    """Results are written as members of Hrana's ``StmtResult``. The columns are then part of
+    :attr:`Result.counts`."""
 
 
 class State(Struct, frozen=True, forbid_unknown_fields=True):
@@ -87,15 +89,17 @@ class State(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Failure(Struct, frozen=True, omit_defaults=True):
-    """An error. ``type``: that of a problem document. ``code``: SQLite's extended result code."""
+    """An error. ``type`` is the type of a problem document, and ``code`` is the name of SQLite's
+    extended result code."""
 
     type: str
     detail: str
     code: _Short = ""
 
     def __post_init__(self) -> None:
-        """This also runs when a reply is decoded. A message can quote a value of any size, and is
-        stored with an idempotency key. A type becomes part of the log and of a metric's label."""
+        """Bound the fields, also when a reply is decoded. The message is truncated because it can
+        quote a value of any size, and is stored with an idempotency key. The type must be a known
+        one because it becomes part of the log and of a metric's label."""
         if len(self.detail) > DETAIL_CHARACTERS:
             force_setattr(self, "detail", f"{self.detail[: DETAIL_CHARACTERS - 1]}…")
         if not is_known(self.type):
@@ -106,11 +110,12 @@ class Step(Struct, frozen=True, array_like=True):
     """Makes a request a step of a session."""
 
     session: str = ""
-    """The token of the session. Empty: the step begins one."""
+    """The token of the session, or an empty string if this step begins a new session."""
     number: int = 0
     """A step that is repeated with its number has one effect."""
     nonce: str = ""
-    """Tells the step from another one with this number. Its outcome has the same."""
+    """Distinguishes this step from another one with the same number. Its outcome has the same
+    nonce."""
     close: bool = False
     """The session ends afterwards."""
 
@@ -121,7 +126,8 @@ class Request(Struct, array_like=True, tag=True):
     statements: list[Statement]
     form: Form = Form()
     state: State | None = None
-    """None: the client has no session, so nothing outlives the request."""
+    """The state of the client's session. It is None if the client has no session, and then nothing
+    outlives the request."""
     implicit: bool = False
     """The gateway has begun the transaction, not the client."""
     keep_going: bool = False
@@ -131,40 +137,45 @@ class Request(Struct, array_like=True, tag=True):
     key: str = ""
     """If this idempotency key is stored, nothing runs."""
     rejected: Failure | None = None
-    """Otherwise it fails with this, and nothing runs."""
+    """If this is set and ``key`` is not stored, the request fails with this error and nothing
+    runs."""
     seconds: float = 0.0
-    """How long it may take."""
+    """How long the request may take, in seconds."""
     serial: int = 0
     """If not 0, ``key`` is used for one request after another, and this numbers them. The request
     also runs if the key is stored with a lower number."""
     schema: tuple[int, str] = (0, "")
-    """It fails with :data:`BEHIND` unless the database has the migration with this number, and with
-    this digest if that is not empty."""
+    """The number and digest of a migration. The request fails with :data:`BEHIND` unless the
+    database has that migration. If the digest is empty, only the number is compared."""
     closes: bool = False
     """The client discards its ``state`` after this request."""
     counters_known: bool = True
-    """False: the client has not written with this ``state``. libSQL's clients begin a new one for
-    each statement, so ``last_insert_rowid()`` would miss the insert that the program means."""
+    """This is False if the client has not written with this ``state``. libSQL's clients begin a new
+    state for each statement, so ``last_insert_rowid()`` would miss the insert that the program
+    means."""
     read_only: bool = False
     """The caller has the scope ``read``. A statement that writes fails with :data:`FORBIDDEN`."""
 
-    # The rest decides where it runs. A sandbox ignores it.
+    # The remaining fields decide where the request runs. A sandbox ignores them.
     database: str = ""
     consistency: Consistency = "weak"
     wake: bool | Literal["never"] | None = True
     max_stale_s: float = 0.0
-    """These three are for a read, and are described in ``specs/reference/http.md``."""
+    """``consistency``, ``wake`` and ``max_stale_s`` apply to reads, and are described in
+    ``specs/reference/http.md``."""
     digest: str = ""
-    """It is stored with ``key``, to detect a key that is used for another request."""
+    """The digest of the request. It is stored with ``key``, to detect a key that is reused for
+    another request."""
     step: Step | None = None
 
     @property
     def resumes(self) -> bool:
-        """It is a step of a session that exists already."""
+        """Whether this request is a step of a session that already exists."""
         return self.step is not None and self.step.session != ""
 
     def texts(self) -> int:
-        """A hash of its statements without their arguments, which holds within one process."""
+        """Return a hash of the statements' texts, without their arguments. The hash is stable only
+        within one process."""
         return hash(tuple(statement.sql for statement in self.statements))
 
     def packed(self) -> Request:
@@ -208,15 +219,18 @@ class Run(Struct, array_like=True):
     source: str
     """Identifies the database's files. It is the same in all messages to one sandbox."""
     requests: list[Request]
-    """None at all: the sandbox closes the files, and does not reply."""
+    """The requests to run. If the list is empty, the sandbox closes the files and does not
+    reply."""
     lock: Position | None = None
-    """The caller holds the write lock, and the replica has to be at exactly this position."""
+    """If this is set, the caller holds the write lock, and the replica has to be at exactly this
+    position."""
     batches: int = 0
-    """Without the lock: the replica has to have at least this many batches."""
+    """In a run without the write lock, the replica must have at least this many batches."""
     session: Literal["", "open", "resume"] = ""
-    """Empty: the requests are independent. Otherwise there is one, a step of a session."""
+    """If this is empty, the requests are independent. Otherwise there is one request, which is a
+    step of a session."""
     quick: bool = False
-    """They are reads, and get :data:`QUICK_S` together."""
+    """The requests are reads, and share :data:`QUICK_S` of CPU time."""
 
 
 class Result(Struct, frozen=True, array_like=True, gc=False):
@@ -243,27 +257,29 @@ class Outcome(Struct, array_like=True, omit_defaults=True):
     error: Failure | None = None
     state: State | None = None
     stored: tuple[str, bytes] | None = None
-    """The digest and the encoded outcome that its idempotency key has. Nothing has run."""
+    """The digest and the encoded outcome that are stored for the request's idempotency key. If this
+    is set, nothing has run."""
     repeated: bool = False
-    """It is the stored outcome of an earlier request."""
+    """This is the stored outcome of an earlier request with the same idempotency key."""
     left_no_transaction: bool = False
     """Without a session: no transaction was open after SQLite's error. If there was one before,
     SQLite itself has rolled it back, as after ``INSERT OR ROLLBACK``."""
 
     # The worker adds the rest.
     asleep: bool = False
-    """It has the newest rows of a hibernating database."""
+    """The result comes from a hibernating database, and has its newest rows."""
     age_s: float | None = None
-    """It is from a hibernating database, and may be this old."""
+    """If this is set, the result comes from a hibernating database and may be this many seconds
+    old."""
     session: str | None = None
     """After a step: the token of its session, if that still holds something."""
     in_transaction: bool = False
     nonce: str = ""
-    """That of its :class:`Step`."""
+    """The nonce of the request's :class:`Step`."""
 
     @property
     def behind(self) -> bool:
-        """Nothing has run, because the database lacks :attr:`Request.schema`."""
+        """Whether the request did not run because the database lacks :attr:`Request.schema`."""
         return self.error is not None and self.error.type == BEHIND
 
 
@@ -274,7 +290,8 @@ class ChangeSet(Struct, frozen=True, array_like=True):
     base: Annotated[int, Meta(ge=0, le=2**62)]
     head: Annotated[int, Meta(ge=0, le=2**62)]
     stages: Annotated[int, Meta(ge=0)]
-    """The edits of the last so many replies with the status ``stage`` come first."""
+    """How many of the preceding replies with the status ``stage`` belong to this change set. Their
+    edits are applied before ``edits``."""
     edits: Edits
     growth: int
     """How many more pages are in use afterwards. It may be negative."""
@@ -318,7 +335,7 @@ _decoder: Final = cache(msgspec.msgpack.Decoder[Any])
 
 
 def decode(message: bytes, kind: type[T]) -> T:
-    """What a sandbox has sent. Raises ``msgspec.DecodeError``, whatever the bytes are."""
+    """Decode a message from a sandbox. Raises ``msgspec.DecodeError`` for any invalid input."""
     try:
         return _decoder(kind).decode(message)
     except (UnicodeError, RecursionError) as error:

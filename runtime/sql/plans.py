@@ -15,7 +15,7 @@ from runtime.sql.messages import Statement
 NO_MIGRATION: Final = "none"
 """The baseline of a database whose tables come from none of the migrations, so that all run."""
 LARGEST: Final = 1 << 20
-"""Bytes of all sets of one application."""
+"""The largest total size of one application's migration sets, in bytes."""
 TOO_LARGE: Final = (
     f"the migrations of one application may have {LARGEST >> 20} MiB: import large data instead"
 )
@@ -44,7 +44,7 @@ class Migration(Struct, frozen=True, omit_defaults=True):
 
 
 def numbered(migrations: Iterable[Migration], first: int = 1) -> tuple[Migration, ...]:
-    """The migrations with their numbers and digests, for this order."""
+    """Return the migrations with their numbers and digests, for this order."""
     result: list[Migration] = []
     digest = ""
     for number, migration in enumerate(migrations, first):
@@ -74,7 +74,8 @@ class Plan(Struct, frozen=True, omit_defaults=True):
     baseline: str = ""
     """A database with tables and no record of the first migration has all up to this one."""
     baselines: dict[str, str] = {}
-    """The same for single databases, by their names. These take precedence."""
+    """The baselines of single databases, by their names. These take precedence over
+    ``baseline``."""
     squash: Squash | None = None
 
     @property
@@ -91,11 +92,13 @@ class Plan(Struct, frozen=True, omit_defaults=True):
         return self.migrations[index] if 0 <= index < len(self.migrations) else None
 
     def digest(self, number: int) -> str:
-        """Empty if there is no such migration."""
+        """Return the digest of the migration with this number, or an empty string if there is
+        none."""
         return migration.digest if (migration := self.at(number)) else ""
 
     def through(self, name: str) -> list[str]:
-        """The names of the migrations up to this one. None if there is no such migration."""
+        """Return the names of the migrations up to and including this one. The list is empty if
+        there is no such migration."""
         names = self.names
         return names[: names.index(name) + 1] if name in names else []
 
@@ -110,8 +113,8 @@ class Plan(Struct, frozen=True, omit_defaults=True):
 
 
 def repetition(pending: Iterable[Migration], replaced: Iterable[tuple[str, str]]) -> str:
-    """An error if a pending migration repeats one that a squash has replaced, or else an empty
-    text. ``replaced`` has names and checksums."""
+    """Return an error message if a pending migration repeats one that a squash has replaced, or
+    else an empty string. ``replaced`` holds pairs of a name and a checksum."""
     names = {checksum: name for name, checksum in replaced}
     for migration in pending:
         if migration.statements and migration.checksum in names:

@@ -35,7 +35,7 @@ class _Read(Struct):
     call: Call
     request: Request
     answer: asyncio.Future[Outcome | None]
-    """None: it has to run alone."""
+    """The outcome of the read, or None if the read must run again alone."""
 
 
 class Reads:
@@ -107,14 +107,17 @@ class Reads:
         return group
 
     async def _run_group(self, group: list[_Read]) -> None:
-        """Each read gets its outcome, runs alone, or goes back to the head of the queue."""
+        """Run a group. Afterwards each read has its outcome, is left to run alone, or is back at
+        the head of the queue."""
         run = Run(self._source.name, [read.request for read in group], quick=True)
         deadline = self._loop.time() + _GROUP_S
         outcomes: list[Outcome | None]
         try:
             reply = await self._sandboxes.run(self._tenant, self._source, run, deadline)
         except Exception:  # noqa: BLE001 (whichever read has caused it raises it again)
-            group += self._queue  # they must not wait for one failure after another
+            # The queued reads run alone too, so that they do not wait for one failure after
+            # another.
+            group += self._queue
             self._queue.clear()
             outcomes = [None] * len(group)
         else:

@@ -39,7 +39,7 @@ from runtime.sql.upstream.client import Upstream
 from runtime.sql.upstream.connection import Broken, NotSent, Response, TooLarge
 
 LEASE_S: Final = 0.02
-"""Less than any election takes."""
+"""How long a confirmation of leadership is valid. This is shorter than any election."""
 SLOW_S: Final = 0.1
 CATCH_UP_S: Final = 2.0
 """How long a follower may take to apply what its leader has committed."""
@@ -59,7 +59,8 @@ def not_leading() -> Retry:
 
 
 class Replica:
-    """``gate``: the newest that the node has sent."""
+    """The local replica of one awake database. ``gate`` is the newest state of its gate that the
+    node has sent."""
 
     def __init__(
         self,
@@ -71,22 +72,25 @@ class Replica:
     ) -> None:
         self.gate, self._gates, self._upstream, self._peers = gate, gates, upstream, peers
         self._suspicions = self._cleared = 0
-        """While the first is greater, it has to be compared before it serves as the leader."""
+        """While ``_suspicions`` is greater than ``_cleared``, the replica must be compared with
+        another member before it serves as the leader."""
         self._comparing = asyncio.Lock()
         self._sandboxes = sandboxes
         self.source = Source.running(gate.file, gate.run)
         self._reads = Reads(sandboxes, gate.app, gate.name, self.source)
         self.trusted = False
-        """It has led, with its log applied, and nothing has suggested a change since."""
+        """The replica has been the leader with its log applied, and nothing has suggested a change
+        since."""
         self._doubts = 0
         self._leads_until = 0.0
         self._barrier_at = 0.0
-        """When the last barrier was sent that it has passed as the leader."""
+        """The monotonic time at which the last barrier was sent that this replica passed as the
+        leader."""
         self._checks: dict[bool, asyncio.Task[Retry | None]] = {}
         """The checks that reads wait for, by whether those are strong."""
 
     def reopened(self, gate: Gate) -> None:
-        """Its gate has opened again, perhaps to an rqlited that has restarted."""
+        """Record that the gate has opened again, perhaps to an rqlited that has restarted."""
         if gate.run != self.gate.run:
             # Files that were moved away look like those of a database that nobody writes to.
             self._sandboxes.forget(self.source)
@@ -96,17 +100,19 @@ class Replica:
         self.doubt()
 
     def doubt(self) -> None:
-        """There may be another leader, or this rqlited has restarted."""
+        """Give up the lease, because there may be another leader or this rqlited may have
+        restarted."""
         self.trusted, self._leads_until = False, 0.0
         self._doubts += 1
 
     def suspect(self) -> None:
-        """It may have missed a batch: it has been a follower, or a batch has failed on it."""
+        """Record that the replica may have missed a batch, because it has been a follower or a
+        batch has failed on it."""
         self._suspicions += 1
 
     async def post(self, permit: Permit, target: str, body: bytes, deadline: float) -> Response:
-        """One request to rqlited. It keeps the database awake until rqlited is done with it, even
-        if nobody waits any more (P30). Raises what :meth:`Upstream.send` raises."""
+        """Send one request to rqlited. The request keeps the database awake until rqlited is done
+        with it, even if nobody waits any more (P30). Raises what :meth:`Upstream.send` raises."""
         own = self._gates.again(permit)
         leave = functools.partial(self._gates.leave, own)
         try:
@@ -123,8 +129,8 @@ class Replica:
     async def request(
         self, permit: Permit, target: str, body: bytes, deadline: float
     ) -> tuple[list[dict[str, Any]], bool]:
-        """A request that may be repeated. Returns its results, and whether this replica has given
-        them, rather than its leader. Raises :class:`Retry`."""
+        """Send a request that is safe to repeat. Returns its results, and whether this replica
+        produced them, rather than its leader. Raises :class:`Retry`."""
         try:
             response = await self.post(permit, target, body, deadline)
             return results_of(response, write=False), not response.served_by
@@ -150,7 +156,8 @@ class Replica:
     async def through_log(
         self, permit: Permit, target: str, body: bytes, deadline: float
     ) -> tuple[list[dict[str, Any]], bool]:
-        """Like :meth:`request`, for one that becomes a Raft entry, and so is a barrier too."""
+        """Like :meth:`request`, but for a request that becomes a Raft entry and so also acts as a
+        barrier."""
         doubts, began = self._doubts, time.monotonic()
         results, leads = await self.request(permit, target, body, deadline)
         if leads:
@@ -160,7 +167,8 @@ class Replica:
         return results, leads
 
     async def position(self, permit: Permit, level: str, deadline: float) -> list[int]:
-        """The row of :data:`batch.POSITION`, at a consistency level. Raises :class:`Retry`."""
+        """Return the row of :data:`batch.POSITION`, at a consistency level. Raises
+        :class:`Retry`."""
         target = f"/db/query?level={level}&noparse"
         (result, *_), _ = await self.request(permit, target, _POSITION, deadline)
         if not result.get("values"):
@@ -247,14 +255,15 @@ class Replica:
         return False
 
     async def _is_only_voter(self, permit: Permit, deadline: float) -> bool:
-        """Rqlited takes milliseconds for this, so it is asked only if no other member is live."""
+        """Return whether rqlited's configuration has a single voter. This request takes
+        milliseconds, so it is sent only if no other member is live."""
         with suppress(*_NO_REPORT):
             status = await self._report(permit, "/status", deadline)
             return sum(node["suffrage"] == "Voter" for node in status["store"]["nodes"]) == 1
         return False
 
     async def _report(self, permit: Permit, target: str, deadline: float) -> Any:
-        """One of rqlited's JSON documents about itself. Raises one of :data:`_NO_REPORT`."""
+        """Fetch one of rqlited's JSON documents about itself. Raises one of :data:`_NO_REPORT`."""
         get = self._upstream.send(permit.url, target, None, _ANSWER_BYTES, deadline)
         return orjson.loads((await get).body)
 
@@ -278,7 +287,8 @@ class Replica:
     async def caught_up(
         self, permit: Permit, deadline: float, run: Callable[[], Awaitable[Reply]]
     ) -> Reply:
-        """The first reply of ``run`` in which the replica is not behind. Raises :class:`Retry`."""
+        """Call ``run`` until the replica is no longer behind, and return that reply. Raises
+        :class:`Retry` if the replica does not catch up in time, or is damaged."""
         reply = await run()
         if reply.status == "behind":
             clock = asyncio.get_running_loop().time
@@ -291,7 +301,8 @@ class Replica:
         return self.unless_damaged(reply)
 
     def unless_damaged(self, reply: Reply) -> Reply:
-        """Raises :meth:`damaged` if the sandbox has found that the replica is."""
+        """Return the reply, or raise the result of :meth:`damaged` if the sandbox has found
+        damage."""
         if reply.status == "damaged":
             errors = (outcome.error.detail for outcome in reply.outcomes if outcome.error)
             raise self.damaged(next(errors, ""))

@@ -35,7 +35,7 @@ wrong password. Nothing of the request has run."""
 
 
 def results_of(response: Response, *, write: bool) -> list[dict[str, Any]]:
-    """The results in rqlited's response, including errors of single statements. Raises
+    """Return the results in rqlited's response, including errors of single statements. Raises
     :class:`ApiError` for rqlited's own failures."""
     if response.status == _UNAUTHORIZED:
         raise ApiError("unavailable", "rqlited does not accept the password of this gateway")
@@ -56,7 +56,8 @@ def results_of(response: Response, *, write: bool) -> list[dict[str, Any]]:
 
 
 def failure(text: str, *, write: bool) -> ApiError:
-    """A failure of rqlited itself, not of a statement."""
+    """Return the error for a failure of rqlited itself, not of a statement. A write may have
+    committed unless ``text`` is a known failure that precedes Raft."""
     if write and not any(known in text.lower() for known in _NOT_APPLIED):
         return ApiError("may-have-committed", f"rqlited: {text[:200]}", may_have_committed=True)
     return ApiError("unavailable", f"rqlited: {text[:200]}")

@@ -30,7 +30,7 @@ from runtime.sql.stages import Stages
 REQUESTS: Final = 32
 """How many sandboxes of a worker run requests without a session."""
 SESSIONS: Final = 256
-"""How many belong to sessions."""
+"""How many sandboxes of a worker may belong to sessions."""
 _GRACE_S: Final = 0.5
 """SQLite notices a deadline only between two instructions. After this time its process is
 killed."""
@@ -55,12 +55,12 @@ class Source:
 
     @classmethod
     def running(cls, file: str, run: int) -> Source:
-        """The database at this path, which this run of rqlited has open."""
+        """Return the source for the database at this path, which this run of rqlited has open."""
         return cls(f"{file} {run}", (file, f"{file}-wal", f"{file}-shm"))
 
     @classmethod
     def empty(cls, app: str, name: str) -> Source:
-        """What stands in for a database that does not exist."""
+        """Return the source that stands in for a database that does not exist."""
         return cls(f"empty {app}/{name}", (), cached=False)
 
 
@@ -132,7 +132,8 @@ class Slots:
                 waiters.popleft().set_result(None)
             if granted or not waiters:
                 del self._waiting[tenant]
-                if waiters:  # its next one comes after all others
+                # Move the tenant to the end, so that its next waiter comes after all other tenants.
+                if waiters:
                     self._waiting[tenant] = waiters
 
 
@@ -147,7 +148,7 @@ class Sandbox:
     """The largest reply, in bytes."""
     source: Source
     reusable: bool = True
-    """False while it has not answered, and after it has taken much memory."""
+    """This is False while a reply is outstanding, and after the process has taken much memory."""
 
     async def run(self, run: Run, deadline: float, stages: Stages | None = None) -> Reply:
         """Its reply, shortly after this loop time at the latest. The holder of the write lock gives
@@ -200,7 +201,7 @@ def restrict(request: Request, call: Call) -> None:
 
 
 def seconds_until(deadline: float) -> float:
-    """How long a statement may take in a call with this deadline, in loop time."""
+    """Return how many seconds a statement may take. ``deadline`` is the call's, in loop time."""
     return deadline - time.monotonic() - _MARGIN_S
 
 
@@ -213,7 +214,8 @@ class Sandboxes:
         self._limit = 4 * limits.result_bytes + (16 << 20)
         self._requests, self._sessions = Slots(REQUESTS), Slots(SESSIONS)
         self._running: dict[Sandbox, float] = {}
-        """Those with a request, and when it began."""
+        """The sandboxes that are running a request, each with the monotonic time at which it
+        began."""
 
     def prepare(self) -> None:
         """Fork the spare processes, so that the first requests do not wait for that."""
@@ -235,7 +237,8 @@ class Sandboxes:
             self._running[sandbox] = time.monotonic()
             try:
                 return await sandbox.run(run, deadline, stages)
-            except Crashed as crashed:  # something else may have killed it
+            # Retry once in a fresh process, because something else may have killed this one.
+            except Crashed as crashed:
                 if last or crashed.late or run.quick or len(run.requests) > 1:
                     raise
             finally:
@@ -262,7 +265,8 @@ class Sandboxes:
         )
 
     async def for_session(self, app: str, name: str, source: Source) -> Sandbox:
-        """A sandbox until :meth:`release`. Raises :class:`ApiError`."""
+        """Reserve a sandbox for a session, until :meth:`release` is called. Raises
+        :class:`ApiError` (``busy``) if none is available."""
         if not self._sessions.try_take((app, name)):
             raise ApiError("busy", "this database has too many open transactions and sessions")
         return await self._start(self._sessions, (app, name), source)
@@ -280,7 +284,8 @@ class Sandboxes:
         return Sandbox(process, slots, tenant, self._limit, source)
 
     def release(self, sandbox: Sandbox) -> None:
-        """Its request or its session is over."""
+        """Give back a sandbox whose request or session is over. Its process is kept for reuse if
+        possible, and killed otherwise."""
         process, source = sandbox.process, sandbox.source
         if not sandbox.reusable or process.channel.has_ended:
             process.kill()

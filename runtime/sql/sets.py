@@ -31,11 +31,11 @@ class MigrationSet(msgspec.Struct, frozen=True, omit_defaults=True):
     """The last rollout was done once, so programs may depend on its schema."""
     eager: bool = False
     force: bool = False
-    """In a rollout: failures do not pause it. In an undo: later writes do not prevent it."""
+    """If this is set, failures do not pause a rollout, and later writes do not prevent an undo."""
     withdrawn: tuple[Migration, ...] = ()
     """The migrations that an undo has removed."""
     failures: dict[str, Fault] = {}
-    """By the name of their database."""
+    """The failures of the rollout, by the name of their database."""
 
     @property
     def allowed(self) -> int:
@@ -49,7 +49,7 @@ class MigrationSet(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 def set_of(sets: Iterable[MigrationSet], name: str) -> MigrationSet | None:
-    """The set of a database, among those of its application. No two of them overlap."""
+    """Return the set of a database, among those of its application. No two of them overlap."""
     return next(
         (migration_set for migration_set in sets if fnmatchcase(name, migration_set.match)), None
     )

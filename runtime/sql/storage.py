@@ -55,14 +55,14 @@ class Storage:
             raise ApiError(failure.type, failure.detail)
 
     def failure(self, app: str, incarnation: str, growth: int) -> Failure | None:
-        """Why a write to this database may not add so much. ``growth``: one of :data:`NOTHING` to
-        :data:`ANYTHING`."""
+        """Return the reason why a write may not add this much to the database, or None if it may.
+        ``growth`` is one of the levels from :data:`NOTHING` to :data:`ANYTHING`."""
         if not self.takes_writes:
             return Failure("storage-low", "the leader's node takes no writes until there is room")
         return self.over_quota(app, incarnation, growth)
 
     def over_quota(self, app: str, incarnation: str, growth: int) -> Failure | None:
-        """As :meth:`failure`, whatever room the disk has."""
+        """Like :meth:`failure`, but check only the quotas and not the free space of the disk."""
         of_database = self.full.databases.get(incarnation, ANYTHING)
         of_application = self.full.applications.get(app, ANYTHING)
         if growth > min(of_database, of_application):
@@ -74,7 +74,8 @@ class Storage:
 
 
 def growth_of(changes: ChangeSet | None, *, keyed: bool) -> int:
-    """What a batch adds to its database. ``keyed``: it stores a new idempotency key."""
+    """Return the level of growth that a batch causes. ``keyed`` says whether the batch stores a new
+    idempotency key."""
     pages = 0 if changes is None else changes.growth
     if pages > 0:
         return ANYTHING

@@ -66,11 +66,11 @@ FINAL: Final = ("sql-error", "sql-refused", "transaction-gone")
 STORED_BYTES: Final = 64 << 10
 """Rows are stored with an idempotency key only up to this size."""
 OUTCOME_BYTES: Final = 2 << 20
-"""And the other parts of its results only up to this size."""
+"""The rest of an outcome is stored with an idempotency key only up to this size."""
 RESOLVE_S: Final = 10.0
 """How long a writer waits for a leader, to resolve an unknown outcome."""
 DIVERT_AFTER_S: Final = 0.5
-"""How long the writes that another member could run wait for that."""
+"""How long a write that another member could run waits for an unknown outcome to be resolved."""
 _DEFLATE_BYTES: Final = 512
 _DEFLATED: Final = b"x"
 """The first byte of zlib's format. No outcome begins with it."""
@@ -81,11 +81,12 @@ _GROUP_S: Final = 2.0
 _COMMIT_S: Final = 10.0
 """rqlited gets at least this long for a batch, even if its clients have left by then."""
 _APPLY_STAGE_S: Final = 0.05
-"""It gets this much longer for each stage that the batch applies."""
+"""The timeout of a batch grows by this much for each stage that the batch applies."""
 _ORIGIN_CHARACTERS: Final = 200
 _ORIGIN_STATEMENTS: Final = 32
 _OPTIONS: Final = "noparse&retries=0"
-"""A follower passes a batch on only once, or nobody would know the outcome of the first try."""
+"""With these options a follower forwards a batch only once. After a retry, nobody would know the
+outcome of the first attempt."""
 
 
 class _OverQuota(Exception):
@@ -119,12 +120,13 @@ class _Write:
     request: Request
     answer: asyncio.Future[Outcome]
     alone: bool = False
-    """It shares no batch: it may be what has failed one."""
+    """Commit this write in its own batch, because it may be the one that made a group fail."""
     sent: bool = False
 
 
 def origin(call: Call, statements: Sequence[Statement]) -> dict[str, object]:
-    """What the Raft log records of a request: no arguments, and only the beginning of each text."""
+    """Return what the Raft log records of a request: no arguments, and only the beginning of each
+    text."""
     texts = dict.fromkeys(
         statement.sql[:_ORIGIN_CHARACTERS] for statement in statements if statement.entry >= 0
     )
@@ -136,8 +138,9 @@ def origin(call: Call, statements: Sequence[Statement]) -> dict[str, object]:
 
 
 def stored(found: tuple[str, bytes], digest: str) -> Outcome:
-    """The outcome of the request that has stored this key. ``found``: its digest, and its
-    outcome in MessagePack. ``digest``: that of the new request."""
+    """Return the outcome of the request that has stored an idempotency key. ``found`` holds that
+    request's digest and its encoded outcome. ``digest`` is the digest of the new request. If the
+    two digests differ, the outcome is the error ``idempotency-key-reused``."""
     if found[0] != digest:
         reused = Failure(
             "idempotency-key-reused", "this key was used for another request: use a new one"
@@ -160,7 +163,8 @@ class Writer:
     def __init__(self, replica: Replica, services: Services) -> None:
         self._replica, self._services = replica, services
         self._position: Position | None = None
-        """None: it has to take over first."""
+        """The position after this writer's last batch, or None if the writer must take over
+        first."""
         self._lock = asyncio.Lock()
         self.stages = Stages(services.sandboxes.limits, services.storage)
         """Where the holder of the lock keeps the stages of its change set."""
@@ -202,8 +206,8 @@ class Writer:
     async def run(
         self, call: Call, permit: Permit, run: Callable[[Position], Awaitable[Reply]]
     ) -> Reply:
-        """With the lock: have a sandbox run something at this writer's position. Raises
-        :class:`Retry`, and what ``run`` raises."""
+        """Call ``run`` with this writer's position, and take over again if the reply is ``fenced``.
+        The caller must hold the write lock. Raises :class:`Retry`, and whatever ``run`` raises."""
         while True:
             position = await self._ready(call, permit)
             try:
@@ -274,7 +278,8 @@ class Writer:
         return group
 
     async def _run_group(self, group: list[_Write], permit: Permit) -> None:
-        """Each write gets its response, or goes back to the head of the queue."""
+        """Run and commit a group. Afterwards each write either has its response or is back at the
+        head of the queue."""
         self._group = group
         try:
             reply = await self.run(group[0].call, permit, lambda at: self._in_sandbox(group, at))
@@ -321,7 +326,8 @@ class Writer:
         if len(group) > 1:
             deadline = min(deadline, asyncio.get_running_loop().time() + _GROUP_S)
         run = Run(source.name, [write.request for write in group], position)
-        # It counts as a database of its own, so that slow reads cannot keep it waiting.
+        # The writer gets slots as if it were a separate database, so that slow reads cannot keep it
+        # waiting.
         tenant = (gate.app, f"{gate.name} writer")
         return await self._services.sandboxes.run(tenant, source, run, deadline, self.stages)
 
@@ -343,12 +349,14 @@ class Writer:
                 if request.key and (used_up or partial):
                     keys.append(self.key(request.key, write.request.digest, outcome))
                     keyed = keyed or bool(request.statements and not request.serial)
-        if origins:  # otherwise all were stored already, or rejected before they ran
+        # There are no origins if every request was stored already, or rejected before it ran.
+        if origins:
             self._check_quota(reply.changes, keyed=keyed)
             last = max((write.call for write, _ in ran), key=lambda call: call.deadline)
             await self._stage(last, permit, reply.changes)
             if any(write.answer.done() for write, _ in ran):
-                # A client's timeout has promised that its write did not happen.
+                # A client has timed out, and its error promised that the write did not happen. So
+                # the batch must not be sent.
                 await self._unstage(permit, reply.changes)
                 return
             for write, _ in ran:
@@ -363,7 +371,8 @@ class Writer:
     # Batches.
 
     def key(self, key: str, digest: str, outcome: Outcome) -> Key:
-        """An idempotency key with this outcome, for a batch."""
+        """Return the idempotency key to store in a batch. If the outcome is too large, its rows are
+        left out, and if necessary its counts too."""
         if sum(len(result.rows) for result in outcome.results) > STORED_BYTES:
             counts = [Result(result.counts, b"") for result in outcome.results]
             outcome = msgspec.structs.replace(outcome, results=counts)
@@ -384,8 +393,9 @@ class Writer:
         keys: Sequence[Key],
         origins: Sequence[object],
     ) -> None:
-        """With the lock, after :meth:`run`: replicate a change set. Raises :class:`Retry` if
-        nothing has happened, :class:`Crashed` and :class:`ApiError`."""
+        """Replicate a change set that :meth:`run` has produced. The caller must still hold the
+        write lock. Raises :class:`Retry` if nothing has happened, and otherwise :class:`Crashed` or
+        :class:`ApiError`."""
         try:
             self._check_quota(changes, keyed=bool(keys))
         except _OverQuota as error:
@@ -480,9 +490,9 @@ class Writer:
         self._position = Position(position.epoch, position.batches + 1)
 
     async def _resolve(self, permit: Permit, position: Position, deadline: float) -> bool | None:
-        """Whether the batch after this position has committed. If not, it never will. None:
-        unknown, because rqlited is dead or has no leader, or several writers have taken over
-        since."""
+        """Return whether the batch after this position has committed. If it has not, it never will.
+        Returns None if the outcome is unknown, because rqlited is dead or has no leader, or because
+        several writers have taken over since."""
         diverting = asyncio.get_running_loop().call_later(DIVERT_AFTER_S, self._divert)
         try:
             return await self._poll_outcome(permit, position, deadline)
@@ -491,9 +501,9 @@ class Writer:
             self._diverts = False
 
     def _divert(self) -> None:
-        """Release all that wait for the unresolved batch and may be sent to another member. A keyed
-        write of that batch cannot take effect twice: the next writer's takeover fences the batch,
-        or else finds its key."""
+        """Release the requests that wait for the unresolved batch and may be sent to another
+        member. A keyed write of that batch cannot take effect twice, because the next writer's
+        takeover either fences the batch or finds its key."""
         self._diverts = True
         detail = "its leader was lost; it may still happen: repeat it only with its key"
         for write in (*self._group, *self._queue):
@@ -551,7 +561,8 @@ class Writer:
     async def _state(
         self, permit: Permit, statements: list[Sql], deadline: float
     ) -> tuple[list[int], bool]:
-        """The row that these statements end with, and whether it is this replica's."""
+        """Run the statements through the Raft log. Returns the row of the last one, and whether
+        this replica produced it, rather than its leader."""
         target = f"/db/request?{_OPTIONS}&transaction"
         results, own = await self._replica.through_log(
             permit, target, orjson.dumps(statements), deadline

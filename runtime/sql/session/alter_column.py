@@ -29,7 +29,8 @@ _REPLACED: Final = ("not", "null", "check", "default", "collate", "references", 
 
 @frozen
 class AlterColumn:
-    """``definition``: the new one of the column, which begins with its new name."""
+    """A parsed ALTER COLUMN statement. ``definition`` is the column's new definition, which begins
+    with its new name."""
 
     table: str
     column: str
@@ -37,7 +38,7 @@ class AlterColumn:
 
     @classmethod
     def read(cls, sql: str) -> AlterColumn | None:
-        """None: this is another statement."""
+        """Parse a statement. Returns None if it is not an ALTER COLUMN."""
         spans = [*islice(lexer.spans(sql), 11)]
         words = [sql[slice(*span)].lower() for span in spans]
         if words[3:4] == ["."] and unquoted(words[2]) == "main":
@@ -49,7 +50,8 @@ class AlterColumn:
         return cls(table, column, sql[spans[7][0] : end])
 
     def rename(self) -> list[str]:
-        """The statement that gives the column its new name, if it has one."""
+        """Return a list with the statement that renames the column, or an empty list if the name
+        stays the same."""
         name = self._name
         rename = f"ALTER TABLE main.{quoted(self.table)} RENAME {quoted(self.column)} TO {name}"
         return [rename] * (unquoted(name) != self.column)
@@ -59,7 +61,7 @@ class AlterColumn:
         return next(lexer.tokens(self.definition))
 
     def rebuild(self, query: Query) -> list[str]:
-        """The statements that follow :meth:`rename`. They need ``foreign_keys`` off and
+        """Return the statements that follow :meth:`rename`. They need ``foreign_keys`` off and
         ``legacy_alter_table`` on, so that other tables still refer to this one. Raises
         :class:`Failed`."""
         entries = query(
@@ -91,7 +93,7 @@ class AlterColumn:
         return [*steps, f"DROP TABLE {old}", *(sql for _, _, sql in others)]
 
     def _edited(self, sql: str) -> str:
-        """A CREATE TABLE statement with the new definition of the column."""
+        """Return the CREATE TABLE statement ``sql`` with the column's definition replaced."""
         wanted = unquoted(self._name).encode().lower()  # SQLite folds only ASCII
         depth, begin, end, starts = 0, None, 0, False
         for at, until in lexer.spans(sql):

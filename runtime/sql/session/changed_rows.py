@@ -20,7 +20,7 @@ class ChangedRows:
         db.preupdate_hook(self._on_change)
 
     def reset(self) -> None:
-        """Another statement is about to run."""
+        """Forget the previous statement's changes, before the next statement runs."""
         self.tables, self.nested, self.inserted = set(), False, None
 
     def _on_change(self, change: Any) -> None:

@@ -97,11 +97,11 @@ class Connection:
         db.set_progress_handler(self._is_late, _PROGRESS)
         self._changed = ChangedRows(db)
         self.deadline = math.inf
-        """In monotonic seconds. After it, a statement is interrupted."""
+        """The time after which a statement is interrupted, in monotonic seconds."""
         self.cpu_deadline = math.inf
-        """The same in seconds of this thread's CPU time."""
+        """A second deadline, in seconds of this thread's CPU time."""
         self.foreign_keys = True
-        """The database's default."""
+        """Whether foreign keys are enforced in a session that has not set the pragma."""
         self.implicit = False
         """The gateway has begun the transaction, not the client."""
         self.read_only = False
@@ -110,10 +110,12 @@ class Connection:
         self._cookie: int | None = None
         """The schema cookie for which SQLite has read the schema, if that is known."""
         self._age = 0
-        """Part of the text of each cached statement. apsw would otherwise describe its columns by
-        the schema that it was first prepared with."""
+        """A counter that becomes part of the text of each cached statement, so that raising it
+        bypasses the cache. apsw would otherwise describe a statement's columns by the schema that
+        it was first prepared with."""
         self._has_schema: tuple[int | None, tuple[int, str]] | None = None
-        """A head, and a migration that was found with it."""
+        """The last successful check of :meth:`lacks`: a head, and the migration that was found
+        there."""
         self._created = False
         self._pragmas: dict[str, str] = {}
         self._defaults: dict[str, str] = {}
@@ -224,11 +226,12 @@ class Connection:
         return changes
 
     def unlock(self, head: int | None = None) -> None:
-        """Give up the write lock, and all own writes: from now on the replica has them, or not.
-        ``head`` names them if they are sent."""
+        """Give up the write lock and discard this connection's writes. From now on they are visible
+        only if the replica has them. If they are being replicated, ``head`` is their new head."""
         self._rebuilds.forget()
         if self.file.has_changed_schema(self._cookie):
-            self._cookie = None  # if they are lost, another schema will get the same cookie
+            # If the writes are lost, another schema will get the same cookie.
+            self._cookie = None
         self._record.changed, self.file.writable = None, False
         self.file.discard(head)
 
@@ -238,7 +241,8 @@ class Connection:
         return found[0] if found else None
 
     def lacks(self, schema: tuple[int, str]) -> Failure | None:
-        """The error for a request that needs this migration; see :attr:`Request.schema`."""
+        """Return an error if the database lacks this migration, or else None. See
+        :attr:`Request.schema`."""
         head = self.file.head
         if (head, schema) == self._has_schema:
             return None
@@ -253,8 +257,9 @@ class Connection:
     # What a session remembers.
 
     def adopt(self, state: State | None, *, counters_known: bool = True) -> None:
-        """Become the connection of the next client. None: that has no session. For
-        ``counters_known``, see :attr:`Request.counters_known`."""
+        """Prepare the connection for the next client, with that client's pragmas and counters.
+        ``state`` is None if the client has no session. For ``counters_known``, see
+        :attr:`Request.counters_known`."""
         self._counters_known = counters_known
         self._rebuilds.forget()
         wanted = {} if state is None else state.pragmas
@@ -269,7 +274,8 @@ class Connection:
         self._db.set_last_insert_rowid(0 if state is None else state.last_insert_rowid)
 
     def state(self) -> State | None:
-        """What the client has to remember for its next request."""
+        """Return the state that the client must send with its next request, or None if it has no
+        session."""
         if self._state is None:
             return None
         counters = self.last_insert_rowid(), self.changes(), self.total_changes()
@@ -386,8 +392,9 @@ class Connection:
         return counts, cursor, rows
 
     def _publish_statistics(self) -> None:
-        """SQLite reads statistics together with the schema. Without a new schema cookie, a query's
-        plan would depend on which of the cached connections runs it."""
+        """Raise the schema cookie after ANALYZE. SQLite reads statistics together with the schema.
+        Without a new schema cookie, a query's plan would depend on which of the cached connections
+        runs it."""
         ((cookie,),) = self._query("PRAGMA main.schema_version")
         self._db.config(apsw.SQLITE_DBCONFIG_DEFENSIVE, 0)
         try:
@@ -396,7 +403,8 @@ class Connection:
             self._db.config(apsw.SQLITE_DBCONFIG_DEFENSIVE, 1)
 
     def _describe(self, sql: str) -> bytes:
-        """The members of Hrana's ``DescribeResult``. Raises :class:`Failed`."""
+        """Prepare a statement without running it, and return the members of Hrana's
+        ``DescribeResult``. Raises :class:`Failed`."""
         names, verb = parameters.names(sql), lexer.verb(sql)
         if verb in lexer.PRAGMAS:
             name, value = lexer.pragma(sql)
@@ -431,7 +439,7 @@ class Connection:
         return b"%b,%b" % (orjson.dumps(about)[1:-1], hrana_columns(self._description))
 
     def _alter_column(self, alter: AlterColumn) -> None:
-        """Run its statements as one, with errors as in :meth:`run`."""
+        """Run the steps of an ALTER COLUMN atomically. Raises the same errors as :meth:`run`."""
         alter.check()
         if not self.file.writable:
             raise NeedsLock
@@ -495,7 +503,8 @@ class Connection:
         return Migrator(self._db, self._record, self._changed, run, reset, on_empty)
 
     def open(self, statement: Statement, form: Form, sql: str = "") -> Cursor | None:
-        """Begin a statement. None: it has no columns, and is done. Raises :class:`Failed`."""
+        """Begin a statement, and return its cursor. Returns None if the statement has no columns,
+        in which case it has run to its end. Raises :class:`Failed`."""
         cached = statement.verb in _CACHED
         sql = sql or self._rewritten(statement)
         cursor = self._db.cursor()
@@ -520,11 +529,12 @@ class Connection:
         return Cursor(cursor, self._description, form, compared=self._db.in_transaction)
 
     def read(self, cursor: Cursor, max_rows: int, max_bytes: int, *, page: bool) -> bytes:
-        """:meth:`Cursor.read`, with errors as in :meth:`run`. A cursor that fails is closed."""
+        """Call :meth:`Cursor.read`, with errors as in :meth:`run`. A cursor that fails is
+        closed."""
         return self._stepping(cursor, lambda: cursor.read(max_rows, max_bytes, page=page))
 
     def repeats(self, cursor: Cursor, earlier: Cursor) -> bool:
-        """:meth:`Cursor.repeats`, in the same way."""
+        """Call :meth:`Cursor.repeats`, and handle errors as :meth:`read` does."""
         return self._stepping(cursor, lambda: cursor.repeats(earlier))
 
     def _stepping(self, cursor: Cursor, step: Callable[[], T]) -> T:
@@ -540,8 +550,9 @@ class Connection:
             self._client = False
 
     def _check_interruption(self) -> None:
-        """A virtual table may take an interruption for another error, or for the end of its rows.
-        So nothing of such a statement counts, and SQLite may not have rolled it back."""
+        """Raise :class:`Aborted` if the statement was interrupted. A virtual table may mistake an
+        interruption for another error, or for the end of its rows. So nothing of such a statement
+        may count, even if SQLite has not rolled it back."""
         if self._interrupted:
             raise Aborted(*astuple(TIMEOUT))
 
@@ -576,7 +587,8 @@ class Connection:
         return self._db.changes(), now if inserted else 0
 
     def _rewritten(self, statement: Statement) -> str:
-        """The text for SQLite; empty if there is nothing to run. Raises :class:`Failed`."""
+        """Return the text to give to SQLite, which is empty if there is nothing to run. Raises
+        :class:`Failed`."""
         sql, verb = statement.sql, statement.verb
         if verb in _CACHED:
             return sql

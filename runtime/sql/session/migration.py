@@ -29,7 +29,8 @@ from runtime.sql.session.standing import Schema, Standing, schema_of, standing_o
 _SHOWN: Final = 80
 """The most characters of a statement or a key in an error."""
 _REMEMBERED: Final = 10_000
-"""Of the rows that had no parent before a migration, this many are not named as its fault."""
+"""At most this many rows that had no parent before a migration are remembered, so that an error
+does not blame the migration for them."""
 _COPY: Final = re.compile(r"""INSERT INTO ["`]?(?:__new_|new_|_alembic_tmp_)""")
 """How drizzle-kit, Prisma and Alembic begin to copy the rows of a table that they rebuild."""
 _BY_ROW: Final = tuple(
@@ -190,7 +191,8 @@ class Migrator:
         except Failed as error:
             detail = str(error)
             if error.failure.code in _BY_ROW and self._db.in_transaction:
-                with suppress(apsw.Error, ValueError, IndexError):  # the constraint has to do then
+                # If the row cannot be found, the error names only the constraint.
+                with suppress(apsw.Error, ValueError, IndexError):
                     creates = lexer.verb(sql) == "create"
                     detail += self._duplicates(sql) if creates else self._failing_row(sql)
             shown = _short(" ".join(sql.split()))
@@ -234,7 +236,8 @@ class Migrator:
         return [row[1] for row in self._db.execute(f"EXPLAIN {sql}", can_cache=False)]
 
     def _check_columns(self, plan: Plan, applied: list[str], before: Schema) -> None:
-        """A rebuild copies only the columns that its author knew of."""
+        """Raise :class:`Failed` if the migration has dropped a column that no migration created. A
+        rebuild copies only the columns that its author knew of."""
         after = self.schema(plan)
         for key in sorted(before.keys() & after.keys()):
             if lost := before[key].columns - after[key].columns:
@@ -247,7 +250,8 @@ class Migrator:
                     )
 
     def _drop_temporary(self) -> None:
-        """The next migration must not depend on whether it runs in the same request."""
+        """Drop all temporary objects. The next migration must not depend on whether it runs in the
+        same request."""
         sql = "SELECT type, name FROM temp.sqlite_schema WHERE type <> 'index' AND sql NOT NULL"
         for kind, name in self._db.execute(sql).fetchall():
             if not name.startswith("sqlite_"):
@@ -256,7 +260,7 @@ class Migrator:
     # Foreign keys.
 
     def _enforce_keys(self, on: bool) -> None:
-        """Unlike the pragma, this works within a transaction."""
+        """Switch foreign keys on or off. Unlike the pragma, this works within a transaction."""
         self._db.config(apsw.SQLITE_DBCONFIG_ENABLE_FKEY, int(on))
 
     def _changed_with_keys(self, sql: str) -> set[str]:
@@ -287,8 +291,8 @@ class Migrator:
         return tables
 
     def _orphans(self, known: set[Orphan] | None = None) -> tuple[Counter[str], set[Orphan]]:
-        """How many rows of each table have no parent, and some of them that are not ``known``. A
-        foreign key that names no unique index is counted under SQLite's error."""
+        """Return how many rows of each table have no parent, and some of them that are not
+        ``known``. A foreign key that names no unique index is counted under SQLite's error."""
         counts, some = Counter[str](), set[Orphan]()
         tables = "SELECT name FROM main.sqlite_schema WHERE type = 'table' AND rootpage"
         for (name,) in self._db.execute(f"{tables} AND sql LIKE '%references%'").fetchall():
@@ -303,7 +307,8 @@ class Migrator:
         return counts, some
 
     def _check_foreign_keys(self, counts: Counter[str], known: set[Orphan]) -> None:
-        """A database may have had such rows for years. Only more of them are an error."""
+        """Raise :class:`Failed` if the migration has added rows without a parent. A database may
+        have had such rows for years, so only an increase is an error."""
         now, new = self._orphans(known)
         for name, more in (now - counts).items():
             if name.startswith("foreign key mismatch"):
@@ -323,8 +328,9 @@ class Migrator:
     # Naming the row.
 
     def _key(self, table: str, row: str = "") -> str:
-        """An expression for a row's primary key as text, such as ``id = 7``. A table without one
-        has its first columns instead: the row ids of a rebuilt table mean nothing to the reader."""
+        """Return an expression for a row's primary key as text, such as ``id = 7``. A table without
+        one has its first columns instead: the row ids of a rebuilt table mean nothing to the
+        reader."""
         columns = self._db.execute(f"PRAGMA main.table_info({quoted(table)})").fetchall()
         key = [column[1] for column in columns if column[5]] or [
             column[1] for column in columns[:3]
@@ -359,7 +365,7 @@ class Migrator:
         return ""
 
     def _duplicates(self, sql: str) -> str:
-        """Two rows that keep a CREATE UNIQUE INDEX from succeeding."""
+        """Return text that names two rows that keep a CREATE UNIQUE INDEX from succeeding."""
         spans = [*lexer.spans(sql)]
         words = [sql[slice(*span)].lower() for span in spans]
         at = words.index("(")

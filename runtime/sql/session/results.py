@@ -26,7 +26,7 @@ Description = tuple[tuple[str, str | None], ...]
 PAGE_BYTES: Final = 4 << 20
 """A page of a cursor ends after the rows with which it has this many bytes."""
 _DESCRIPTIONS: Final = 32
-"""How many are cached. A process serves only one database."""
+"""How many descriptions are cached. Few are needed, because a process serves only one database."""
 _CHUNK_BYTES: Final = 1 << 18
 _CHUNK_ROWS: Final = 256
 _EXACT: Final = 2**53 - 1
@@ -53,8 +53,9 @@ class Cursor:
         self.done = False
 
     def read(self, max_rows: int, max_bytes: int, *, page: bool = False) -> bytes:
-        """The members of a JSON object with the remaining rows. Raises :class:`Failed` if they
-        exceed a limit. With ``page``, it returns fewer instead, and ``more`` says so."""
+        """Return the remaining rows as members of a JSON object. Raises :class:`Failed` if they
+        exceed a limit. With ``page``, the result ends at ``max_rows`` or :data:`PAGE_BYTES`, and
+        its member ``more`` says that the cursor is still open."""
         parts: list[bytes] = []
         first, size = self.count, 0
         for part in self._chunks(max_rows if page else max_rows + 1):
@@ -90,7 +91,8 @@ class Cursor:
         self._cursor.close(True)
 
     def _chunks(self, rows: int) -> Iterator[bytes]:
-        """This many more rows at most, as elements of a JSON array. Chunks stay small in bytes."""
+        """Yield at most this many more rows, as elements of a JSON array. The number of rows in a
+        chunk adapts, so that chunks stay small in bytes."""
         wanted, end = 2, self.count + rows
         while not self.done and (wanted := min(wanted, end - self.count)):
             try:
@@ -140,7 +142,8 @@ def _blob(value: bytes) -> dict[str, str]:
 
 
 def _typed(value: Any) -> dict[str, Any]:
-    """A value in Hrana. Some of its clients reject padding in base64."""
+    """Convert a value to Hrana's format. Base64 is not padded, because some clients reject
+    padding."""
     if type(value) is str:
         return {"type": "text", "value": value}
     if type(value) is int:
@@ -164,7 +167,8 @@ def _spelled(value: Any) -> Any:
 
 
 def _distinct(columns: list[str]) -> list[str]:
-    """The names for an object: the second column of a name ends with ``:1``, the third ``:2``."""
+    """Return distinct keys for the columns. The second column with a name gets the suffix ``:1``,
+    the third ``:2``, and so on."""
     taken = set(columns)
     if len(taken) == len(columns):
         return columns

@@ -54,7 +54,7 @@ from runtime.sql.session.results import Cursor, hrana_columns
 GROUP_S: Final = 0.05
 """After this long, no further request joins a batch."""
 GROUP_BYTES: Final = 1 << 20
-"""Nor after this many bytes of written pages or of results."""
+"""No further request joins a batch after this many bytes of written pages or of results."""
 SLOW_S: Final = 0.25
 """A request that takes longer is run again, first in a batch, so that earlier ones do not wait."""
 _HISTORY_BYTES: Final = 16 << 20
@@ -112,7 +112,8 @@ class Runner:
         self.broken = False
 
     def run(self, run: Run) -> Reply:
-        """Raises :class:`FilesReplaced`, before anything has run."""
+        """Run the worker's requests, and return the reply. If this raises :class:`FilesReplaced`,
+        nothing has run."""
         began = time.monotonic()
         self._connection.cpu_deadline = time.thread_time() + QUICK_S if run.quick else math.inf
         while True:
@@ -268,7 +269,8 @@ class Runner:
         outcome.state = connection.state()
 
     def _admit(self, request: Request, outcome: Outcome) -> bool:
-        """Whether the request is to run."""
+        """Prepare for a request, and return whether it should run. If not, ``outcome`` has the
+        stored result of its idempotency key, or an error."""
         connection = self._connection
         connection.implicit, connection.read_only = request.implicit, request.read_only
         self._bytes_left = self._limits.result_bytes
@@ -283,7 +285,8 @@ class Runner:
         return outcome.stored is None and outcome.error is None
 
     def _max_rows(self, form: Form, fetch: int = 0) -> int:
-        """The clients of libSQL cannot fetch a result in pages, so only its size is limited."""
+        """Return the most rows that a result may have. The clients of libSQL cannot fetch a result
+        in pages, so for them only its size in bytes is limited."""
         return sys.maxsize if form.hrana else min(fetch or self._limits.rows, self._limits.rows)
 
     def _statement(
@@ -414,7 +417,8 @@ class Runner:
         self._connection.rollback()
 
     def _repeat(self) -> None:
-        """Raises :class:`Aborted` unless all statements give what they gave before."""
+        """Replay the transaction's statements on the current snapshot. Raises :class:`Aborted`
+        unless each gives the same result as before."""
         self._suspended = False
         if self._history_bytes > _HISTORY_BYTES or not all(map(self._holds, self._history)):
             raise Aborted("conflict", _CHANGED, "SQLITE_BUSY_SNAPSHOT")

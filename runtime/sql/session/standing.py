@@ -34,7 +34,7 @@ class Definition:
 
 
 Schema = dict[str, Definition]
-"""By kind and name, such as ``table users``."""
+"""The definitions of a database, keyed by kind and name, such as ``table users``."""
 Record = dict[str, AppliedMigration]
 """Torpor's record of a database's migrations, by their names."""
 Expected = Callable[[Sequence[str]], Schema]
@@ -60,7 +60,8 @@ def _word(token: str) -> str:
 
 
 def differences(expected: Schema, found: Schema) -> Iterator[str]:
-    """Each begins with ``lacks``, ``has an extra`` or ``defines``."""
+    """Yield a description of each difference. Each begins with ``lacks``, ``has an extra`` or
+    ``defines``."""
     for key in sorted(expected.keys() | found.keys()):
         if key not in found:
             yield f"lacks the {key}"
@@ -197,7 +198,8 @@ def _parts(schema: Schema) -> set[str]:
 
 
 def _doubt(db: Any, plan: Plan, standing: Standing) -> str:
-    """Why a pending migration may be one that the database has under another name, if so."""
+    """Return an error message if the database may already have a pending migration under another
+    name, or else an empty string."""
     pending = [migration for migration in plan.migrations if migration.name not in standing.has]
     if not pending:
         return ""
@@ -223,7 +225,8 @@ def _doubt(db: Any, plan: Plan, standing: Standing) -> str:
 
 
 def _may_predate_squash(db: Any, plan: Plan) -> bool:
-    """A tool's table cannot tell a squash from an older migration with its name or version."""
+    """Return whether a tool's record of the first migration may be older than the squash. A tool's
+    table cannot tell a squash from an older migration with its name or version."""
     tables = tool_tables.find(db, plan) if plan.squash else []
     return any(table.has(plan.migrations[0]) for table in tables)
 

@@ -26,7 +26,8 @@ class _Format:
     column: str
     """A column that tells this table from another one of the same name."""
     applied: str
-    """A query for one value. 1: the tool has applied the migration. A text: why that is unknown."""
+    """A query for one value. The value is 1 if the tool has applied the migration, or a text that
+    explains why that is unknown."""
     record: tuple[str, ...]
     """Statements that note the migration."""
     create: str = ""
@@ -44,7 +45,7 @@ def _known(key: str) -> str:
 
 
 _NOW: Final = "CAST(unixepoch('subsec') * 1000 AS INTEGER)"
-"""In milliseconds."""
+"""An SQL expression for the current Unix time in milliseconds."""
 _KNOWN: Final = _known("version")
 _KNOWN_HASHES: Final = (
     "(SELECT h.value FROM json_each(:known) AS k, json_each(k.value ->> 'hashes') AS h)"
@@ -53,7 +54,8 @@ _UNKNOWN_VERSION: Final = (
     f"SELECT version FROM {{table}} WHERE CAST(version AS TEXT) NOT IN {_KNOWN}"
 )
 _HASHES: Final = "(SELECT value FROM json_each(:hashes))"
-"""Of the file with either kind of line endings, since they depend on the checkout."""
+"""A subquery for the hashes of a migration's file with either kind of line endings, since those
+depend on the checkout."""
 
 _FORMATS: Final = (
     # drizzle-orm 1: libsql/migrator.js and up-migrations/sqlite.js.
@@ -268,12 +270,13 @@ def _formats(plan: Plan) -> list[tuple[str, _Format]]:
 
 
 def names(plan: Plan) -> set[str]:
-    """In lower case, the tables that are bookkeeping for these migrations."""
+    """Return the lower-case names of the tools' bookkeeping tables for these migrations."""
     return {name.lower() for name, _ in _formats(plan)}
 
 
 def find(db: Any, plan: Plan) -> list[ToolTable]:
-    """The tables that a database has of the tools that may have applied these migrations."""
+    """Return the bookkeeping tables that exist in the database, for the tools that may have applied
+    these migrations."""
     found: dict[str, ToolTable] = {}
     for name, form in _formats(plan):
         columns = db.execute(f"PRAGMA main.table_info({lexer.quoted(name)})").fetchall()
