@@ -22,15 +22,15 @@ from runtime.sql.sandbox.framing import LENGTH, READY, framed
 _ITS_FAULT: Final = frozenset(
     {1, -signal.SIGXCPU, -signal.SIGSEGV, -signal.SIGBUS, -signal.SIGABRT}
 )
-"""Exit codes that say that the message itself has ended the process. 1: an exception, such as for
-want of memory."""
+"""The exit codes which show that the message itself has ended the process. The code 1 stands for an
+exception, such as a MemoryError."""
 STARTS_S: Final = 30.0
 """How long a process may take until it is ready. On an idle machine it takes a fifth of a
 second."""
 _LEAVES_S: Final = 1.0
 """How long a process may take to exit after closing its socket."""
 _BUFFER: Final = 4 << 20
-"""Bytes in flight to one side. The system may allow less."""
+"""The size of a socket's buffer in each direction, in bytes. The system may allow less."""
 
 
 class Ended(Exception):
@@ -50,7 +50,8 @@ async def spawn(theirs: socket.socket, module: str, *arguments: str) -> asyncio.
             stdout=asyncio.subprocess.DEVNULL,
             stderr=asyncio.subprocess.DEVNULL,
             env=limits.environment(),
-            start_new_session=True,  # Ctrl-C is the node's
+            # The process must not get the Ctrl-C that is meant for the node.
+            start_new_session=True,
         )
     finally:
         theirs.close()
@@ -59,9 +60,10 @@ async def spawn(theirs: socket.socket, module: str, *arguments: str) -> asyncio.
 
 
 def pair() -> tuple[socket.socket, socket.socket]:
-    """The two ends of a connection with a process: ours and its own."""
+    """Return the two ends of a socket to a process: first the worker's, then the process's."""
     ours, theirs = socket.socketpair()
-    for end in (ours, theirs):  # each time it is full, one side has to wait for the other
+    # Use large buffers, because one side has to wait for the other each time a buffer is full.
+    for end in (ours, theirs):
         end.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _BUFFER)
     ours.setblocking(False)
     return ours, theirs
@@ -90,8 +92,9 @@ class Channel(asyncio.Protocol):
             self._transport.writelines(framed(message))
 
     async def answer(self, limit: int, within: float | None) -> bytes:
-        """The next message of the process: at most ``limit`` bytes, ``within`` seconds (None: no
-        timeout). Raises :class:`Ended`, after which the process must not be used."""
+        """Wait for the next message from the process. It may have at most ``limit`` bytes, and must
+        come ``within`` this many seconds (None means no timeout). Raises :class:`Ended`, after
+        which the process must not be used."""
         timer = None if within is None else self._loop.call_later(within, self._transport.abort)
         try:
             while (message := self._take(limit)) is None:
@@ -169,8 +172,8 @@ class Child:
         return child
 
     async def broke(self) -> bool:
-        """After :class:`Ended`: whether the last message itself has ended the process, and nothing
-        from outside."""
+        """Return whether the last message itself has ended the process, rather than something from
+        outside. Call this after :class:`Ended`."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(_LEAVES_S):
                 return await self.process.wait() in _ITS_FAULT

@@ -40,8 +40,9 @@ def export(outer: OuterFile, into: Path) -> None:
 
 
 def main(into: Path, files: list[Path]) -> None:
-    """``files``: those of an :class:`OuterFile`. The process sends one message when it is confined.
-    The second is empty if the copy is whole, and otherwise says how the replica is damaged."""
+    """Export the :class:`OuterFile` at the paths ``files``. The process sends one message when it
+    is confined. Its second message is empty if the copy is whole, and otherwise says how the
+    replica is damaged."""
     channel = socket.socket(fileno=sys.stdin.fileno())
     limits.end_with(os.getppid())
     limits.confine(limits.Allowance(_MEMORY, directory=into.parent, readable=tuple(files)))

@@ -19,9 +19,10 @@ _IMPORT: Final = "runtime.sql.sandbox.import_build"
 _WRAP: Final = "runtime.sql.sandbox.import_wrap"
 _EXPORT: Final = "runtime.sql.sandbox.export"
 _ROOM: Final = 3
-"""An export writes two copies, and must not fill the disk with them."""
+"""An export needs this many times the database's size in free space, because it writes two copies
+and must not fill the disk with them."""
 _DETAIL: Final = 65536
-"""Bytes for the reason of an error."""
+"""The largest error message that a process may send, in bytes."""
 
 
 async def build(place: Path, max_bytes: int, *, foreign_keys: bool, admin: bool) -> None:
@@ -58,9 +59,9 @@ async def _import_step(module: str, *arguments: str) -> None:
 
 
 async def exported(paths: Sequence[str]) -> BinaryIO:
-    """An open file without a name that has the newest state of a database. ``paths``: its file and,
-    if rqlited has it open, its log and the log's index. Raises :class:`ApiError`, whose type is
-    ``storage-failed`` if the replica is damaged."""
+    """Export the newest state of a database, and return it as an open file without a name.
+    ``paths`` has the database's file and, if rqlited has it open, its log and the log's index.
+    Raises :class:`ApiError`, whose type is ``storage-failed`` if the replica is damaged."""
     database = Path(paths[0])
     temporary = database.parents[1] / TEMPORARY
     try:

@@ -30,7 +30,8 @@ def main(serve: Serve) -> int:
     control = socket.socket(fileno=sys.stdin.fileno())
     own = os.getpid()
     gc.collect()
-    gc.freeze()  # so a new process copies less of the memory that they share
+    # Freezing makes a child copy less of the memory that it shares with this process.
+    gc.freeze()
     control.sendall(READY)
     running: dict[int, int] = {}
     killed: set[int] = set()
@@ -48,7 +49,8 @@ def main(serve: Serve) -> int:
             running[number] = pid
         else:
             pid = running.pop(number)
-            os.kill(pid, signal.SIGKILL)  # not reaped yet, so the number is still its own
+            # The child has not been reaped yet, so no other process can have its pid.
+            os.kill(pid, signal.SIGKILL)
             killed.add(pid)
 
 

@@ -18,7 +18,7 @@ def framed(message: bytes | bytearray) -> tuple[bytes, bytes | bytearray]:
 
 
 def receive(channel: socket.socket) -> bytes | None:
-    """The next message. None: the other side has closed the socket."""
+    """Return the next message, or None if the other side has closed the socket."""
     head = _exactly(channel, LENGTH.size)
     return None if head is None else _exactly(channel, *LENGTH.unpack(head))
 

@@ -28,7 +28,7 @@ from runtime.sql.sandbox.sqlite_file import HEADER, Database, connected, immutab
 
 _WRITABLE: Final = "PRAGMA writable_schema = ON"
 _RELOAD: Final = "PRAGMA writable_schema = RESET"
-"""Follows direct writes to ``sqlite_schema``."""
+"""Makes SQLite read the schema again, after direct writes to ``sqlite_schema``."""
 _DAMAGED_TRAILER: Final = (
     "its settings and its record of migrations, which follow its last page, are damaged: export it "
     "again, or run VACUUM on it to import it without them"
@@ -103,7 +103,8 @@ def _copy(source: Path, into: Path, max_bytes: int, *, admin: bool) -> None:
 
 
 def _tables(old: Database, new: Database, source: Path, kinds: Kinds) -> None:
-    """OR ABORT overrides a table's own conflict clause, which could skip or replace rows."""
+    """Create the tables and copy their rows. OR ABORT overrides a table's own conflict clause,
+    which could skip or replace rows."""
     # SQLite attaches only a file of the same encoding. The rows of others pass through Python.
     attached = old.execute("PRAGMA encoding").fetchall() == [("UTF-8",)]
     tables = [*kinds["table"], *kinds["shadow"]]
@@ -128,7 +129,8 @@ def _tables(old: Database, new: Database, source: Path, kinds: Kinds) -> None:
 
 
 def _after_the_rows(old: Database, new: Database, kinds: Kinds) -> None:
-    """Sequences, virtual tables, indexes, views, triggers, statistics, and the header's fields."""
+    """Copy everything that comes after the rows: sequences, virtual tables, indexes, views,
+    triggers, statistics, and the header's fields."""
     if _has(old, "sqlite_sequence") and _has(new, "sqlite_sequence"):
         counted = {table.name for table in kinds["table"] + kinds["shadow"]}
         for name, last in old.execute("SELECT name, seq FROM sqlite_sequence").fetchall():
@@ -159,7 +161,7 @@ def _has(database: Database, table: str) -> bool:
 
 
 def _columns(database: Database, table: str) -> list[str]:
-    """The columns that are not computed, and the rowid."""
+    """Return the columns to copy, which are the rowid and all columns that are not generated."""
     described: list[tuple[Any, ...]] = database.execute(
         f"PRAGMA table_xinfo({quoted(table)})"
     ).fetchall()
@@ -182,8 +184,9 @@ def _names_its_rowid(database: Database, table: str, described: Iterable[tuple[A
 
 
 def main(place: Path, max_bytes: int, *, foreign_keys: bool, admin: bool) -> None:
-    """Sends one message when it is confined. The second is empty, or has the type and the detail of
-    an error, with a space between them."""
+    """Build the inner file of the import in ``place``. The process sends one message when it is
+    confined. Its second message is empty after a success, or has the type and the detail of an
+    error with a space between them."""
     inner = place / INNER
     with connected() as database:  # for sorting
         database.execute(f"PRAGMA temp_store_directory = {literal(str(inner.parent))}")

@@ -31,7 +31,8 @@ _FORMER_TABLES: Final = ("sqlite_torpor", "sqlite_torpor_keys")
 _ODD: Final = """SELECT quote(name) FROM sqlite_schema
     WHERE typeof(name) != 'text' OR typeof(sql) NOT IN ('text', 'null')
     OR coalesce(type, '') NOT IN ('table', 'index', 'view', 'trigger')"""
-"""SQLite accepts such entries, though it never writes them. They would be left out."""
+"""Finds malformed entries of the schema. SQLite accepts such entries, though it never writes them,
+and the import would silently leave them out."""
 _HARMLESS: Final = (
     "NUMERIC value in ",
     "NULL value in ",
@@ -67,8 +68,8 @@ def check_whole(file: Path) -> None:
 
 
 def definitions(database: Database, *, admin: bool = True) -> Kinds:
-    """The schema of a database that is not damaged, without SQLite's own tables. It
-    may only contain what could also come in as statements, and virtual tables only for an
+    """Check that a database is not damaged, and return its schema without SQLite's own tables. The
+    schema may only contain what could also come in as statements, and virtual tables only for an
     ``admin``. Raises :class:`ApiError` and apsw.Error."""
     database.execute("PRAGMA cell_size_check = ON")
     if odd := database.execute(_ODD).fetchone():
@@ -103,7 +104,8 @@ def definitions(database: Database, *, admin: bool = True) -> Kinds:
 
 
 def _validated(name: str, sql: str) -> str:
-    """The text of a definition that a statement could have made. Raises :class:`ApiError`."""
+    """Return the text of a definition, if a statement could have made it. Otherwise raise
+    :class:`ApiError`."""
     if name.lower().startswith("sqlite_"):
         raise ApiError("invalid-file", f"the name {name!r} is reserved")
     (text, verb), *more = lexer.split(sql, 1)

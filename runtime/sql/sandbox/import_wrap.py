@@ -21,7 +21,8 @@ from runtime.sql.sandbox.framing import READY, send
 _MEMORY: Final = 1 << 30
 _SECONDS: Final = 5
 _BYTES_A_SECOND: Final = 1 << 20
-"""What a slow CPU checks and writes."""
+"""How many bytes a slow CPU checks and writes in a second. The limit on CPU time is derived from
+this."""
 
 
 def confine(place: Path, directory: Path, max_bytes: int) -> socket.socket:
@@ -45,7 +46,8 @@ def wrap(inner: Path, into: Path) -> None:
 
 
 def main(place: Path, max_bytes: int) -> None:
-    """Sends one message when it is confined, and an empty one when the file is whole."""
+    """Write the outer file of the import in ``place``. The process sends one message when it is
+    confined, and an empty one when the file is whole."""
     channel = confine(place, place, max_bytes)
     wrap(place / INNER, place / BUILT)
     send(channel, b"")

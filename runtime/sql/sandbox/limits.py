@@ -75,7 +75,8 @@ class Allowance:
 
     @classmethod
     def for_sql(cls, limits: Limits) -> Allowance:
-        """That of a session or a rehearsal, which gets a database's files as descriptors."""
+        """Return the allowance of a session or a rehearsal, which gets a database's files as
+        descriptors."""
         if not limits.scratch:
             return cls(limits.memory_bytes, file_bytes=0)
         return cls(limits.memory_bytes, limits.scratch_bytes or None, scratch=Path(limits.scratch))
@@ -111,7 +112,8 @@ def confine(allowance: Allowance) -> None:
 
 
 def shortfall() -> str:
-    """What :func:`confine` cannot deny on this kernel, for an operator. Empty if it denies all."""
+    """Describe, for an operator, what :func:`confine` cannot deny on this kernel. Returns an empty
+    string if the confinement is complete."""
     missing: list[str] = []
     if not seccomp.available():
         missing.append("without seccomp, a sandbox can connect to the node's control socket")
@@ -122,10 +124,12 @@ def shortfall() -> str:
 
 
 def end_with(parent: int) -> None:
-    """The kernel shall end this process when its parent ends, whose pid is ``parent``. The parent
-    must have a single thread, since the end of the thread counts."""
+    """Have the kernel kill this process when its parent ends, whose pid is ``parent``. The parent
+    must have a single thread, because the kernel reacts to the end of the thread that started this
+    process."""
     ctypes.CDLL(None).prctl(_DEATH_SIGNAL, ctypes.c_ulong(signal.SIGKILL))
-    if os.getppid() != parent:  # it has ended before that call
+    # The parent may have ended before that call.
+    if os.getppid() != parent:
         os._exit(1)
 
 

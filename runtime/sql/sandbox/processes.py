@@ -40,7 +40,7 @@ class _ForkServer:
 
     @classmethod
     async def start(cls, module: str, arguments: Sequence[str]) -> _ForkServer:
-        """Raises OSError."""
+        """Start a fork server, and wait until it is ready. Raises OSError."""
         ours, theirs = pair()
         try:
             process = await spawn(theirs, module, *arguments)
@@ -78,12 +78,13 @@ class _ForkServer:
             raise
 
     def kill(self, number: int) -> None:
-        """Kill one of the others."""
-        with contextlib.suppress(OSError):  # this one has ended, and all others with it
+        """Have the fork server kill the child with this number."""
+        # If sending fails, the fork server has ended, and all its children with it.
+        with contextlib.suppress(OSError):
             self.control.send(NUMBER.pack(number))
 
     async def end(self) -> None:
-        """End it, and so all others."""
+        """Kill the fork server, which ends all its children too."""
         self.control.close()
         with contextlib.suppress(ProcessLookupError):
             self.process.kill()
@@ -97,14 +98,16 @@ class Confined:
     server: _ForkServer
     number: int
     files: socket.socket
-    """The socket of the channel again, for open files."""
+    """A duplicate of the channel's socket, over which file descriptors are sent."""
     channel: Channel
     source: str = ""
-    """Names the only files that it may ever get. Empty: it is a spare."""
+    """The name of the only source whose files this process may ever get. It is empty for a
+    spare."""
     idle_timer: asyncio.TimerHandle | None = None
-    """Ends it when no more work comes."""
+    """The timer that ends the process if no more work comes."""
     _giving: threading.Lock = field(factory=threading.Lock, init=False)
-    """If the socket were closed during :meth:`give`, its number could be another sandbox's."""
+    """Keeps the socket from being closed during :meth:`give`. Otherwise its descriptor could be
+    reused for another sandbox, which would then get the files."""
 
     def give(self, files: Sequence[int]) -> None:
         """Give it these open files. Any thread may call this. Raises OSError."""
@@ -129,14 +132,14 @@ class Processes:
     _spares: deque[Confined] = field(factory=deque[Confined], init=False)
     _refill: asyncio.Task[None] | None = field(default=None, init=False)
     _idle: dict[str, list[Confined]] = field(factory=dict[str, list[Confined]], init=False)
-    """By source. The most recently used process is last."""
+    """The idle processes of each source. The most recently used process is last."""
     _surplus: dict[Confined, None] = field(factory=dict[Confined, None], init=False)
     """The idle processes that count towards :data:`SURPLUS`, in the same order."""
 
     async def take(self, source: str, *, fresh: bool = False) -> Confined:
-        """A process that has served only this source, or none. The caller passes it to
-        :meth:`keep`, or kills it. ``fresh``: fork it now, since those that wait may be about to end
-        with their fork server. Raises OSError."""
+        """Return a process that has served only this source, or no source yet. The caller passes it
+        to :meth:`keep`, or kills it. With ``fresh`` a new process is forked, since the waiting ones
+        may be about to end with their fork server. Raises OSError."""
         process = None if fresh else self._waiting(source)
         process = process or await self._made()
         process.source = source
@@ -156,9 +159,9 @@ class Processes:
         return None
 
     def keep(self, process: Confined, *, awake: bool) -> None:
-        """Return a process to the pool. ``awake``: its source is an awake database. One process of
-        that is kept however many others there are, or a worker with many busy databases would fork
-        for each request."""
+        """Return a process to the pool. ``awake`` says whether its source is an awake database. One
+        process of each awake database is kept however many others there are, because a worker with
+        many busy databases would otherwise fork for each request."""
         process.idle_timer = asyncio.get_running_loop().call_later(IDLE_S, self._evict, process)
         if process.source in self._idle or not awake:
             self._surplus[process] = None
@@ -204,7 +207,8 @@ class Processes:
         server = self._started()
         try:
             return await (await asyncio.shield(server)).make()
-        except OSError:  # it was killed, since it never ends by itself
+        # The fork server was killed, since it never ends by itself. Start another one.
+        except OSError:
             if self._server is server:
                 self._server = None
                 if server.exception() is None:

@@ -18,7 +18,8 @@ _FLAGS: Final = apsw.SQLITE_OPEN_READWRITE | apsw.SQLITE_OPEN_CREATE | apsw.SQLI
 
 
 class Database(Protocol):
-    """What is used of a connection. apsw's own hints name a class that Python 3.11 has not."""
+    """The methods of a connection that are used here. apsw's own type hints name a class that
+    Python 3.11 lacks."""
 
     def execute(self, sql: str, arguments: Sequence[Any] = ..., /) -> Any: ...
     def executemany(self, sql: str, rows: Iterable[Sequence[Any]], /) -> Any: ...
@@ -28,7 +29,8 @@ class Database(Protocol):
 
 
 def connected(file: Path | str = ":memory:") -> AbstractContextManager[Database]:
-    """``file``: a path or a URI. Raises :class:`apsw.Error`."""
+    """Open the database at a path or a URI, with the functions that tenants have. Raises
+    :class:`apsw.Error`."""
     connection = apsw.Connection(str(file), _FLAGS)
     add_functions(connection)
     return closing(connection)
@@ -41,10 +43,10 @@ def immutable(file: Path) -> str:
 
 MAGIC: Final = b"SQLite format 3\0"
 HEADER: Final = 100
-"""Its bytes."""
+"""The size of a SQLite file's header, in bytes."""
 
 
 def page_size(header: bytes) -> int:
-    """In bytes. Two bytes cannot say 65536, so 1 stands for it."""
+    """Return the page size in bytes. Its two-byte field cannot hold 65536, so 1 stands for that."""
     page = int.from_bytes(header[16:18])
     return page if page > 1 else 65536

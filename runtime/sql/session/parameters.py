@@ -34,7 +34,7 @@ def names(sql: str) -> list[str | None]:
 
 
 def bound(statement: Statement) -> Statement:
-    """A statement of Hrana with all its arguments by position. A name may lack its prefix, and
+    """Return a Hrana statement with all its arguments by position. A name may lack its prefix, and
     EXPLAIN needs no arguments. Raises :class:`Failed`."""
     named, explains = statement.named or {}, statement.verb == "explain"
     if not (named or explains):

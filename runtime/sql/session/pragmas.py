@@ -38,7 +38,8 @@ ANSWERED: Final = {
     "locking_mode": "SELECT 'normal' AS locking_mode",
     "wal_checkpoint": "SELECT 0 AS busy, 0 AS log, 0 AS checkpointed",
 }
-"""These answer for the replica's file, with or without a value."""
+"""The queries that replace these pragmas, with or without a value. They describe the replica's
+file."""
 ACTIONS: Final = _names("optimize incremental_vacuum wal_checkpoint")
 """These act although they have no value."""
 FORBIDDEN: Final = _names("schema_version temp_store_directory data_store_directory")
@@ -49,15 +50,15 @@ _HOW_TO_KEEP: Final = (
 
 
 def is_on(value: str) -> bool:
-    """A value as SQLite reads a boolean."""
+    """Interpret a pragma's value as a boolean, as SQLite does."""
     number = value.partition(".")[0]
     return int(number[:9]) != 0 if number.isdecimal() else value.lower() in ("on", "yes", "true")
 
 
 def forgotten(request: Request, foreign_keys: bool) -> Failure | None:
-    """The error for a connection's last request, if that ends with something that is meant for
-    later requests. After a lost ``PRAGMA foreign_keys = OFF``, DROP TABLE would delete child rows.
-    ``foreign_keys``: the database's default."""
+    """Return an error if a connection's last request ends with a pragma or a temporary object that
+    is meant for later requests. After a lost ``PRAGMA foreign_keys = OFF``, DROP TABLE would delete
+    child rows. ``foreign_keys`` is the database's default."""
     waiting = set(SEMANTIC)
     last = True
     for statement in reversed(request.statements):
@@ -86,7 +87,8 @@ def forgotten(request: Request, foreign_keys: bool) -> Failure | None:
 
 
 def _has_switched_keys_off(request: Request) -> bool:
-    """A rebuild ends with ``PRAGMA foreign_keys = ON``, whatever the database's default is."""
+    """Return whether this request or its session has switched foreign keys off. A rebuild ends with
+    ``PRAGMA foreign_keys = ON``, whatever the database's default is."""
     settings = [lexer.pragma(step.sql) for step in request.statements if step.verb == "pragma"]
     settings += request.state.pragmas.items() if request.state else ()
     return any(name == "foreign_keys" and value and not is_on(value) for name, value in settings)

@@ -49,7 +49,7 @@ class _Sandbox:
         self._largest_kib = _peak_kib() + _GROWTH_KIB
 
     def serve(self) -> None:
-        """Until the worker closes the socket. An empty message ends the session."""
+        """Handle messages until the worker closes the socket. An empty message ends the session."""
         while (message := receive(self._channel)) is not None:
             if not message:
                 if self._runner is not None:

@@ -47,7 +47,8 @@ class Rebuilds:
         self._children_at_risk: set[str] = set()
 
     def forget(self) -> None:
-        """What has run so far can no longer be discarded, or was another client's."""
+        """Forget the dropped and renamed tables, because what has run so far can no longer be
+        discarded, or was another client's."""
         self._former_names, self._changed_children = {}, {}
 
     def before(self, statement: Statement) -> None:
@@ -112,11 +113,13 @@ class Rebuilds:
         return "" if is_temporary else name
 
     def _foreign_keys(self, schema: str, table: str) -> list[tuple[Any, ...]]:
-        """Each row has id, seq, table, from, to, on_update, on_delete and match."""
+        """Return a table's foreign keys. Each row has id, seq, table, from, to, on_update,
+        on_delete and match."""
         return self._query(f"PRAGMA {schema}.foreign_key_list({quoted(table)})")
 
     def _children(self, table: str) -> set[str]:
-        """The other tables that have a row on which an ON DELETE action of this one would act."""
+        """Return the other tables that have a row on which an ON DELETE action of this one would
+        act."""
         children = set[str]()
         for child in {*self._tables_before.values()} - {table}:
             conditions: dict[int, list[str]] = {}

@@ -178,7 +178,8 @@ class Upstream:
                 try:
                     connection = pool.last_idle() or await self._made(pool)
                 except BaseException as error:
-                    if isinstance(error, NotSent):  # the others that wait would find the same
+                    # The other waiting callers would fail to connect in the same way.
+                    if isinstance(error, NotSent):
                         pool.fail_waiters(error)
                     pool.leave()
                     raise
@@ -199,12 +200,14 @@ class Upstream:
         except OSError as error:
             raise NotSent(f"no connection to rqlited: {error}") from error
         connection.url = pool.url
-        if not connection.reusable:  # it has already ended, and will not report that again
+        # The connection has already ended, and will not report that again.
+        if not connection.reusable:
             raise NotSent("rqlited closed the connection at once")
         return connection
 
 
 def _detach(waiting: list[tuple[Connection, asyncio.Future[Response] | None]]) -> None:
     for connection, answer in waiting:
-        if connection.answer is answer:  # it has no later request
+        # Detach only if the connection has not moved on to a later request.
+        if connection.answer is answer:
             connection.detach("the database has a new leader, and the one before does not answer")

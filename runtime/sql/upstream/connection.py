@@ -37,7 +37,7 @@ class Response(Struct, frozen=True):
     status: int
     body: bytes
     head: bytes = b""
-    """What came first, up to the end of the headers or further."""
+    """The first bytes of the response, up to the end of the headers or further."""
 
     @property
     def served_by(self) -> bytes:
@@ -50,20 +50,21 @@ _SERVED_BY: Final = re.compile(rb"\r\nx-rqlite-served-by:[ \t]*([^\r]*)", re.IGN
 
 
 class Connection(asyncio.Protocol):
-    """``answer`` is the future of the current request, or None between requests."""
+    """A connection that carries one request at a time. ``answer`` is the future of the current
+    request, or None between requests."""
 
     def __init__(self) -> None:
         self.url = ""
-        """The server's."""
+        """The URL of the server."""
         self.sent_at = 0.0
-        """Loop time of the present request."""
+        """The loop time at which the current request was sent."""
         self.done: Callable[[], None] | None = None
         """Called when the other side has finished with the present request, before its future gets
         the result."""
         self.until = math.inf
         """Loop time after which no caller waits for the response."""
         self.kept = False
-        """After that time, it stays open until the response has come."""
+        """Whether the connection stays open after ``until``, to wait for the response."""
         self.transport: asyncio.Transport | None = None
         self.answer: asyncio.Future[Response] | None = None
         self.max_bytes = 0
@@ -137,7 +138,8 @@ class Connection(asyncio.Protocol):
         self._headed = True
 
     def on_body(self, data: bytes) -> None:
-        if self.answer is None:  # given up: discard the rest
+        # The request has failed already, so the rest of its body is discarded.
+        if self.answer is None:
             return
         self._size += len(data)
         if self._size > self.max_bytes:

@@ -12,7 +12,8 @@ from runtime.sql.upstream.connection import Connection
 
 @define(eq=False)
 class Pool:
-    """A caller needs a slot to use or open a connection. A cancelled wait never loses one."""
+    """The connections to one rqlited. A caller needs a slot to use or open a connection. A wait
+    that is cancelled never leaks a slot."""
 
     url: str = field(repr=False)
     host: str
@@ -35,7 +36,7 @@ class Pool:
         return connection
 
     def last_idle(self) -> Connection | None:
-        """An idle connection that still works, for a caller that has a slot."""
+        """Return an idle connection that still works, or None. The caller must hold a slot."""
         while self.idle:
             connection = self.idle.pop()
             if connection.reusable:
