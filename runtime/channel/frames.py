@@ -105,11 +105,11 @@ class Gate:
     generation: int
     open: bool
     url: str = field(repr=False)
-    """Where its rqlited is (``http://user:password@host:port``)."""
+    """The URL of the database's rqlited (``http://user:password@host:port``)."""
     file: str = ""
     """The path of the database itself."""
     replicated: bool = False
-    """It had other members when its rqlited started."""
+    """The database had other members when its rqlited started."""
     run: int = 0
     """Distinguishes this rqlited from earlier ones, which may have had other files at that path."""
     sealed: bool = False
@@ -118,8 +118,8 @@ class Gate:
 
 @frozen
 class NewLeader:
-    """The Raft group of this database has another leader, or its rqlited here has lost the leader.
-    That may have passed queries on to the one before, which may never answer them."""
+    """The Raft group of this database has another leader, or the local rqlited has lost its leader.
+    That rqlited may have forwarded queries to the previous leader, which may never answer them."""
 
     incarnation: str
 
@@ -168,7 +168,7 @@ class Hop:
 
     peer: str
     gateway: str
-    """Where it accepts queries of other gateways (``host:port``)."""
+    """The address at which it accepts queries from other gateways (``host:port``)."""
     fingerprint: bytes
     """The SHA-256 of its certificate."""
 
@@ -225,15 +225,16 @@ class SealedReplica:
     hops: tuple[Hop, ...] = ()
     """Gateways of other nodes that may have a replica, the best first."""
     proven: bool = False
-    """It had the newest rows when the worker sent its request (P35)."""
+    """The replica had the newest rows when the worker sent its request (P35)."""
     retry: bool = False
-    """It is closed only until the database's start has begun."""
+    """The replica is closed only until the database's start has begun."""
 
 
 @frozen
 class ExtendWake:
-    """The start of this database makes progress, so its queries go on waiting. With ``full``
-    it waits for a slot of ``max_databases`` instead, for that reason."""
+    """The start of this database is making progress, so its queries go on waiting. If ``full`` is
+    not empty, the database is waiting for a slot of ``max_databases`` instead, and ``full`` gives
+    the reason."""
 
     app: str
     name: str
@@ -254,18 +255,18 @@ class Names:
     request: Request
     names: tuple[str, ...]
     cursor: str = ""
-    """For the next page. Empty: this is the last one."""
+    """The cursor for the next page, or an empty string if this is the last page."""
 
 
 @frozen
 class Described:
-    """The response to a :class:`Describe`. Without a ``request``: what the node has described
-    earlier has changed, because the tokens were revoked or the database was dropped (P24)."""
+    """The response to a :class:`Describe`. If ``request`` is None, this is a notice that an earlier
+    description has changed, because the tokens were revoked or the database was dropped (P24)."""
 
     request: int | None
     incarnation: str
     phase: str | None
-    """That of its record. None: it was dropped."""
+    """The phase of the database's record, or None if the database was dropped."""
     token_generation: int = 0
 
 
@@ -295,12 +296,14 @@ class SetsLoaded:
 @frozen
 class Submit:
     """The node itself sends a request to an endpoint, with the rights of the application's admin
-    key. It migrates nothing by the way. The worker responds with :class:`Submitted`."""
+    key. The request triggers no migration as a side effect. The worker responds with
+    :class:`Submitted`."""
 
     number: int
     app: str
     endpoint: str
-    """Empty: the worker responds at once, which shows that it has applied all earlier frames."""
+    """If the endpoint is empty, empty: the worker responds at once, which shows that it has applied
+    all earlier frames."""
     body: bytes = field(repr=False)
     timeout_s: float
 
@@ -441,8 +444,8 @@ class DropDatabase:
     sent_at: float
     """By the machine's monotonic clock."""
     incarnation: str = ""
-    """Only this one, which the node has described under this name. Empty: whichever has the
-    name."""
+    """If this is set, only this incarnation is dropped, which the node has described under this
+    name. If it is empty, whichever incarnation has the name is dropped."""
 
 
 @frozen
@@ -454,7 +457,8 @@ class Describe:
     app: str
     name: str
     incarnation: str = ""
-    """If this one was dropped, the response is about it."""
+    """If this incarnation was dropped, the response describes it instead of the database that has
+    the name now."""
 
 
 @frozen
@@ -468,8 +472,9 @@ class RevokeTokens:
 
 @frozen
 class ReadSealed:
-    """Requests access to the replica of a hibernating database. ``current``: only if it has the
-    newest rows. A worker has one request of each kind at a time for each database."""
+    """Requests access to the replica of a hibernating database. With ``current``, access is granted
+    only if the replica has the newest rows. A worker has one request of each kind at a time for
+    each database."""
 
     worker: int
     app: str
@@ -526,15 +531,18 @@ class Served:
 
     worker: int
     outcomes: tuple[tuple[str, int, str, int], ...]
-    """Path, status, problem, and how many ended so."""
+    """Each entry has a path, a status, a problem type, and the number of requests with that
+    outcome."""
     databases: tuple[tuple[str, str, int], ...]
-    """Application, name, and how many named it."""
+    """Each entry has an application, a database's name, and the number of requests for that
+    database."""
     durations: tuple[int, ...]
     seconds: float
-    """Both as in :class:`runtime.histogram.Histogram`."""
+    """``durations`` and ``seconds`` are as in :class:`runtime.histogram.Histogram`."""
     received: int
     sent: int
-    """Bytes of their bodies, and of those of their responses."""
+    """``received`` counts the bytes of the requests' bodies, and ``sent`` those of the responses'
+    bodies."""
     statements: tuple[DatabaseTallies, ...] = ()
     since: float = 0.0
     """When the worker began to count these, by the machine's monotonic clock."""
@@ -593,7 +601,7 @@ _decode: Final = structure.decoder(Frame)
 
 
 def encode(frame: Frame) -> bytes:
-    """The bytes of a frame, without its length."""
+    """Encode a frame, without its length prefix."""
     return cbor2.dumps(_encode(frame))
 
 
@@ -614,8 +622,8 @@ _LENGTH: Final = struct.Struct(">I")
 
 
 def pack(frame: Frame) -> bytes:
-    """A frame after its length (four bytes, big-endian). Raises :class:`ChannelBroken` if it is too
-    large for the other side."""
+    """Encode a frame with its length prefix (four bytes, big-endian). Raises :class:`ChannelBroken`
+    if the frame is too large for the other side."""
     payload = encode(frame)
     if len(payload) > FRAME_BYTES:
         raise ChannelBroken(f"a {type(frame).__name__} of {len(payload)} bytes")

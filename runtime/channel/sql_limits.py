@@ -9,21 +9,21 @@ class Limits(Struct, frozen=True):
     """The limits of every sandbox of a worker. Sizes are in bytes."""
 
     rows: int
-    """Of one result."""
+    """The most rows in one result."""
     result_bytes: int
-    """Of all results of one request, as JSON."""
+    """The largest total size of one request's results, as JSON."""
     memory_bytes: int
     database_bytes: int
-    """Of a database file; 0: no limit."""
+    """The largest size of a database file; 0 means no limit."""
     depth: int
     parameters: int
     scratch: str = ""
     """The directory for temporary files. If it is empty, a sandbox keeps them in memory."""
     keep_free: int = 0
-    """What temporary files must leave free on their disk."""
+    """The space that temporary files must leave free on their disk."""
 
     @property
     def scratch_bytes(self) -> int:
-        """The limit for the temporary files of one connection; 0: none. VACUUM needs most: a copy
-        of the database, a journal and the written pages."""
+        """The limit for the temporary files of one connection; 0 means no limit. VACUUM needs the
+        most, because it has a copy of the database, a journal and the written pages."""
         return 4 * self.database_bytes

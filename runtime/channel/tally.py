@@ -7,13 +7,13 @@ from typing import Final
 from attrs import define, frozen
 
 NO_STATEMENT: Final = ""
-"""In place of a statement's id: requests that count only towards their database."""
+"""The statement id for requests that count only towards their database."""
 
 
 @define
 class Tally:
-    """``text``: the normalized statement, or only its shape while none of its requests has
-    succeeded. It is empty for a database."""
+    """The counts of one statement or one database. ``text`` is the normalized statement, or only
+    its shape while none of its requests has succeeded. It is empty for a database."""
 
     text: str = ""
     requests: int = 0

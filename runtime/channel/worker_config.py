@@ -44,7 +44,7 @@ class WorkerConfig:
     """The scopes of those keys that may not do everything."""
     issuers: tuple[Issuer, ...] = ()
     token_keys: tuple[TokenKey, ...] = ()
-    """The last one signs. They are the same on all nodes."""
+    """The keys for tokens, which are the same on all nodes. The last key signs new tokens."""
     requests_per_second: int = 0
     """The limit for one key in this worker; 0 means no limit. The requests of one second may all
     come at once."""
@@ -53,9 +53,9 @@ class WorkerConfig:
     worker: int = 0
     """This worker's number. The host sets it, and never uses a number twice."""
     peer: str = ""
-    """This node."""
+    """The peer id of this node."""
     query_timeout_s: float = 30.0
-    """R37. A statement that takes longer is interrupted."""
+    """A statement that takes longer than this is interrupted (R37)."""
     transaction_timeout_s: float = 60.0
     wait_timeout_s: float = 15.0
     """How long a query waits for a gate. This is longer than a creation (R40: 10 s) or a wake (R43:
@@ -63,9 +63,9 @@ class WorkerConfig:
     waiting_per_database: int = 2_000
     waiting: int = 10_000
     in_flight: int = 4_000
-    """How many queries of one worker may have passed a gate; beyond it, `busy`."""
+    """How many queries of one worker may be in flight. Further queries fail with `busy`."""
     connections: int = 64
-    """Connections to one rqlited. Further queries wait for one."""
+    """The most connections to one rqlited. Further queries wait for a free connection."""
     body_bytes: int = 2 << 20
     sql_bytes: int = 256 << 10
     depth: int = 1_000
@@ -73,15 +73,15 @@ class WorkerConfig:
     parameters: int = 32_766
     """SQLite's own limit (SQLITE_MAX_VARIABLE_NUMBER)."""
     statements: int = 1_000
-    """In one transaction."""
+    """The most statements in one transaction."""
     idempotency_ttl_s: float = 86400.0
     """The shortest time for which an idempotency key is kept."""
     migration_timeout_s: float = 300.0
     transfer_timeout_s: float = 600.0
-    """For an export or import."""
+    """How long an export or an import may take."""
     transfers: int = 4
-    """How many exports, and how many imports, one worker runs at the same time; beyond it,
-    `busy`."""
+    """How many exports, and how many imports, one worker runs at the same time. Further ones fail
+    with `busy`."""
     import_bytes: int = 0
     """The largest database that an import makes; 0 means no limit."""
     uploads: str = ""
@@ -91,7 +91,7 @@ class WorkerConfig:
     scratch: str = ""
     """The directory for the temporary files of transactions."""
     keep_free: int = 0
-    """The bytes that those must leave free on their disk."""
+    """The bytes that temporary files must leave free on their disk."""
     session_bytes: int = 1 << 30
     """The memory of one sandbox."""
     database_bytes: int = 0
@@ -121,11 +121,11 @@ class WorkerConfig:
     writes: bool = True
     """Whether this node accepts writes when the worker starts."""
     full: Full = field(factory=Full)
-    """Who holds as much as it may when the worker starts."""
+    """The databases and applications that have reached their quotas when the worker starts."""
     limits: AppLimits = field(factory=AppLimits)
-    """Those of single applications when the worker starts."""
+    """The limits of individual applications when the worker starts."""
     awaits_sets: bool = False
-    """Statements wait for :class:`runtime.channel.frames.SetsLoaded`."""
+    """Whether statements wait for :class:`runtime.channel.frames.SetsLoaded`."""
     cold_reads: bool = False
     """Whether databases that sleep answer reads of their newest rows (P35)."""
     writes_create: bool = True
@@ -144,6 +144,7 @@ class WorkerConfig:
 
     @property
     def of_one_application(self) -> int:
-        """How many requests it may have in flight. A quarter of the room is kept for others."""
+        """How many requests one application may have in flight. A quarter of the worker's capacity
+        is kept for other applications."""
         room = min(self.in_flight, self.client_connections)
         return room - room // 4

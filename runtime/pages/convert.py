@@ -103,8 +103,8 @@ def append_trailer(plain: Path, metadata: Metadata) -> None:
 
 
 def read_trailer(plain: Path) -> Metadata | None:
-    """The metadata of an untrusted SQLite file. None: it has no trailer, or a program has written
-    pages over all of it. Raises :class:`DamagedTrailer` and OSError."""
+    """Read the metadata of an untrusted SQLite file. Returns None if the file has no trailer, or if
+    a program has written pages over all of it. Raises :class:`DamagedTrailer` and OSError."""
     with plain.open("rb") as file:
         header = file.read(PAGE)
         room = file.seek(0, 2) - layout.page_count(header) * PAGE - _FOOTER.size

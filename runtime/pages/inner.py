@@ -19,10 +19,10 @@ from runtime.pages.outer import FREE, OuterFile
 from runtime.pages.vfs import File, Scratch, TemporaryFile
 
 _EDIT_BYTES: Final = 40
-"""What an edit costs the replicas besides its data, in bytes of data."""
+"""The overhead of one edit for the replicas, expressed as a number of bytes of data."""
 _MAX_RANGES: Final = 12
 _GAP: Final = bytes(24)
-"""Fewer unchanged bytes than these do not end a range."""
+"""A range of changes ends only at a run of at least this many unchanged bytes."""
 _find_change: Final = re.compile(rb"[^\0]").search
 _PADDING: Final = bytes(PAGE - STORED)
 _LAYOUT: Final = PAGE.to_bytes(2) + bytes((1, 1, PAGE - USABLE))
@@ -36,7 +36,8 @@ class InnerFile(File):
     def __init__(self, outer: OuterFile, scratch: Scratch) -> None:
         self.outer, self._scratch = outer, scratch
         self.head: int | None = None
-        """Names the stored contents that it shows."""
+        """The head of the stored contents that this file shows, or None before the first
+        refresh."""
         self._stored_count = self._count = 0
         """How many pages the file has without its own writes, and with them."""
         self._written = TemporaryFile(scratch)
@@ -46,7 +47,8 @@ class InnerFile(File):
         """The change counter that SQLite reads in the stored first page. SQLite drops its page
         cache when that differs from the last one that it has read or written."""
         self._cached: tuple[int, int] | None = None
-        """If SQLite's cache still has a change set that was sent: its head and change counter."""
+        """The head and the change counter of a change set that was sent, while SQLite's cache still
+        holds its pages."""
         self.writes = 0
         """How many pages SQLite has written so far."""
         self.wants_lock = False
@@ -82,8 +84,8 @@ class InnerFile(File):
         return 1 in self._offsets and self.schema_cookie != cookie
 
     def refresh(self) -> None:
-        """Move to the newest stored contents. It must have no writes of its own, and not be pinned.
-        Raises what :meth:`OuterFile.refresh` raises."""
+        """Move to the newest stored contents. The file must have no writes of its own, and must not
+        be pinned. Raises what :meth:`OuterFile.refresh` raises."""
         self.outer.refresh()
         head = self.outer.state.head
         if head == self.head:
@@ -96,8 +98,8 @@ class InnerFile(File):
         self.head, self._cached = head, None
 
     def discard(self, head: int | None = None) -> None:
-        """Forget its own writes. ``head`` names them if they were sent to the replicas. SQLite then
-        keeps its cache if the next refresh finds that head."""
+        """Discard this file's own writes. If they were sent to the replicas, ``head`` is their new
+        head, and SQLite keeps its cache if the next refresh finds that head."""
         if not self._offsets:
             return
         counter = int.from_bytes(self._page(1)[24:28]) if 1 in self._offsets else self._counter
@@ -115,8 +117,8 @@ class InnerFile(File):
     # The difference.
 
     def edits(self) -> Iterator[Edits]:
-        """The edits that turn the stored contents into those that SQLite has committed, for one
-        page at a time. The caller must use none of them unless the iterator ends without an
+        """Yield the edits that turn the stored contents into those that SQLite has committed, for
+        one page at a time. The caller must use none of them unless the iterator ends without an
         error."""
         if self._scratch.failure is not None:
             raise self._scratch.failure
@@ -207,7 +209,7 @@ class InnerFile(File):
 
 
 def cost(edits: Edits) -> int:
-    """What it takes to replicate these edits, in bytes."""
+    """Estimate what it takes to replicate these edits, in bytes."""
     return sum(map(len, edits.values())) + _EDIT_BYTES * len(edits)
 
 
@@ -225,7 +227,7 @@ def _with_counters(first_page: bytes, counter: int) -> bytes:
 
 
 def _normalized(number: int, page: bytes, *, is_trunk: bool) -> bytes:
-    """The bytes of a page that are stored."""
+    """Return the bytes of a page that are stored."""
     if number == 1:  # Without its counters, most commits leave the first page unchanged.
         page = _with_counters(page, 0)
     elif is_trunk:
@@ -235,7 +237,8 @@ def _normalized(number: int, page: bytes, *, is_trunk: bool) -> bytes:
 
 
 def _difference(number: int, old: bytes, new: bytes) -> Edits:
-    """The edits for one page: its changed ranges, or the whole page if that is not much more."""
+    """Return the edits for one page. They cover its changed ranges, or the whole page if the ranges
+    are many or large."""
     at, checksum = number * PAGE, layout.checksum(number, new)
     differing = int.from_bytes(old[:USABLE], "little") ^ int.from_bytes(new, "little")
     mask = differing.to_bytes(USABLE, "little") + _GAP

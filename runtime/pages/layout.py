@@ -39,7 +39,7 @@ PAGE: Final = 4096
 """The page size of both files, in bytes."""
 USABLE: Final = 4052
 STORED: Final = USABLE + 4
-"""The bytes of a page's row."""
+"""The size of a page's row in bytes, including its checksum."""
 LOCK_BYTE_PAGE: Final = (1 << 30) // PAGE + 1
 """SQLite never uses this page."""
 
@@ -83,7 +83,8 @@ INSERT INTO state VALUES (0, 0, 0, 0, 1, {EMPTY_HEAD});
 keys. With ``auto_vacuum``, the file gives the space of deleted rows back at each commit."""
 
 Edits = dict[int, bytes]
-"""Bytes by their position, in the order in which they are applied."""
+"""Maps a position in the inner file to the bytes to put there. The edits are applied in the order
+of the dictionary."""
 
 
 class State(NamedTuple):
@@ -94,7 +95,7 @@ class State(NamedTuple):
     batches: int
     """How many batches the replica has applied."""
     began: int
-    """How many it had applied when the epoch began."""
+    """How many batches the replica had applied when the epoch began."""
     writer: int
     """A random number that names the takeover that began the epoch."""
     foreign_keys: int
@@ -117,8 +118,8 @@ class AppliedMigration(NamedTuple):
 
 
 def checksum(number: int, usable: bytes) -> bytes:
-    """The CRC-32 of a page, big-endian. It starts from the page's number, so that a page is also
-    rejected if it is found in another page's place."""
+    """Return the CRC-32 of a page, big-endian. It starts from the page's number, so that a page is
+    also rejected if it is found in another page's place."""
     return zlib.crc32(usable, number).to_bytes(4)
 
 
@@ -143,7 +144,7 @@ def is_outer_file(header: bytes) -> bool:
 
 @functools.cache
 def empty_file() -> bytes:
-    """The outer file of a new database, whose inner file has no pages. It is in WAL mode."""
+    """Return the outer file of a new database, whose inner file has no pages. It is in WAL mode."""
     connection: Any = apsw.Connection(":memory:")
     with closing(connection):
         connection.execute(SCHEMA).fetchall()
@@ -163,12 +164,12 @@ def pages_in_use(first_page: bytes) -> int:
 
 
 def first_trunk(first_page: bytes) -> int:
-    """The first trunk page of the freelist; 0 if no page is free."""
+    """Return the number of the freelist's first trunk page, or 0 if no page is free."""
     return int.from_bytes(first_page[32:36])
 
 
 def read_trunk(page: bytes) -> tuple[int, tuple[int, ...]]:
-    """The next trunk page of the freelist (0 after the last), and the leaves that this one
-    lists."""
+    """Parse a trunk page of the freelist. Returns the number of the next trunk page (0 after the
+    last), and the numbers of the leaves that this page lists."""
     following, count = struct.unpack_from(">II", page)
     return following, struct.unpack_from(f">{min(count, USABLE // 4 - 2)}I", page, 8)

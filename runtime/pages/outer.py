@@ -31,7 +31,8 @@ _ALL_KEYS: Final = 1, 1 << 32
 _RECORD_HEADER: Final = 4
 """The bytes between the key of a page's row and its data."""
 _INTEGER_BYTES: Final = (0, 1, 2, 3, 4, 6, 8, 8, 0, 0)
-"""By serial type. The types 8 and 9 stand for the values 0 and 1."""
+"""The size of an integer in bytes, indexed by its serial type. The types 8 and 9 stand for the
+values 0 and 1."""
 _TRIES: Final = 500
 _PAUSE_S: Final = 0.001
 
@@ -61,7 +62,8 @@ class OuterFile:
         self._interior: dict[int, tuple[object, bytes]] = {}
         """Interior pages by their number, each with its version."""
         self._parent: tuple[int, int, bytes] = (1, 0, b"")
-        """The lowest interior page of the last search, after the range of its keys."""
+        """A cache of the last search: the lowest and the highest key below its lowest interior
+        page, and that page."""
         self._trunks: set[int] = set()
         self._free: set[int] = set()
         self._next_trunk = 0
@@ -122,7 +124,7 @@ class OuterFile:
         return layout.page_count(self.page(1))
 
     def row(self, number: int) -> bytes | None:
-        """The verified bytes of a page with its checksum, or None if it has no row."""
+        """Return the verified bytes of a page with its checksum, or None if it has no row."""
         while self._current:
             try:
                 return self._first if number == 1 else self._search(number)
@@ -131,8 +133,9 @@ class OuterFile:
         raise SnapshotLost
 
     def page(self, number: int) -> bytes:
-        """As :meth:`row`, or :data:`FREE` for a page that is not in use. Zeros are valid contents
-        of an overflow page, so SQLite would not notice if they replaced a row that was lost."""
+        """Like :meth:`row`, but return :data:`FREE` for a page that is not in use. Raises
+        :class:`Damaged` if a page in use has no row. Zeros are valid contents of an overflow page,
+        so SQLite would not notice if they replaced a row that was lost."""
         if (row := self.row(number)) is not None:
             return row
         unused = number in (1, layout.LOCK_BYTE_PAGE) or number > self.page_count
@@ -145,7 +148,8 @@ class OuterFile:
         return map(self.page, range(1, self.page_count + 1))
 
     def _is_free(self, number: int) -> bool:
-        """Reads the freelist only as far as needed. SQLite takes pages from its beginning."""
+        """Return whether a page is a leaf of the freelist. The list is read only as far as needed,
+        since SQLite takes pages from its beginning."""
         while number not in self._free and (trunk := self._next_trunk):
             if (page := self.row(trunk)) is None or trunk in self._trunks:
                 raise Damaged(f"its freelist is broken at page {trunk}")
@@ -171,7 +175,7 @@ class OuterFile:
         return row
 
     def _leaf(self, key: int) -> bytes:
-        """The leaf that has this key, if any has. Raises IndexError for a malformed tree."""
+        """Return the leaf in which this key would be. Raises IndexError for a malformed tree."""
         low, high, page = self._parent
         if not low <= key <= high:
             (low, high), page = _ALL_KEYS, self._tree_page(layout.PAGES_ROOT)
@@ -205,7 +209,7 @@ class OuterFile:
     # The other tables.
 
     def query(self, sql: str, *arguments: object) -> list[Any]:
-        """The rows of a query of the outer file."""
+        """Run a query on the outer file, and return its rows."""
         while self._current:
             try:
                 self._db = self._db or connect(self._snapshot, Scratch())
@@ -227,8 +231,8 @@ class OuterFile:
 
 @contextmanager
 def opened(*paths: Path) -> Generator[OuterFile]:
-    """The newest state of the files at these paths, which are those of a :class:`Snapshot`. Raises
-    OSError, and what :meth:`OuterFile.refresh` raises."""
+    """Open the newest state of the files at these paths, which are those of a :class:`Snapshot`.
+    Raises OSError, and what :meth:`OuterFile.refresh` raises."""
     files: list[int] = []
     try:
         for path in paths:
@@ -271,7 +275,8 @@ def _varint(page: bytes, at: int) -> tuple[int, int]:
 
 
 def _read_state(leaf: bytes) -> State:
-    """The row has only integers and NULL, so its size, its key and each type take one byte."""
+    """Parse the only row of the table ``state``. The row has only integers and NULL, so its size,
+    its key and each type take one byte."""
     values: list[Any] = []
     try:
         if len(leaf) != PAGE or leaf[0] != _LEAF or _cell_count(leaf) != 1:

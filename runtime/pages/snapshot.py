@@ -57,7 +57,8 @@ class Snapshot(File):
         self._newest: dict[int, int] = {}
         """Page number → its last frame in this state."""
         self._ahead = 0, b""
-        """Consecutive pages of the database file, and the number of the first."""
+        """The pages that were read ahead from the database file: the number of the first, and their
+        bytes."""
         self._last_read = 0
         self._counter = 0
 
@@ -90,11 +91,12 @@ class Snapshot(File):
         return True
 
     def version(self, number: int) -> object:
-        """A value that stays equal in later states only while this page is unchanged."""
+        """Return a value that stays equal in later states only while this page is unchanged."""
         return self._salt, self._newest.get(number)
 
     def page(self, number: int) -> bytes:
-        """A page of this state. It is short if the file is. Raises :class:`SnapshotLost`."""
+        """Return a page of this state, which is short if the file ends within or before it. Raises
+        :class:`SnapshotLost`."""
         if (frame := self._newest.get(number)) is not None:
             at = _LOG_HEADER + frame * (_FRAME_HEADER + PAGE) + _FRAME_HEADER
             return self._checked(os.pread(self._files[1], PAGE, at))

@@ -22,8 +22,8 @@ _NAMES: Final = count()
 
 
 class NoRoom(Exception):
-    """A temporary file cannot grow, and the connection must be closed. ``disk``: the disk is short,
-    as opposed to the connection's allowance."""
+    """A temporary file cannot grow, and the connection must be closed. ``disk`` is True if the disk
+    is short of space, and False if the connection has used up its allowance."""
 
     def __init__(self, detail: str, *, disk: bool) -> None:
         super().__init__(detail)
@@ -47,7 +47,8 @@ class File:
         return False
 
     def xDeviceCharacteristics(self) -> int:
-        """These spare SQLite the writes that only protect a journal from a power failure."""
+        """Return flags that spare SQLite the writes that only protect a journal from a power
+        failure."""
         return apsw.SQLITE_IOCAP_SAFE_APPEND | apsw.SQLITE_IOCAP_SEQUENTIAL
 
     def xSectorSize(self) -> int:
@@ -83,7 +84,8 @@ class Scratch:
     failure: Exception | None = None
 
     def open(self) -> int | None:
-        """The descriptor of a new file, or None if the data has to stay in memory."""
+        """Create a file and return its descriptor, or return None if the data has to stay in
+        memory."""
         if self.enabled and self.directory:
             with suppress(OSError):
                 return os.open(self.directory, os.O_TMPFILE | os.O_RDWR | os.O_EXCL, 0o600)
@@ -189,6 +191,7 @@ class _Vfs(apsw.VFS):
 
 
 def connect(main: File, scratch: Scratch) -> Any:
-    """An ``apsw.Connection`` whose main database is this file. Closing it closes the file."""
+    """Open an ``apsw.Connection`` whose main database is this file. Closing the connection closes
+    the file."""
     vfs = _Vfs(main, scratch)
     return apsw.Connection("main", flags=apsw.SQLITE_OPEN_READWRITE, vfs=vfs.name)

@@ -26,12 +26,12 @@ from attrs import frozen
 from runtime.channel.tally import NO_STATEMENT
 
 READ: Final = 4096
-"""So many characters of a statement are read. No further statement of a request is read once the
-earlier ones have this many."""
+"""At most this many characters of a statement are read. No further statement of a request is read
+once the earlier ones have this many in total."""
 TEXT_BYTES: Final = 1000
 """The longest normalized text, in UTF-8."""
 _STATEMENTS: Final = 64
-"""So many statements of a request are read."""
+"""At most this many statements of a request are read."""
 
 _LETTER: Final = r"[\w$\x80-\U0010ffff]"
 _TOKEN: Final = re.compile(
@@ -46,7 +46,7 @@ _TOKEN: Final = re.compile(
     """,
     re.VERBOSE | re.DOTALL | re.ASCII,
 )
-"""Its groups: the space and comments before a token, and then a value, a word or a symbol."""
+"""The groups are the space and comments before a token, and then a value, a word or a symbol."""
 _SIGNED: Final = re.compile(r"(?<=[(,=<>])( ?)[-+] ?\?")
 _LIST: Final = re.compile(r"\( ?\?(?: ?, ?\?)*+ ?(?:\)|\Z)")
 _EQUAL_ROWS: Final = re.compile(r"(\((?:[^()]++|\([^()]*+\))*+\))(?: ?, ?\1)++")
@@ -79,7 +79,8 @@ class Normalized:
     id: str
     """Eight hexadecimal digits, which are the same for the same normalized text."""
     text: str
-    """It has the names of tables and columns. Show it only if SQLite has run the statements."""
+    """The normalized text, with the names of tables and columns. Show it only if SQLite has run the
+    statements, because otherwise any word may be part of a value."""
     shape: str
     """The text with ``_`` for each name."""
 
@@ -89,7 +90,8 @@ UNKNOWN: Final = Normalized(NO_STATEMENT, "", "")
 
 
 def normalized(statements: Sequence[Statement]) -> Normalized:
-    """The normalized form of a request. A statement that it repeats is listed once."""
+    """Return the normalized form of a request. A statement that occurs several times is listed
+    once."""
     if len(statements) == 1:
         return _of_statement(statements[0].sql[:READ], statements[0].verb)
     if not statements:
@@ -134,7 +136,8 @@ def _of_statement(sql: str, verb: str) -> Normalized:
 
 
 def _collapsed(text: str) -> str:
-    """The text with ``(...)`` for each list of values, and with only one of several equal rows."""
+    """Return the text with ``(...)`` for each list of values, and with only one of several equal
+    rows."""
     # Strip trailing punctuation, because the text may have been cut within a list.
     text = _SIGNED.sub(r"\1?", text.lstrip().rstrip(" ,(+-"))
     return _EQUAL_ROWS.sub(r"\1", _LIST.sub("(...)", text))
@@ -146,7 +149,7 @@ def _finished(text: str, shape: str) -> Normalized:
 
 
 def _displayable(text: str) -> str:
-    """At most :data:`TEXT_BYTES` of the text, without characters that control a terminal."""
+    """Return at most :data:`TEXT_BYTES` of the text, without characters that control a terminal."""
     if not text.isprintable():
         text = "".join(letter if letter.isprintable() else "\ufffd" for letter in text)
     if len(encoded := text.encode()) <= TEXT_BYTES:

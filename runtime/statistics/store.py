@@ -20,7 +20,7 @@ from runtime.channel.tally import NO_STATEMENT, DatabaseTallies, Tally
 
 OF_DATABASE: Final = 100
 OF_NODE: Final = 10_000
-"""The most statements that are kept."""
+"""The most statements that are kept for one database, and for the whole node."""
 
 Key = tuple[str, str, str]
 """Application, database, and the id of a statement or :data:`NO_STATEMENT`."""
@@ -78,14 +78,15 @@ class Store:
                 del self._apps[app], self._sizes[app]
 
     def keep(self, incarnations: Container[str]) -> None:
-        """Remove all other databases."""
+        """Remove every database whose incarnation is not among these."""
         for app, databases in list(self._apps.items()):
             for name, database in list(databases.items()):
                 if database.incarnation not in incarnations:
                     self.remove(app, name)
 
     def tallies(self, app: str = "", name: str = "") -> Iterator[tuple[Key, Tally]]:
-        """Those of databases and of statements, optionally of one application or one database."""
+        """Yield the tallies of databases and of their statements. If ``app`` or ``name`` is given,
+        only the matching databases are included."""
         for its_app, databases in self._apps.items():
             for its_name, database in databases.items() if app in ("", its_app) else ():
                 if name in ("", its_name):
@@ -99,8 +100,8 @@ def _costliest_first(statements: Mapping[str, Tally]) -> list[str]:
 
 
 def highest(tallies: Mapping[Key, Tally], figure: str, count: int) -> list[Key]:
-    """The ``count`` databases and then the ``count`` statements with the highest ``figure``, which
-    is an attribute of a tally."""
+    """Return the keys of the ``count`` databases and then the ``count`` statements with the highest
+    ``figure``, which is an attribute of a tally."""
     value = attrgetter(figure)
     databases = [key for key in tallies if key[2] == NO_STATEMENT]
     statements = [key for key in tallies if key[2] != NO_STATEMENT]

@@ -23,7 +23,7 @@ from runtime.statistics.store import Key, highest
 from runtime.statistics.usage import Usage
 
 CANDIDATES: Final = 250
-"""So many databases, and so many statements, are in a node's response."""
+"""A node's response has at most this many databases, and as many statements."""
 
 Rows = list[tuple[Key, Tally]]
 
@@ -31,11 +31,12 @@ Rows = list[tuple[Key, Tally]]
 class _Question(msgspec.Struct):
     given: operations.ReadTop
     keys: list[Key] | None = None
-    """None: the node's highest rows."""
+    """The rows to return, or None for the node's highest rows."""
 
 
 class Top:
-    """``state`` is only read. ``shown`` gives the names of the nodes."""
+    """Sums up the statistics of all live nodes. ``state`` is only read, and ``shown`` returns the
+    names of the nodes."""
 
     def __init__(
         self,
@@ -49,7 +50,8 @@ class Top:
         self._query = PeerQuery(network, state.config.peer, "top", Rows, self._own_rows)
 
     async def read(self, given: operations.ReadTop) -> dict[str, Any]:
-        """An :class:`runtime.operations.Top`."""
+        """Query the live nodes, and return their sums in the shape of
+        :class:`runtime.operations.Top`."""
         responses = await self._send(self._live(), _Question(given))
         candidates = highest(_sums(responses.values()), given.sort, CANDIDATES)
         responses = await self._send(responses, _Question(given, candidates))

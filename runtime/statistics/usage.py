@@ -24,10 +24,10 @@ from runtime.statistics.store import Store
 
 HOUR: Final = 3600
 HOURS: Final = 24
-"""For so many hours it is remembered when a database was woken."""
+"""The wakes of a database are remembered for this many hours."""
 STEP: Final = 10
 STEPS: Final = 90
-"""The recent past has so many steps of so many seconds."""
+"""Recent requests are counted in ``STEPS`` intervals of ``STEP`` seconds each."""
 _FIRST_EPOCH: Final = 1
 """The epoch of a database until its first sleep."""
 _FAILED_WAKES: Final = {"wake refused": "no-room", "wake failed": "not-started"}
@@ -39,15 +39,16 @@ class Use(msgspec.Struct, array_like=True):
     queries: int = 0
     """Requests that clients sent to the gateway of this node."""
     last_used: int = 0
-    """Unix seconds; 0: never."""
+    """The time of the last use in Unix seconds, or 0 if there has been none."""
     wakes: int = 0
-    """Of the replica on this node."""
+    """How often the replica on this node has been woken."""
     hourly: dict[int, int] = msgspec.field(default_factory=dict[int, int])
     """Hours since 1970 → the wakes in that hour."""
 
 
 class Usage:
-    """``databases``: by incarnation, what earlier processes counted. ``wall``: Unix seconds."""
+    """The usage counters of this node. ``databases`` holds what earlier processes have counted, by
+    incarnation. ``wall`` returns the time in Unix seconds."""
 
     def __init__(self, engine: Node, databases: dict[str, Use], wall: Callable[[], float]) -> None:
         self._engine = engine
@@ -92,7 +93,8 @@ class Usage:
                 use.queries += count
                 use.last_used = int(self._wall())
         for tallies in report.statements:
-            # A worker reports by name, and a new database may have that of an erased one already.
+            # A worker reports by name, and a new database may already have the name of an erased
+            # one. So a report that began before the erasure is ignored.
             erased = self._erased.get((tallies.app, tallies.name), 0.0) > report.since
             if not erased and (incarnation := self._engine.incarnation(tallies.app, tallies.name)):
                 self.statements.add(tallies, incarnation)
@@ -117,8 +119,8 @@ class Usage:
             self._durations["sleep"].observe((now - self._falling.pop(internal)) / 1e6)
 
     def _woken(self, decision: Decision) -> None:
-        """A member that restarts before a new database has ever slept is *woken* too, but that is
-        no wake. A fork begins asleep, so its first start is one."""
+        """Count a wake. A member that restarts before a new database has ever slept is *woken* too,
+        but that is no wake. A fork begins asleep, so its first start is one."""
         record = directory.chosen(self._engine.state, decision.database)
         if record is None or (record.version.epoch, record.phase) == (_FIRST_EPOCH, "active"):
             return
@@ -143,7 +145,8 @@ class Usage:
         self.recent = Counter({at: count for at, count in self.recent.items() if at >= oldest})
 
     def totals(self) -> dict[str, Any]:
-        """What the metrics show of it. Nothing in it grows with the number of databases."""
+        """Return the totals that the metrics show. Their size does not grow with the number of
+        databases."""
         wakes = self._most_wakes[self.hour], self._most_wakes[self.hour - 1]
         return {
             "requests": [[*outcome, count] for outcome, count in self._requests.items()],
