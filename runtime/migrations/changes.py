@@ -23,9 +23,9 @@ from runtime.sql.plans import NO_MIGRATION, Migration, Plan, Squash, numbered, r
 from runtime.sql.sets import MigrationSet
 
 SETS: Final = 32
-"""Of one application."""
+"""The most migration sets that one application may have."""
 FAILURES: Final = 100
-"""A set remembers the last so many."""
+"""A set remembers at most this many failures, and drops the oldest."""
 _NEWEST_ONLY: Final = frozenset({"alembic", "golang-migrate"})
 """Tools whose tables have only the newest migration, and would hide one that sorts before it."""
 _NEXT: Final[dict[Wave, Wave]] = {"first": "ten", "ten": "awake", "awake": "rest"}
@@ -123,8 +123,9 @@ def _check_baseline(baseline: str, names: list[str]) -> None:
 
 
 def _extended(old: MigrationSet, folder: Sequence[Migration]) -> Plan:
-    """The stored migrations keep their order, since databases have them in that order. New ones
-    follow, also those of a merged branch whose names sort earlier."""
+    """Return the set's plan with the folder's new migrations appended. The stored migrations keep
+    their order, since databases have them in that order. New ones follow, including those of a
+    merged branch whose names sort earlier."""
     new = {migration.name: migration for migration in folder}
     kept: list[Migration] = []
     for stored in old.plan.migrations:
@@ -160,8 +161,8 @@ def _put_back(old: MigrationSet, stored: Migration, wrong: str) -> Rejected:
 
 
 def _is_squash(stored: Plan, folder: Sequence[Migration]) -> bool:
-    """A squash removes migrations, and rewrites the first one. An edit, or an older checkout, does
-    only one of these."""
+    """Return whether the folder is a squash of the stored plan. A squash removes migrations, and
+    rewrites the first one. An edit, or an older checkout, does only one of these."""
     present = {(migration.name, migration.checksum) for migration in folder}
     if {*stored.names} <= {name for name, _ in present}:
         return False
@@ -196,7 +197,7 @@ def _squashed(old: MigrationSet, squash: Sequence[Migration], names: list[str]) 
 
 
 def with_baseline(migration_set: MigrationSet, database: str, baseline: str) -> MigrationSet:
-    """The set with a baseline for the database of this name, which need not exist yet."""
+    """Return the set with a baseline for the database of this name, which need not exist yet."""
     _check_baseline(baseline, migration_set.plan.names)
     plan = replace(
         migration_set.plan, baselines=migration_set.plan.baselines | {database: baseline}
@@ -235,14 +236,16 @@ def resumed(migration_set: MigrationSet, *, force: bool) -> MigrationSet:
 
 
 def noted(migration_set: MigrationSet, errors: Mapping[str, Fault]) -> MigrationSet:
-    """The set with these errors of its databases, which only a status shows."""
+    """Return the set with these errors of its databases recorded. This pauses nothing, and only a
+    status shows the errors."""
     failures = migration_set.failures | dict(errors)
     return replace(migration_set, failures=dict([*failures.items()][-FAILURES:]))
 
 
 def failed(migration_set: MigrationSet, errors: Mapping[str, Fault]) -> MigrationSet:
-    """Once a schema is released, programs depend on it. One database must not take it from all
-    that have yet to wake, so its failure then pauses nothing."""
+    """Record these errors, and pause the rollout unless it is forced or its schema is released.
+    Programs depend on a released schema, so one failing database must not withhold it from all
+    those that have yet to wake."""
     pauses = (
         bool(errors)
         and migration_set.state == "rolling"
@@ -252,7 +255,7 @@ def failed(migration_set: MigrationSet, errors: Mapping[str, Fault]) -> Migratio
 
 
 def advanced(migration_set: MigrationSet) -> MigrationSet:
-    """After a wave, or after the restores of an undo."""
+    """Return the set in its next state, after a wave or after the restores of an undo."""
     if migration_set.state == "undoing":
         return replace(migration_set, state="undone", force=False)
     wave = _NEXT.get(migration_set.wave)
@@ -264,7 +267,8 @@ def advanced(migration_set: MigrationSet) -> MigrationSet:
 
 
 def withdrawn(migration_set: MigrationSet, *, force: bool) -> MigrationSet:
-    """Without the migrations of the last push. A second undo only repeats the restores."""
+    """Begin an undo, and return the set without the migrations of the last push. A second undo only
+    repeats the restores."""
     kept = tuple(
         migration
         for migration in migration_set.plan.migrations

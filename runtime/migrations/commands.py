@@ -29,7 +29,7 @@ from runtime.sql.sets import SYSTEM_APP, MigrationSet
 LISTED: Final = 100
 """A result names at most so many databases in each of its lists."""
 _NAMED: Final = 10
-"""And an error at most so many."""
+"""An error message names at most this many databases."""
 _WAVES: Final = {
     "first": "the first database is being migrated",
     "ten": "the next ten databases are being migrated",
@@ -39,8 +39,9 @@ _WAVES: Final = {
 
 
 class Migrations:
-    """Every public method raises :class:`~runtime.operations.Rejected`. ``state`` is only read.
-    ``timeout_s``: how long the migration of one database may take."""
+    """The operations of ``torpor migrate``. Every public method raises
+    :class:`~runtime.operations.Rejected`. ``state`` is only read, and ``timeout_s`` is how long the
+    migration of one database may take."""
 
     def __init__(
         self, state: NodeState, store: SetStore, rehearsals: Rehearsals, timeout_s: float
@@ -54,7 +55,9 @@ class Migrations:
         return await self._rehearse(given, pushed(self._stored(given)).plan, folder)
 
     async def push(self, given: operations.PushMigrations) -> operations.Pushed:
-        """A deployment pushes its folder every time. If nothing is new, nothing is rehearsed."""
+        """Rehearse a folder's migrations, and store them in their set. A deployment pushes its
+        folder every time, so the rehearsal is skipped if nothing is new and no rollout is under
+        way."""
         folder = await self._parsed(given)
         pushed = partial(await self._pushing(given, folder), eager=given.eager, force=given.force)
         new, rehearsal = pushed(stored := self._stored(given)), None
@@ -98,7 +101,7 @@ class Migrations:
     async def _pushing(
         self, given: operations.CheckMigrations, folder: list[Migration]
     ) -> Callable[..., MigrationSet]:
-        """:func:`changes.pushed` for this request, as a function of the stored sets."""
+        """Return :func:`changes.pushed` for this request, as a function of the stored sets."""
         await self._store.load()
         pushed = partial(changes.pushed, match=given.match, folder=folder, baseline=given.baseline)
         plan, stored = pushed(self._stored(given)).plan, self._stored(given)
@@ -171,7 +174,8 @@ class Migrations:
                 )
 
     async def baseline(self, given: operations.SetBaseline) -> Changed:
-        """The baseline is checked against the database, if that exists already."""
+        """Set the baseline of one database. If the database exists already, the baseline is first
+        checked against it."""
         await self._store.load()
         label, migration_set = (
             f"{given.app}/{given.name}",
@@ -238,13 +242,14 @@ class Migrations:
         return Changed(f"{_label(given)} is no set any more; its databases keep their schemas")
 
     async def failed(self, given: operations.MigrationFailed) -> Changed:
-        """A worker reports a database that it could not migrate for a client."""
+        """Record a worker's report of a database that it could not migrate for a client."""
 
         def noted(now: Sets) -> Sets:
             migration_set = sets.set_of(now, given.name)
             if migration_set is None or migration_set.state == "undoing":
                 return now
-            # A database may fail in ever new ways, and each would be a write that all nodes read.
+            # Record only a database's first failure. It may fail in ever new ways, and each would
+            # be a write that all nodes read.
             known = (
                 given.name in migration_set.failures
                 or len(migration_set.failures) >= changes.FAILURES
@@ -260,7 +265,8 @@ class Migrations:
         return Changed("it is noted")
 
     async def status(self, given: operations.ListMigrations) -> list[operations.MigrationStatus]:
-        """What this says of a set, all live nodes know."""
+        """Return the status of each matching set. It first waits for the live nodes to confirm that
+        they have these sets."""
         found = [
             (app, migration_set)
             for app, of_app in sorted((await self._store.announced()).items())
@@ -301,7 +307,7 @@ class Migrations:
 
 
 def _error(of_set: MigrationSet, finding: Finding) -> str:
-    """What is wrong with a database that lacks the set's schema, if anything."""
+    """Return what is wrong with a database that lacks the set's schema, or an empty string."""
     fault = of_set.failures.get(finding.database)
     if fault in undo.REASONS:
         return undo.REASONS[fault]

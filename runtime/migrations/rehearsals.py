@@ -56,7 +56,7 @@ from runtime.sql.sandbox.framing import LENGTH, framed
 from runtime.sql.sandbox.limits import environment
 
 SANDBOXES: Final = max(1, (os.cpu_count() or 1) // 2)
-"""How many the jobs of one application have together. The other cores are for clients."""
+"""How many sandboxes the jobs of one application share. The other cores are left for clients."""
 _PROCESS: Final = "runtime.migrations.sandbox.rehearsal"
 _PIECE: Final = bounds.REQUEST_BYTES // 2
 _FINDING_BYTES: Final = 16 << 10
@@ -65,7 +65,8 @@ _REQUEST_S: Final = 15.0
 _UNUSED_S: Final = 30.0
 """A job that nobody polls, and a sandbox without a job, end after this time at the latest."""
 _GRACE_S: Final = 5.0
-"""SQLite notices a deadline only between two instructions. This much later it is killed."""
+"""SQLite notices a deadline only between two instructions, so a sandbox is killed this long after
+its deadline."""
 
 T = TypeVar("T")
 
@@ -84,7 +85,8 @@ class _Order(Struct):
 
 
 class _Poll(Struct):
-    """A request. The first ones bring the encoded :class:`_Order` in pieces, of ``size`` in all."""
+    """A request for a job's progress. The first polls also deliver the encoded :class:`_Order` in
+    pieces, which have ``size`` bytes in total."""
 
     job: str
     size: int
@@ -154,7 +156,7 @@ class _Sandbox:
         return await self._request(message, files, seconds, Finding, _FINDING_BYTES)
 
     async def parse(self, folder: Folder, seconds: float) -> Parsed:
-        """Raises :class:`_Ended`."""
+        """Have the sandbox parse a folder. Raises :class:`_Ended`."""
         return await self._request(folder, (), seconds, Parsed, LARGEST)
 
     async def _request(
@@ -222,9 +224,10 @@ class Rehearsals:
         self._slots = defaultdict[tuple[str, bool], trio.CapacityLimiter](
             lambda: trio.CapacityLimiter(SANDBOXES)
         )
-        """By application, and by whether a job runs migrations: a status does not wait for them."""
+        """The slots for sandboxes, by application and by whether a job runs migrations. So a status
+        does not wait for a rehearsal."""
         self._idle: dict[str, _Sandbox] = {}
-        """By application."""
+        """The idle sandbox that is kept for each application."""
         self._known: dict[str, tuple[tuple[Version, bytes], Finding]] = {}
         """Where each hibernating database stood, at a version of its record and in a plan."""
         network.serve("rehearse", self._serve)
@@ -433,7 +436,8 @@ class Rehearsals:
                     await sandbox.end()
 
     def _keep_idle(self, app: str, sandbox: _Sandbox) -> _Sandbox | None:
-        """Keep it for the application's next job. Returns it if another one is kept already."""
+        """Keep a sandbox for the application's next job. If another one is kept already, return
+        this one, which the caller must end."""
         if app in self._idle:
             return sandbox
         self._idle[app] = sandbox
@@ -487,7 +491,8 @@ class Rehearsals:
     async def _build(self, record: Record, path: Path) -> None:
         """Write the database with all acknowledged writes."""
         replica = self._state.replicas.get(record.incarnation)
-        # The replica alone does not show it: the others may have run while this node was down.
+        # The replica alone does not show that the database has never run, because the other members
+        # may have run while this node was down.
         is_new = record.version == initial_record(record.creation).version
         never_ran = (
             is_new and record.phase == "hibernating" and replica and bootstrap.pending(replica)
@@ -500,7 +505,8 @@ class Rehearsals:
 
 
 async def _on(sandbox: _Sandbox, database: str, task: Task, *paths: Path) -> Finding:
-    """Raises OSError and :class:`_Ended`."""
+    """Open a database's files, and have the sandbox do its task on them. Raises OSError and
+    :class:`_Ended`."""
     with ExitStack() as opened:
         files = await trio.to_thread.run_sync(_open, paths, opened)
         return await sandbox.run(database, files, task.seconds)

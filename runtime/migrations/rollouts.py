@@ -37,7 +37,7 @@ from runtime.sql.plans import Task
 from runtime.sql.sets import MigrationSet
 
 AT_A_TIME: Final = 4
-"""Databases of one set. Clients' wakes compete with these."""
+"""How many databases of one set are migrated at a time. Clients' wakes compete with these."""
 UNAVAILABLE_S: Final = 120.0
 """A database that cannot be reached for this long is listed and left behind. That pauses nothing,
 since its next statement migrates it."""
@@ -49,7 +49,8 @@ log = structlog.stdlib.get_logger("migrations")
 
 
 def databases(state: NodeState, app: str, match: str) -> list[Record]:
-    """The databases of a set, by name."""
+    """Return the records of a set's databases in the order of their names, without quarantined
+    ones."""
     records, _ = views.page(state, f"{app}/{match.partition('*')[0]}", "", limits.BOUNDLESS)
     return [
         record
@@ -59,7 +60,8 @@ def databases(state: NodeState, app: str, match: str) -> list[Record]:
 
 
 def _stage(migration_set: MigrationSet) -> object:
-    """While this is the same, the work that was begun for a set is still wanted."""
+    """Return a value that identifies the set's current stage. While it stays the same, the work
+    that was begun for the set is still wanted."""
     return (
         migration_set.match,
         migration_set.state,
@@ -70,7 +72,7 @@ def _stage(migration_set: MigrationSet) -> object:
 
 
 class Rollouts:
-    """``state`` is only read."""
+    """Runs the waves of rollouts and the restores of undos. ``state`` is only read."""
 
     def __init__(
         self,
@@ -88,7 +90,7 @@ class Rollouts:
         self._running: set[tuple[str, str]] = set()
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Start the next step of each set that this node coordinates, until cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._store.run)
             while True:
@@ -123,10 +125,12 @@ class Rollouts:
         return not self._state.syncing and min(self._live()) == self._state.config.peer
 
     async def _step(self, app: str, migration_set: MigrationSet) -> None:
-        """One wave, or the restores of an undo. After an error it begins again."""
+        """Run one wave, or the restores of an undo. After an error, :meth:`run` starts the step
+        again."""
 
         def wanted() -> bool:
-            """Once it is not, databases are skipped, so it must not count as done later."""
+            """Return whether this step is still wanted. Once it is not, databases are skipped, so
+            the answer must stay False or the step could count as done."""
             nonlocal given_up
             stages = map(_stage, self._store.of_app.get(app, ()))
             given_up = given_up or _stage(migration_set) not in stages or not self._coordinates()
@@ -182,7 +186,7 @@ class Rollouts:
             self._running.remove((app, migration_set.match))
 
     async def _due(self, app: str, migration_set: MigrationSet) -> list[Record]:
-        """The databases of this stage. Those that are awake come first."""
+        """Return the databases of this stage. Those that are awake come first."""
         records = databases(self._state, app, migration_set.match)
         records.sort(key=lambda record: record.phase != "active")
         if migration_set.wave in _FIRST:
@@ -205,8 +209,9 @@ class Rollouts:
     async def _until_done(
         self, do: Callable[[], Awaitable[Fault | None]], wanted: Callable[[], bool]
     ) -> Fault | None:
-        """What ``do`` returns. It is repeated after errors that may pass, and raises
-        :class:`Rejected` if they do not."""
+        """Call ``do`` and return its result, retrying after errors that may pass. Raises
+        :class:`Rejected` if they last for :data:`UNAVAILABLE_S`. Returns None if the database is
+        gone or the work is no longer wanted."""
         until = trio.current_time() + UNAVAILABLE_S
         while wanted():
             try:
@@ -220,7 +225,8 @@ class Rollouts:
         return None
 
     async def _migrate(self, migration_set: MigrationSet, record: Record) -> Fault | None:
-        """A database that wakes for this hibernates again at once, unless a client comes."""
+        """Migrate one database, and return its fault if that fails. A database that wakes for this
+        hibernates again at once, unless a client comes."""
         app, name, last = record.creation.app, record.creation.name, migration_set.plan.last
         woken = self._state.records.get(record.incarnation, record).phase == "hibernating"
         body = msgspec.json.encode(Migrate(name, last))
@@ -237,7 +243,8 @@ class Rollouts:
         return result.fault
 
     async def _restore(self, migration_set: MigrationSet, record: Record) -> Fault | None:
-        """The schema is read anew: another node may have restored the database meanwhile."""
+        """Restore one database to its state before the withdrawn migrations. Its schema is read
+        again first, because another node may have restored it meanwhile."""
         record = self._state.records.get(record.incarnation, record)
         found = next(
             iter((await self._rehearsals.run([record], _survey(migration_set))).databases), None
@@ -259,7 +266,8 @@ class Rollouts:
 
 
 def _survey(migration_set: MigrationSet) -> Task:
-    """Reads which of the set's migrations a database has, including those that are withdrawn."""
+    """Return a task that reads which of the set's migrations a database has, including those that
+    are withdrawn."""
     return Task(
         replace(
             migration_set.plan, migrations=migration_set.plan.migrations + migration_set.withdrawn

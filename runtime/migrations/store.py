@@ -55,7 +55,8 @@ log = structlog.stdlib.get_logger("migrations")
 
 
 class SetStore:
-    """``state`` is only read. ``of_app`` is this node's copy, which its workers have too."""
+    """Reads and changes the stored migration sets. ``state`` is only read. ``of_app`` is this
+    node's copy of the sets, which its workers have too."""
 
     def __init__(
         self, state: NodeState, gateway: GatewayHost, network: Network, live: Callable[[], set[str]]
@@ -64,7 +65,8 @@ class SetStore:
         self.of_app: dict[str, Sets] = {}
         self._revisions: dict[str, str] = {}
         self._source: str | None = None
-        """The incarnation that was read last; empty if there was none. None: it has to be read."""
+        """The incarnation of the sets' database that was read last, or an empty string if there was
+        none. None means that the database has to be read."""
         self._confirmed: set[str] = set()
         """The nodes that are known to have this node's copy."""
         self._error = ""
@@ -74,7 +76,7 @@ class SetStore:
         )
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Keep this node's copy current and gossip its digest, until cancelled."""
         gossip_at = 0.0
         while True:
             if self._state.store and self._source != self._incarnation():
@@ -98,7 +100,8 @@ class SetStore:
         return hashlib.sha256(msgspec.json.encode(sorted(self._revisions.items()))).hexdigest()
 
     async def _on_digest(self, digest: str) -> bool:
-        """Whether this node's workers have sets that are at least as new."""
+        """Handle another node's digest, and reload the sets if it differs. Returns whether this
+        node's workers now have sets that are at least as new."""
         try:
             if digest != self._digest():
                 await self.load()
@@ -183,8 +186,8 @@ class SetStore:
         return new
 
     async def announced(self) -> dict[str, Sets]:
-        """This node's copy, once the workers of all live nodes have it or a newer one. Raises
-        :class:`Rejected`."""
+        """Return this node's copy, once the workers of all live nodes have it or a newer one, or
+        after :data:`ANNOUNCE_S`. Raises :class:`Rejected`."""
         if self._source != self._incarnation():
             await self.load()
         of_app, digest, confirmed = dict(self.of_app), self._digest(), self._confirmed

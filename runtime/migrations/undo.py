@@ -13,7 +13,8 @@ from runtime.operations import Fault, Rejected
 from runtime.sql.plans import Migration, title
 
 _TRIES: Final = 3
-"""A log also grows without a write, for example by an election."""
+"""A restore is tried several times, because a log can also grow without a write, for example by an
+election."""
 _NOT_IN_HISTORY: Final = Fault("older-than-history")
 _WRITTEN: Final = Fault("written-since")
 REASONS: Final = {
@@ -68,7 +69,8 @@ async def restore_before(
 async def _search(
     histories: Histories, incarnation: str, texts: list[str]
 ) -> tuple[Position | None, bool]:
-    """The newest entry with the first text, and whether anything but the others may follow it."""
+    """Search the history for the first of these migrations. Returns the position of its newest
+    entry, or None, and whether any write other than these migrations may follow that entry."""
     written, cursor = False, None
     while True:
         grep = texts[0] if written else ""

@@ -75,7 +75,7 @@ _MARKERS: Final = (
     ),
 )
 _PLAIN: Final = _Markers("", "Up", _line("up(?: migration)?"), _line("down(?: migration)?"))
-"""As npm's ``sqlite`` package writes them. Each file may have them or not."""
+"""The markers that npm's ``sqlite`` package uses. They are optional in each file."""
 
 _DIRECTIVE: Final = re.compile(
     r"\+goose|\+migrate|migrate: *(?:up|down)\b|atlas:(?:txtar|checkpoint|delimiter)"
@@ -179,7 +179,8 @@ def _nested(files: _Files, name: str) -> dict[str, str]:
 
 
 def _check_nothing_is_left_out(files: _Files, read: set[str]) -> None:
-    """A file may be a migration if it has SQL, or if its path begins with a number."""
+    """Raise :class:`FolderError` if a file that was not read may be a migration. That is so if it
+    is an SQL file, or if its path begins with a number."""
     downs = {re.sub(r"(?<=[./])up\.sql$", "down.sql", path) for path in read}
     downs |= {f"{path[:-4]}.down.sql" for path in read}
     downs |= {path.replace("/migration.sql", "/down.sql") for path in read}
@@ -194,8 +195,8 @@ def _check_nothing_is_left_out(files: _Files, read: set[str]) -> None:
 
 
 def _migration(name: str, path: str, text: str) -> Migration:
-    """Its checksum is that of its statements, so a comment between them, or the line endings of a
-    checkout on Windows, do not make it another migration."""
+    """Parse a file's text into a migration. The checksum covers only the statements, so a comment
+    between them, or the line endings of a checkout on Windows, do not make it another migration."""
     if "\0" in text:
         raise FolderError(f"{path} has a NUL character: save it as UTF-8")
     _check_comments(path, text)
@@ -281,7 +282,8 @@ def _up_sections(path: str, text: str, markers: _Markers) -> str:
 
 
 def _hashes(text: str, algorithm: str = "sha256") -> dict[str, str]:
-    """The keys ``hash``, and ``hashes`` for both kinds of line endings."""
+    """Return the key ``hash`` for the text as it is, and the key ``hashes`` for both kinds of line
+    endings."""
     unix = text.replace("\r\n", "\n")
     variants = dict.fromkeys((text, unix, unix.replace("\n", "\r\n")))
     hashes = [hashlib.new(algorithm, variant.encode()).hexdigest() for variant in variants]
@@ -292,7 +294,7 @@ def _hashes(text: str, algorithm: str = "sha256") -> dict[str, str]:
 
 
 def _drizzle(listing: str, texts: dict[str, str]) -> _Read:
-    """As ``drizzle-orm/migrator.js`` 0.x: in the journal's order."""
+    """Read migrations as ``drizzle-orm/migrator.js`` 0.x does, in the journal's order."""
     try:
         journal = msgspec.json.decode(listing, type=_Journal)
     except msgspec.MsgspecError as error:
@@ -313,8 +315,9 @@ def _drizzle(listing: str, texts: dict[str, str]) -> _Read:
 
 
 def _drizzle_1(texts: dict[str, str]) -> _Read:
-    """As ``drizzle-orm/migrator.js`` 1: folders in the order of their names, which begin with a
-    time. A database that 0.x has migrated has no names, and its times have milliseconds."""
+    """Read migrations as ``drizzle-orm/migrator.js`` 1 does, from folders in the order of their
+    names, which begin with a time. A database that 0.x has migrated records no names, and its times
+    have milliseconds."""
     entries: list[tuple[str, str, str, int]] = []
     for folder, text in texts.items():
         try:
@@ -331,7 +334,8 @@ def _drizzle_1(texts: dict[str, str]) -> _Read:
 
 
 def _of_drizzle(entries: list[tuple[str, str, str, int]], unit: int) -> _Read:
-    """An entry has a name, a path, a text, and a time in milliseconds of this precision."""
+    """Yield Drizzle's migrations with their keys. Each entry has a name, a path, a text, and a time
+    in milliseconds whose precision is ``unit``."""
     hashes = [_hashes(text) for _, _, text, _ in entries]
     for n, (name, path, text, time) in enumerate(entries):
         twins: list[str] = []
@@ -350,7 +354,8 @@ def _of_drizzle(entries: list[tuple[str, str, str, int]], unit: int) -> _Read:
 
 
 def _prisma(texts: dict[str, str]) -> _Read:
-    """As ``prisma migrate deploy``: folders in the order of their names."""
+    """Read migrations as ``prisma migrate deploy`` does, from folders in the order of their
+    names."""
     for folder, text in texts.items():
         path, key = f"{folder}/migration.sql", str(uuid.uuid5(uuid.NAMESPACE_OID, folder))
         keys = {"name": folder, "id": key, "hash": _hashes(text)["hash"]}
@@ -358,7 +363,8 @@ def _prisma(texts: dict[str, str]) -> _Read:
 
 
 def _diesel(texts: dict[str, str]) -> _Read:
-    """As ``diesel migration run``: a version is a folder's name before ``_``, without dashes."""
+    """Read migrations as ``diesel migration run`` does. A version is the part of a folder's name
+    before ``_``, without dashes."""
     versions = [(folder.partition("_")[0].replace("-", ""), folder) for folder in texts]
     for version, folder in _in_order(versions):
         path, keys = f"{folder}/up.sql", {"diesel": {"version": version}}
@@ -366,7 +372,7 @@ def _diesel(texts: dict[str, str]) -> _Read:
 
 
 def _alembic(texts: dict[str, str]) -> _Read:
-    """One migration for each revision, without the statements that keep Alembic's table."""
+    """Yield one migration for each revision, without the statements that keep Alembic's table."""
     (path, whole), *others = texts.items()
     if others:
         raise FolderError(f"{path} and {others[0][0]}: Alembic's output has to be the only file")
@@ -398,7 +404,8 @@ def _alembic(texts: dict[str, str]) -> _Read:
 
 
 def _with_sections(texts: dict[str, str], markers: _Markers) -> _Read:
-    """Dbmate orders files by their names, and its versions are texts. The others use numbers."""
+    """Read files that have up and down sections. Dbmate orders files by their names, and its
+    versions are texts. The others use numbers."""
     by_name = markers.tool == "dbmate"
     digits = {path: found[0] for path in texts if (found := re.match(r"\d{1,200}", path))}
     ordered = _in_order(

@@ -48,7 +48,8 @@ class Rehearsal:
         self._schemas: dict[tuple[str, ...], Schema] = {}
 
     def run(self, database: str, files: Sequence[int]) -> Finding:
-        """``database``: ``APP/NAME``. ``files`` are closed. Without any, the database is new."""
+        """Do the task for ``database`` (``APP/NAME``), and close the descriptors ``files``. Without
+        any files, the task runs on a new database."""
         finding, began = Finding(), time.monotonic()
         with closing(Connection(files, self._limits)) as connection:
             connection.deadline = began + self._task.seconds
@@ -86,7 +87,8 @@ class Rehearsal:
             raise Failed("sql-refused", standing.error)
         if not self._task.runs:
             return
-        with suppress(Failed):  # the finding about a new database has that error
+        # An error here is reported by the finding about a new database.
+        with suppress(Failed):
             expected = migrator.expected(
                 plan, [name for name in plan.names if name in standing.has]
             )
@@ -96,8 +98,9 @@ class Rehearsal:
         migrator.apply(plan, plan.last, database)
 
     def _rehearse_new(self, migrator: Migrator) -> None:
-        """A merged migration runs after those that were pushed before it. If one of them rebuilds
-        a table that another has changed, the result depends on their order."""
+        """Run the plan on a new database, and compare the result with that of the folder's order. A
+        merged migration runs after those that were pushed before it. If one of them rebuilds a
+        table that another has changed, the result depends on their order."""
         plan, folder_order = self._task.plan, self._task.folder_order
         found = migrator.expected(plan, plan.names)
         for text in differences(migrator.expected(plan, folder_order or plan.names), found):
@@ -110,7 +113,7 @@ class Rehearsal:
 
 
 def _parse(folder: Folder) -> bytes:
-    """An encoded :class:`Parsed` of at most :data:`LARGEST` bytes."""
+    """Parse a folder, and return an encoded :class:`Parsed` of at most :data:`LARGEST` bytes."""
     try:
         reply = encode(Parsed(folders.parse(folder.files)))
     except folders.FolderError as error:
