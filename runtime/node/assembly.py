@@ -121,13 +121,13 @@ log = structlog.stdlib.get_logger("node")
 
 @frozen
 class Prerequisites:
-    """What a node runs on. All of it was checked, opened and locked before."""
+    """The resources that a node needs. The caller has already checked, opened and locked them."""
 
     settings: Settings
     identity: Identity
     cluster: str
     joined: bool
-    """It joined a cluster instead of founding one."""
+    """Whether this node joined a cluster instead of founding one."""
     listen: tuple[PeerAddress, ...]
     store: Store
     binary: Binary
@@ -136,7 +136,7 @@ class Prerequisites:
     history_secret: Secret | None = None
     """None without a bucket."""
     invites: bool = False
-    """Print a join token, as soon as it works."""
+    """Whether to print a join token as soon as the node is ready."""
 
 
 @frozen
@@ -154,7 +154,7 @@ class Monitors:
     raft_ports: RaftPorts
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Run all monitors until cancelled."""
         async with trio.open_nursery() as nursery:
             for service in (
                 self.stalls,
@@ -199,15 +199,15 @@ class Parts:
     """None without ``node.join_listen``."""
     metrics: MetricsHost | None
     recorder: Recorder | None
-    """None if it is switched off."""
+    """The flight recorder, or None if it is disabled."""
     known: int
     """How many nodes the store knows, this one included."""
 
 
 def engine_config(means: Prerequisites) -> Config:
-    """The engine's share of the settings, with microseconds instead of seconds. Bootstrap peers are
-    not *known* yet: each becomes known by its first heartbeat. So a peer that is named wrongly
-    never counts in a majority."""
+    """Return the settings that concern the engine, with durations in microseconds instead of
+    seconds. Bootstrap peers are not *known* yet: each becomes known by its first heartbeat, so a
+    misconfigured peer never counts in a majority."""
     settings, peer = means.settings, means.identity.peer
     database, advertise = settings.database, settings.node.advertise_host
     query, wake = settings.gateway.query_timeout, settings.gateway.wake_timeout
@@ -260,8 +260,8 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
     keys = credentials(means.identity.keyring)
     ca = ClusterCa(keys.ca_key, keys.ca_cluster)
 
-    # The driver gives effects to parts whose outcomes come back to the driver. These functions
-    # close the ring.
+    # The driver passes effects to parts whose outcomes return to the driver, so they depend on each
+    # other. These closures break the cycle: they refer to parts that are created further down.
     def feed(outcome: Input) -> None:
         driver.feed(outcome)
 
@@ -546,7 +546,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
     record = recorder.record if recorder is not None else None
     driver = Driver(engine, means.store, executor.run_effects, record=record)
     rows = means.store.rows()
-    # The first input, before any other can come.
+    # Queue Boot now, because it must reach the engine before any other input.
     first_start = all(key != "identity" for key, _ in rows)
     driver.feed(Boot(0, os.urandom(32), rows, found=first_start and not means.joined))
     known = len(

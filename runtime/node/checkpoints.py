@@ -34,8 +34,8 @@ class ForkedCheckpoint:
             _encode(engine, self._file)
 
     def result(self, *, wait: bool = False) -> bytes | None:
-        """The packed checkpoint, or None while the child runs. Raises ChildProcessError if the
-        child failed."""
+        """Return the packed checkpoint, or None while the child runs. Raises ChildProcessError if
+        the child failed."""
         ended, status = os.waitpid(self._pid, 0 if wait else os.WNOHANG)
         if not ended:
             return None

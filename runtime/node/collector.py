@@ -17,9 +17,11 @@ from typing import Final
 SURVIVORS: Final = 20_000
 """Objects that may survive a full collection without being frozen. Each costs about 1 µs."""
 PER_DATABASE: Final = 100
-"""Frozen objects that one database explains. It has about a third of that."""
+"""The number of frozen objects that is allowed for each database. A database really has about a
+third as many."""
 SLACK: Final = 1_000_000
-"""Frozen objects beyond those: the code, and what may have leaked."""
+"""The number of frozen objects that is allowed in addition, for the code and for what may have
+leaked."""
 _THRESHOLDS: Final = (700, 10, 2)
 """By default about 90,000 new objects gather between two full collections, and with these a third
 as many."""
@@ -32,7 +34,8 @@ def short_pauses(databases: Callable[[], int]) -> Generator[None]:
     needed = 0
     """The objects that survived the last long collection."""
     frozen = 0
-    """An upper bound, since counting them takes as long as a short collection."""
+    """An upper bound on the number of frozen objects. Counting them exactly takes as long as a
+    short collection."""
     thawed = False
 
     def collected(phase: str, info: dict[str, int]) -> None:

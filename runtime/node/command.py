@@ -47,14 +47,14 @@ CLUSTER: Final = "cluster"
 PEER: Final = "peer"
 """The peer that the store belongs to."""
 JOINED: Final = "joined"
-"""With any value: this node joined a cluster instead of founding one."""
+"""If the store has this fact, with any value, the node joined a cluster instead of founding one."""
 
 log = structlog.stdlib.get_logger("node")
 
 
 class NotFounded(Exception):
-    """There is no cluster here, or there is one already: founding is explicit (P60). The text is
-    one line."""
+    """The directory has no cluster where one is needed, or has one where a new one is to be
+    founded. Founding is always explicit (P60). The message is one line."""
 
 
 WILL_NOT_START: Final = (
@@ -124,7 +124,8 @@ def locked(data_dir: Path) -> Generator[None]:
 
 
 def found(settings: Settings, prepare: Callable[[], Founding] = Founding) -> None:
-    """:func:`found_cluster`, after all checks. Raises one of :data:`WILL_NOT_START`."""
+    """Check the machine, lock the data directory, and call :func:`found_cluster`. Raises one of
+    :data:`WILL_NOT_START`."""
     data_dir = settings.node.data_dir
     if not data_dir.joinpath(FILE).exists():
         check_machine(settings)
@@ -284,8 +285,8 @@ def _cluster(store: Store, stored: str, secret: bytes) -> str:
 
 
 def _ended(group: BaseExceptionGroup[BaseException]) -> int:
-    """A fault ended the node. If the operator can fix it, report it in one line; log any other
-    fault with its traceback."""
+    """Report the fault that ended the node, and return the exit code. A fault that the operator can
+    fix gets one line. Any other is also logged with its traceback."""
     leaves = list(_leaves(group))
     for leaf in leaves:
         if isinstance(leaf, WILL_NOT_START):

@@ -54,7 +54,8 @@ log = structlog.stdlib.get_logger("node")
 
 
 class Halted(Exception):
-    """The engine ends this process. The text is the cause, in one line."""
+    """Raised when the engine decides to end this process. The message gives the cause in one
+    line."""
 
 
 class Transport(Protocol):
@@ -115,9 +116,9 @@ class Executor:
         self._admitted = admitted
         self._runs: dict[str, int] = {}
         self._urls: dict[str, tuple[str, str, bool, int]] = {}
-        """Incarnation → where its rqlited answered when it was last ready, with its password;
-        its file; whether it has other members; and its run. The engine knows no passwords, so no
-        recording has one."""
+        """For each incarnation, as of the last time that its rqlited was ready: the URL with its
+        password, the database file, whether there are other members, and the run. These are kept
+        here so that no password reaches the engine, or a recording."""
         self._sealed_files = sealed_files.SealedFiles()
         self._readers = trio.CapacityLimiter(READERS)
         self._syncs = trio.CapacityLimiter(READERS)
@@ -193,8 +194,8 @@ class Executor:
         self._halted = Halted(action.reason)
 
     def deliver(self, frame: frames.FromWorker) -> None:
-        """Take a frame of a gateway worker. It is an input for the engine, or a question that can
-        be answered from what is known."""
+        """Handle a frame from a gateway worker. Most frames become inputs of the engine. The
+        others, such as a request for a list of names, are handled without a step."""
         match frame:
             case frames.WorkerJoined(worker):
                 self._report(inputs.WorkerJoined(0, worker))
@@ -238,8 +239,9 @@ class Executor:
         self._feed(outcome)
 
     async def stop_all(self, kill_after: float) -> None:
-        """At the end of the node: send SIGTERM to every rqlited, and SIGKILL after ``kill_after``
-        seconds. Returns when all are reaped. The driver no longer runs, so nothing starts again."""
+        """Stop every rqlited when the node shuts down: send SIGTERM, and SIGKILL after
+        ``kill_after`` seconds. Returns when all are reaped. The driver no longer runs, so none of
+        them is restarted."""
         for incarnation, run in self._runs.items():
             self._supervisor.terminate(incarnation, run, kill_after)
         while self._runs:
@@ -541,7 +543,8 @@ class Executor:
 
     def _gate(self, action: effects.Gate) -> None:
         self._supervisor.keep_quiet(action.incarnation, quiet=not action.open)
-        # A gate opens only after readiness.
+        # A gate opens only after its rqlited is ready, so the empty default is used only for a
+        # closed gate.
         where = self._urls.get(action.incarnation, ("", "", False, 0))
         whose = (action.incarnation, action.app, action.name)
         gate = frames.Gate(*whose, action.generation, action.open, *where, action.sealed)
@@ -615,7 +618,7 @@ def render(decision: effects.Decision) -> None:
 
 
 async def _delete(file: Path) -> None:
-    """In a thread, since freeing gigabytes takes a while."""
+    """Delete the file in a thread, since freeing gigabytes takes a while. Errors are ignored."""
     with suppress(OSError):
         await trio.to_thread.run_sync(file.unlink)
 

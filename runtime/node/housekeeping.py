@@ -20,13 +20,17 @@ log = structlog.stdlib.get_logger("node")
 
 
 async def run(directories: Directories, engine: Node, feed: Callable[[Input], None]) -> None:
-    """Until cancelled. The engine is only read; ``feed`` gives it an input."""
+    """Scan the data directory every hour, until cancelled. ``engine`` is only read, and the result
+    goes to ``feed`` as an input."""
     while True:
         try:
-            # Without Raft's log, what a member has is no replica any more.
+            # Name the databases of which this node is a member, because their data no longer counts
+            # as a replica if the Raft log is missing.
             members = frozenset(engine.state.replicas)
             feed(DataFound(0, tuple(await trio.to_thread.run_sync(directories.marked, members))))
             await trio.to_thread.run_sync(uploads.sweep, directories.data_dir / uploads.DIRECTORY)
-        except OSError as error:  # the next scan may succeed, and nothing depends on it
+        # A failure is only logged, because the next scan may succeed and nothing depends on this
+        # one.
+        except OSError as error:
             log.warning("data directory not scanned", because=str(error))
         await trio.sleep(_HOUR)

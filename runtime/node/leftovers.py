@@ -36,12 +36,14 @@ from runtime.rqlited import wal
 from runtime.rqlited.monitors.sizes import MIN_BYTES
 
 FILES: Final = 4
-"""A database's files usually take twice its size. Beyond this multiple, the files count instead."""
+"""A leftover counts with the size of its database, or with the size of its files divided by this
+number if that is more. The files usually take twice the database's size."""
 _ASIDE_S: Final = 86400.0
 """A replica that was set aside is kept at least so long, whatever the retention."""
 _POLL_S: Final = 2.0
 _AGAIN_S: Final = 60.0
-"""Within this time a changed limit holds, and what has expired is deleted."""
+"""Seconds between two sweeps when nothing has changed. Within this time a new limit takes effect,
+and expired leftovers are deleted."""
 
 log = structlog.stdlib.get_logger("history")
 
@@ -87,7 +89,8 @@ def over_limit(
 
 @define
 class Leftovers:
-    """``state`` is only read. ``keep_s``: the retention. ``limit``: as for :func:`over_limit`."""
+    """The task that deletes leftovers. ``state`` is only read. ``keep_s`` is the retention in
+    seconds, and ``limit`` is as for :func:`over_limit`."""
 
     state: NodeState
     directories: Directories
@@ -100,7 +103,8 @@ class Leftovers:
     _files: dict[str, int] = field(factory=dict[str, int], init=False)
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Sweep whenever the leftovers change or the disk is short, and otherwise once a minute,
+        until cancelled."""
         seen, due = (-1, -1), 0.0
         while True:
             await trio.sleep(_POLL_S)
@@ -156,7 +160,8 @@ class Leftovers:
                 )
 
     async def _superseded(self, kept: Kept) -> bool:
-        """Otherwise each restore would leave a whole copy."""
+        """Return whether a replica that was set aside is superseded, and can be deleted early.
+        Without this check, each restore would leave a whole copy of the database behind."""
         record, archiver = self.state.records.get(kept.incarnation), self.histories.archiver
         if record is None or kept.aside is None:
             return False

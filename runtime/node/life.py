@@ -54,9 +54,9 @@ class OrphanUnstoppable(Exception):
 
 
 class Stop:
-    """What ends the node, as events. SIGTERM or SIGINT sets ``requested`` the first time and
-    ``hurried`` the second time. SIGHUP calls ``hung_up``. ``halted`` has the reason if the engine
-    ended the node."""
+    """The events that end the node. The first SIGTERM or SIGINT sets ``requested``, and the second
+    sets ``hurried``. SIGHUP calls ``hung_up``. ``halted`` holds the reason if the engine ended the
+    node."""
 
     def __init__(self) -> None:
         self.requested = trio.Event()
@@ -154,8 +154,8 @@ async def _serve(means: Prerequisites, parts: Parts, stop: Stop) -> None:
         if parts.metrics is not None:
             control.start_soon(parts.metrics.run)
         _publish(means, parts)
-        # On standard output: the program that started the node waits for this line, and the logs
-        # may go anywhere.
+        # Print this line on standard output, because the program that started the node waits for
+        # it, and the logs may go anywhere.
         _print(
             f"serving {parts.gateway.url} (pid {os.getpid()}, data {means.directories.data_dir})"
         )

@@ -38,7 +38,7 @@ from runtime.node.checkpoints import ForkedCheckpoint
 from runtime.node.driver import monotonic
 
 DIRECTORY: Final = "recorder"
-"""In the data directory."""
+"""The name of the recorder's folder in the data directory."""
 FLUSH_EVERY: Final = 1.0
 """Seconds between two writes, which is what a killed node may lose."""
 LAST_FLUSH: Final = 2.0
@@ -106,7 +106,8 @@ class Ring:
                 self.close()
 
     def forgive(self) -> None:
-        """Drop what could not be written, and try again with the next segment."""
+        """Clear the failure and drop the bytes that could not be written, so that writing resumes
+        with the next segment."""
         self._given.clear()
         self.failure = None
 
@@ -151,8 +152,9 @@ class _NextSegment:
 
 
 class Recorder:
-    """``engine`` is recorded, and its state begins each segment. ``segment_bytes`` × ``segments``
-    is the bound of the ring. Only the driver's thread calls the methods of this class."""
+    """Records the steps of ``engine`` in segments, each of which begins with a checkpoint of its
+    state. The ring holds at most ``segment_bytes`` × ``segments`` bytes. Only the driver's thread
+    may call these methods."""
 
     def __init__(
         self,
@@ -181,7 +183,7 @@ class Recorder:
         self.steps = 0
         self.left_out = 0
         self.spent = 0
-        """Nanoseconds of the driver's time."""
+        """The time that the driver has spent on recording, in nanoseconds."""
 
     @asynccontextmanager
     async def running(self) -> AsyncGenerator[None]:
@@ -323,7 +325,8 @@ class Recorder:
         self._append(self._writer.begin(header, state))
 
     def _add(self, step: bytes) -> bool:
-        """Whether the step will be written, if the disk allows it."""
+        """Queue a step, or hold it back while a checkpoint is being encoded. Returns False if the
+        step is left out."""
         if self._next is None:
             return self._writer is not None and self._append(self._writer.frame(step))
         self._next.size += len(step)
@@ -335,7 +338,8 @@ class Recorder:
         return True
 
     def _append(self, data: bytes) -> bool:
-        """Whether the bytes will be written, if the disk allows it."""
+        """Queue bytes for the current segment. Returns False, and pauses recording, if they are too
+        large or too much already waits for the disk."""
         if len(data) > min(self._most // 2, self._most - self._size):
             self._give()
             self._stop(f"one step has {len(data)} bytes")

@@ -120,7 +120,8 @@ class _Founder:
     report: list[str] = Factory(list[str])
 
     def prepare(self) -> Founding:
-        """Raises :class:`NotFounded` and OSError."""
+        """Restore a backup if one is named, save the settings, and return the new cluster's first
+        directory. Raises :class:`NotFounded` and OSError."""
         try:
             if self.options.source is not None:
                 founding = self._restore(bucket_url(self.options.source))

@@ -75,7 +75,7 @@ class DirectoryLock:
         os.pwrite(self._fd, f"{os.getpid()}\n".encode(), 0)
 
     def release(self) -> None:
-        """Give the directory back. The file stays: if it were removed, two processes could lock two
+        """Release the lock. The lock file stays: if it were removed, two processes could lock two
         different inodes."""
         os.close(self._fd)
 
@@ -147,14 +147,16 @@ class Store:
             raise sqlite3.OperationalError(f"{version_file.FILE}: {error}") from error
 
     def rows(self) -> tuple[tuple[str, bytes], ...]:
-        """Every row that is stored, by key, for :class:`protocol.inputs.Boot`."""
+        """Return all rows as pairs of key and value, sorted by key, for
+        :class:`protocol.inputs.Boot`."""
         return tuple(
             (str(key), bytes(value))
             for key, value in self._db.execute("SELECT key, value FROM rows ORDER BY key")
         )
 
     def facts(self) -> dict[str, str]:
-        """The facts of the founding; empty in a store that was made but not founded."""
+        """Return the facts that were written at the founding. There are none if the store was
+        created but never founded."""
         return {
             str(name): str(value)
             for name, value in self._db.execute("SELECT name, value FROM facts")
