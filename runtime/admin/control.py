@@ -90,7 +90,7 @@ _FINALIZE_S: Final = 15.0
 log = structlog.stdlib.get_logger("control")
 _LIMITS: Final[tuple[LimitKind, ...]] = ("size", "databases", "rate")
 _AUDITED_S: Final = 2.0
-"""How long a response waits for its entry of the audit log to reach the disk."""
+"""Seconds for which a response waits until its entry in the audit log has reached the disk."""
 _BUCKET_FIGURES: Final = ("lag_seconds", "faults", "requests", "restore_tests")
 _COUNTED: Final = ("size", "queries", "wakes", "last_used", "replicas", "health")
 _IDLE: Final = {"never": 0, "default": -1}
@@ -101,7 +101,7 @@ _IDLE: Final = {"never": 0, "default": -1}
 class _Page:
     rows: list[dict[str, Any]]
     cursor: str
-    """Empty: this is the last page."""
+    """The cursor of the next page, or an empty string if this is the last page."""
 
 
 @attrs.frozen
@@ -109,13 +109,14 @@ class _Request(Generic[A]):
     given: A
     caller: Identity
     sent_at: float
-    """By the machine's monotonic clock; 0 if unknown."""
+    """When the request was sent, in seconds on this machine's monotonic clock, or 0 if that is
+    unknown."""
 
 
 class Control:
-    """``engine`` is only read, never changed. ``feed`` is :meth:`runtime.node.driver.Driver.feed`,
-    and ``clock`` the driver's clock. ``about`` returns what the process adds to the status
-    (version, pid, addresses)."""
+    """The server of the management operations. ``engine`` is only read, never changed. ``feed`` is
+    :meth:`runtime.node.driver.Driver.feed`, and ``clock`` is the driver's clock. ``about`` returns
+    what the process adds to the status (version, pid, addresses)."""
 
     def __init__(
         self,
@@ -152,7 +153,8 @@ class Control:
         self.past: Final = past(self._operate)
         self.joins: JoinServer | None = None
         self._frames = trio.open_memory_channel[frames.Operate](math.inf)
-        """Bounded by the workers, each of which limits its requests to the node."""
+        """The requests of gateway workers. The channel needs no bound of its own, because each
+        worker limits its requests to the node."""
         self._do: dict[str, Callable[[_Request[Any]], Any]] = {
             "whoami": lambda request: request.caller,
             "status": self._status,
@@ -299,7 +301,8 @@ class Control:
             self._gateway.send(frame.worker, response)
 
     def _rejection(self, error: Exception) -> Rejected:
-        """A bug in a view must not end the node. The operator sees it in the log."""
+        """Turn any error into a rejection for the caller. An unexpected error is logged for the
+        operator, because a bug in a view must not end the node."""
         if isinstance(error, Rejected):
             return Rejected(with_names(str(error), self._names()), error.problem)
         log.error("control request failed", exc_info=error)
@@ -359,7 +362,7 @@ class Control:
             del self._waiting[request]
 
     async def operate(self, make: Callable[[int], Input]) -> Answer:
-        """:meth:`_operate`, for other parts of the node."""
+        """Call :meth:`_operate` on behalf of another part of the node."""
         return await self._operate(make)
 
     async def wake(self, record: Record) -> Answer:
@@ -378,7 +381,8 @@ class Control:
     # The requests.
 
     def _status(self, _request: object) -> Any:
-        """Its ``problems`` are those that this node knows without querying another one."""
+        """Return this node's status. Its ``problems`` are only those that this node knows without
+        querying another one."""
         view = views.node(self._engine.state, self._clock())
         return {
             **self._node(view),
@@ -431,7 +435,8 @@ class Control:
         return views.page(self._engine.state, prefix, cursor, min(given.limit, PAGE))
 
     def _databases(self, request: _Request[operations.Paged]) -> _Page:
-        """Without the decisions about each, which are most of a view. No other node is queried."""
+        """Return a page of databases without querying another node. The decisions about each
+        database are left out, because they make up most of a view."""
         records, cursor = self._page(request.given)
         found = views.directory(self._engine.state, records)
         return _Page([self._shown(attrs.evolve(view, decisions=())) for view in found], cursor)
@@ -450,14 +455,16 @@ class Control:
         return known
 
     def _shown(self, view: views.DatabaseView) -> dict[str, Any]:
-        """A database, and the size of its replica here, or None."""
+        """Return a database as JSON, with the size of its replica on this node, or None if that is
+        unknown."""
         size = self._monitor.sizes.get(view.incarnation)
         word = next((word for word, value in _IDLE.items() if value == view.sleep_after), None)
         idle = word or view.sleep_after / 1e6
         return status.database(view, self._clock()) | {"size": size, "sleep_after": idle}
 
     def _named(self, given: _Named) -> tuple[views.DatabaseView, ...]:
-        """The databases of this name: more than one after a split. Raises :class:`Rejected`."""
+        """Return the databases that have this name. There can be more than one after a split.
+        Raises :class:`Rejected` if there is none."""
         app, name = given.app, given.name
         try:
             state = self._engine.state
@@ -510,7 +517,8 @@ class Control:
         )
 
     async def _drop(self, request: _Request[operations.OneDatabase]) -> Any:
-        """An operator can also drop data that belongs to no database, by its incarnation."""
+        """Drop a database. An operator can also drop data that belongs to no database, by naming
+        its incarnation."""
         named, state = request.given.incarnation, self._engine.state
         is_orphan = named in state.orphans and request.caller.scope == "operator"
         chosen = named if is_orphan else self._chosen(request.given)
@@ -569,7 +577,8 @@ class Control:
         return self.joins.invitation(request.given.lifetime)
 
     async def _retire(self, request: _Request[operations.Retire]) -> Any:
-        """Collect what only other nodes know. The engine decides (:mod:`protocol.drop.guards`)."""
+        """Retire a node. This method only collects the facts that other nodes know, and the engine
+        decides (:mod:`protocol.drop.guards`)."""
         peer, force = self._peer(request.given.peer), request.given.force
         sole = await self._monitor.sole_writes(peer) if force == "running" else ()
         responds = sole is not None and await self._monitor.answers(peer)
@@ -587,7 +596,8 @@ class Control:
         )
 
     async def _finalize(self, _request: object) -> Any:
-        """The engine answers once this node has prepared the version. Wait for the others."""
+        """Finalize an upgrade. The engine answers as soon as this node has prepared the version, so
+        this method then waits for the other nodes."""
         done, state = await self._done(lambda n: FinalizeUpgrade(0, n)), self._engine.state
         with trio.move_on_after(_FINALIZE_S):
             while upgrade.inactive(state):  # noqa: ASYNC110 (no callback)
@@ -629,8 +639,9 @@ class Control:
         return [status.of(view) for view in found if request.given.app in ("", view.app)]
 
     async def _key_create(self, request: _Request[operations.CreateKey]) -> Any:
-        """The engine gets only the key's digest, so no recording has its text. A caller never
-        chooses the digest: with that of another key, it could change what that one may do."""
+        """Create an API key. The engine gets only the key's digest, so no recording contains its
+        text. A caller never chooses the digest, because with the digest of another key it could
+        change what that key may do."""
         given = request.given
         if request.caller.scope != "operator":
             self._check_own_key(request.caller, given.expires)
@@ -644,7 +655,8 @@ class Control:
         return operations.NewKey(id=key_id, revoked=False, key=text, **shown)
 
     def _check_own_key(self, caller: Identity, expires: int) -> None:
-        """The limits for a key that an application creates itself. Raises :class:`Rejected`."""
+        """Check the limits on a key that an application creates itself: it must not have too many
+        keys, and the new key must not outlive the caller's. Raises :class:`Rejected`."""
         keys = self._engine.state.keys
         own = [key for key in keys.values() if key.app == caller.app]
         if len(own) >= KEYS_OF_APP or len(keys) >= limits.KEYS - KEYS_OF_APP:
@@ -665,7 +677,8 @@ class Control:
         return {key.app for key in self._engine.state.keys.values() if key.id == key_id}
 
     async def _key_revoke(self, request: _Request[operations.RevokeKey]) -> Any:
-        """The key of another application gets the same error as one that does not exist."""
+        """Revoke an API key. The key of another application gets the same error as a key that does
+        not exist, so the caller learns nothing about it."""
         given = request.given
         if given.app and self._owners(given.id) != {given.app}:
             raise Rejected(f"no key {given.id[:64]!r} of {given.app} is known here", "key-refused")

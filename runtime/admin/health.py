@@ -25,7 +25,8 @@ from protocol.wire.records import Phase, Record
 from runtime.machine.processes import Resources
 
 Health = Literal["healthy", "degraded", "unavailable"]
-"""It has all its replicas; it lacks some; it has no quorum."""
+"""A database is healthy if it has all its replicas, degraded if it lacks some, and unavailable if
+it has no quorum."""
 
 
 def live(state: NodeState, now: int) -> set[str]:
@@ -40,8 +41,9 @@ def cut_off(state: NodeState, now: int) -> set[str]:
 
 
 def replicas(record: Record, peers: Container[str], apart: Container[str]) -> tuple[int, Health]:
-    """How many replicas these nodes have, and what that means. Those that are ``apart`` count only
-    for an only replica."""
+    """Return how many of a database's replicas are on ``peers``, and the health that follows from
+    that. A node in ``apart`` is cut off from Raft traffic, so it counts only if the database wants
+    a single replica."""
     able = [
         member.peer for member in record.joined if record.wanted == 1 or member.peer not in apart
     ]
@@ -52,8 +54,8 @@ def replicas(record: Record, peers: Container[str], apart: Container[str]) -> tu
 
 
 def forgotten(state: NodeState) -> set[str]:
-    """The quarantined databases that name this node, and of which it has nothing. They never wake,
-    so it gets no new replica."""
+    """Return the quarantined databases that list this node as a member, but of which it has no
+    replica. They never wake, so the replica is never restored."""
     return {
         incarnation
         for group in state.catalog.groups("quarantined")
@@ -127,13 +129,14 @@ class Consumption:
 
     data_dir: Path
     rqliteds: Callable[[], Mapping[str, Resources]]
-    """By incarnation."""
+    """Returns the resources that each running rqlited uses, by incarnation."""
     _seen: dict[str, float] = Factory(dict[str, float])
-    """The CPU seconds of each at the last sample."""
+    """The CPU seconds of each rqlited at the last sample, by incarnation."""
     _cpu: float = 0.0
 
     def sample(self) -> dict[str, float]:
-        """What the metrics show of it. The CPU time only grows, also when processes end."""
+        """Measure the node's use of memory, CPU and disk for the metrics. The CPU time never falls,
+        even when a process ends."""
         running, disk = self.rqliteds(), shutil.disk_usage(self.data_dir)
         for incarnation, process in running.items():
             before = self._seen.get(incarnation, 0.0)

@@ -40,7 +40,8 @@ USAGE: Final = "usage.json"
 POLL_S: Final = 1.0
 """Seconds between two checks for nodes whose name is not known."""
 SAVE_S: Final = 60.0
-"""A node that is killed loses the counts of so many seconds."""
+"""Seconds between two saves of the usage counts. A node that is killed loses the counts since the
+last save."""
 CATCH_UP_S: Final = 2.0
 """Seconds within which a follower of an awake database has the leader's last entries."""
 PROBLEMS: Final = 10
@@ -65,21 +66,22 @@ class ReplicaReport(msgspec.Struct):
 
     state: str = ""
     lacking: bool = False
-    """It has no replica, or an incomplete one."""
+    """Whether the member has no replica, or an incomplete one."""
     forgotten: bool = False
-    """It does not know what it had promised, so it has no say (P62)."""
+    """Whether the member has forgotten what it had promised, so that it has no say (P62)."""
     leader: bool = False
     error: str = ""
     size: int = 0
     hourly: tuple[int, ...] = ()
-    """Its wakes in each of the last hours, the present one last."""
+    """The replica's wakes in each of the last hours, with the current hour last."""
     decisions: tuple[tuple[float, str, str], ...] = ()
-    """Seconds ago, what, and why."""
+    """The replica's last decisions, each as its age in seconds, its event and its reason."""
 
 
 class Monitor:
-    """``engine`` is only read; ``clock`` is its clock. ``sizes`` has the bytes of each replica
-    here, by incarnation. ``about`` returns what the process adds to the status."""
+    """Keeps this node's counts, and queries those of other nodes. ``engine`` is only read, and
+    ``clock`` is its clock. ``sizes`` has the bytes of each local replica, by incarnation. ``about``
+    returns what the process adds to the status."""
 
     def __init__(
         self,
@@ -109,9 +111,10 @@ class Monitor:
         self._replica = PeerQuery(network, me, "replica", ReplicaReport, self._own_replica)
         self._log_end = PeerQuery(network, me, "log end", tuple[int, int], self._own_log_end)
         self._reports: dict[str, Report] = {}
-        """The last one of each node, so that counts do not shrink while a node is away."""
+        """The last report of each node. It is kept so that counts do not shrink while a node is
+        down."""
         self._counts: dict[str, Counts] = {}
-        """By peer, kept for the same reason."""
+        """The last counts of each node, by peer id. They are kept for the same reason."""
         self._unresponsive: set[str] = set()
         """Nodes that did not answer for an earlier page of the current listing."""
         self._awake = deque([0] * STEPS, STEPS)
@@ -121,7 +124,7 @@ class Monitor:
         """Each returns problems of this node that the status of any node shows."""
 
     async def run(self) -> None:
-        """Until cancelled. Then the counts are saved once more."""
+        """Sample and save the counts until cancelled, and then save them once more."""
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._learn_names)
@@ -160,7 +163,8 @@ class Monitor:
         return self._pace.forecast(now, health.unfinished(self._state, now), self._state.records)
 
     async def _learn_names(self) -> None:
-        """Query each process once. Names are stored, since that of a dead machine matters most."""
+        """Request the name of each other node, once for each of its processes. Names are stored,
+        because the name of a dead machine is the one that an operator needs most."""
         queried: dict[str, str] = {}
         while True:
             await trio.sleep(POLL_S)
@@ -180,7 +184,8 @@ class Monitor:
         return health.live(self._state, self._clock())
 
     async def answers(self, peer: str) -> bool:
-        """Whether this node answers just now. It counts as live for some time after its end."""
+        """Return whether ``peer`` responds right now. Being live is not enough, because a node
+        counts as live for some time after it has stopped."""
         return peer in await self._name.send(self.live() & {peer})
 
     def figures(self) -> dict[str, Any]:
@@ -199,7 +204,8 @@ class Monitor:
         }
 
     async def overview(self) -> dict[str, Any]:
-        """The machines, and the recent past."""
+        """Return the resources of each node that responds, and the cluster's recent requests and
+        awake databases."""
         live = self.live()
         fresh = await self._report.send(live)
         reports = self._reports | fresh
@@ -256,7 +262,8 @@ class Monitor:
         ]
 
     def _row(self, record: Record, live: set[str], cut_off: set[str]) -> dict[str, Any]:
-        """A query is counted by one node, and a wake by each member."""
+        """Combine the counts of all nodes for one database. Queries are added up, because only one
+        node counts each. Wakes are not, because every member counts each."""
         creation, nothing = record.creation, (0, 0, 0, 0, False, False)
         counts = {
             peer: self._counts[peer].get(creation.incarnation, nothing)
@@ -310,8 +317,9 @@ class Monitor:
         )
 
     async def sole_writes(self, peer: str) -> tuple[str, ...] | None:
-        """The first database, as APP/NAME, whose newest log only this node has; None if the
-        node does not respond. A member that was down may stay behind for long, because a
+        """Return the first database whose newest log entries only ``peer`` has, as a tuple with its
+        APP/NAME. The tuple is empty if there is no such database, and the result is None if the
+        peer does not respond. A member that was down may stay behind for long, because a
         hibernating database is not woken to update it."""
         for record in list(self._state.records.values()):
             if peer not in record.peers:

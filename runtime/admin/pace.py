@@ -11,16 +11,16 @@ from attrs import Factory, define
 from protocol.report.advice import Finding, roughly
 
 SAMPLES: Final = 30
-"""So many samples are kept."""
+"""The number of recent samples from which the pace is computed."""
 
 
 @define
 class Pace:
-    """Times are microseconds. ``left``: the databases that are still to be repaired or moved.
-    ``living``: all databases."""
+    """Measures the pace of repairs. Times are in microseconds. In each method, ``left`` holds the
+    databases that are still to be repaired or moved, and ``living`` holds all databases."""
 
     _samples: deque[tuple[int, int]] = Factory(lambda: deque[tuple[int, int]](maxlen=SAMPLES))
-    """When, and how many were done by then."""
+    """Pairs of a time and the number of databases that were done by then."""
     _left: set[str] = Factory(set[str])
 
     @property
@@ -35,13 +35,14 @@ class Pace:
             self._samples.clear()
 
     def _done(self, left: set[str], living: Container[str]) -> int:
-        """One that was dropped is not left, but was not repaired either."""
+        """Return how many databases are done so far. A dropped database is no longer in ``left``,
+        but does not count, because it was not repaired."""
         before = self._samples[-1][1] if self._samples else 0
         return before + sum(incarnation in living for incarnation in self._left - left)
 
     def forecast(self, now: int, left: set[str], living: Container[str]) -> list[Finding]:
-        """One sentence, or none while nothing gets done. The wait before the first repair does not
-        count for the pace."""
+        """Return one finding with the expected time, or none while there is no progress. The wait
+        before the first repair does not count for the pace."""
         since, before = min(
             self._samples, key=lambda sample: (sample[1], -sample[0]), default=(now, 0)
         )

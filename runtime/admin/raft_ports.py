@@ -16,9 +16,10 @@ Address = tuple[str, int]
 
 POLL_S: Final = 1.0
 AGAIN_S: Final = 5.0
-"""Between two tries of a node that was reached."""
+"""Seconds between two checks of a node that was reached."""
 WITHIN_S: Final = 3.0
-"""For one try. The relay responds, however busy that node's own loop is."""
+"""The timeout of one connection attempt, in seconds. The relay responds in time however busy that
+node's own loop is."""
 
 
 async def connects(address: Address) -> bool:
@@ -50,11 +51,11 @@ class RaftPorts:
     ) -> None:
         self._peers, self._locate, self._on_change = peers, locate, on_change
         self._reached: dict[str, tuple[Address, float]] = {}
-        """Where, and when the next try is due."""
+        """For each node that was reached, its Raft address and the time of its next check."""
         self._blocked: set[str] = set()
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Check the other nodes' ports until cancelled."""
         while True:
             await self.check()
             await trio.sleep(POLL_S)

@@ -48,7 +48,8 @@ FILE: Final = "rotation.json"
 DRAIN_S: Final = 1.5
 """How long a paused database waits for its queries and transactions to end."""
 PAUSE_S: Final = 6.0
-"""A pause ends by itself, in case the node that began it dies. A query waits longer for a gate."""
+"""Seconds after which a pause ends by itself, in case the node that began it dies. A query waits
+longer than this for a gate."""
 RETRY_S: Final = 5.0
 FORCE_AFTER_S: Final = 60.0
 """A database that could not be drained for so long is restarted anyway. Otherwise one client could
@@ -71,23 +72,24 @@ _FOR_EVER: Final = (
         "trust it, so take its address out of DNS and of their lists."
     ),
 )
-"""What no rotation changes."""
+"""The warnings about what a retired machine keeps despite any rotation."""
 
 log = structlog.stdlib.get_logger("node")
 
 
 class _Report(msgspec.Struct):
-    """What two nodes tell each other. ``rotations`` is empty for a peer that may not have them."""
+    """The message that two nodes exchange about the secret. ``rotations`` is empty if the recipient
+    is not entitled to them."""
 
     secret: str = ""
-    """The id of the sender's current secret, to which the next two refer."""
+    """The id of the sender's current secret, to which ``holders`` and ``trusted`` refer."""
     holders: frozenset[str] = frozenset()
     trusted: frozenset[str] = frozenset()
-    """The nodes that got it while no retired machine had it."""
+    """The nodes that received the secret while no retired machine had it."""
     known: frozenset[str] = frozenset()
     retired: frozenset[str] = frozenset()
     stale: frozenset[str] = frozenset()
-    """The incarnations whose rqlited runs there with an older secret."""
+    """The incarnations whose rqlited still runs with an older secret on the sender."""
     rotations: tuple[Secret, ...] = ()
 
 
@@ -106,7 +108,8 @@ def credentials(keyring: Keyring) -> Credentials:
 
 
 class Rotation:
-    """``state`` is only read. ``shown`` gives the names of the nodes."""
+    """This node's part in a rotation of the cluster secret. ``state`` is only read. ``shown``
+    returns the names of the nodes."""
 
     def __init__(
         self,
@@ -207,7 +210,8 @@ class Rotation:
         )
 
     def problems(self) -> list[Finding]:
-        """They concern the whole cluster, so only one node reports them."""
+        """Return the findings about the secret. They concern the whole cluster, so only the live
+        node with the lowest peer id reports them."""
         return self._findings() if self._me == min(self._live()) else []
 
     def _findings(self) -> list[Finding]:
@@ -253,7 +257,8 @@ class Rotation:
     # Passing the secret on.
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Pass the secret on to other nodes, and restart the databases that use an older one, until
+        cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._restart_all)
             while True:
@@ -274,8 +279,9 @@ class Rotation:
                     await self._changed.wait()
 
     def trusted(self, fingerprints: tuple[bytes, ...]) -> tuple[bytes, ...]:
-        """Of the gateways that the engine trusts, those of admitted nodes. A node may have become
-        known with an older secret."""
+        """Return those of the engine's trusted gateways that belong to nodes which the keyring
+        admits. The engine's list is not enough, because a node may have become known with an older
+        secret."""
         self._gateways, views = fingerprints, self._state.peers
         admitted = {view.fingerprint for peer, view in views.items() if self._keyring.admits(peer)}
         return tuple(fingerprint for fingerprint in fingerprints if fingerprint in admitted)
@@ -301,7 +307,8 @@ class Rotation:
         )
 
     async def _exchange(self, peers: Iterable[str]) -> dict[str, _Report]:
-        """The reports of the other nodes that respond."""
+        """Exchange reports with those of these peers that are entitled to the secret. Returns the
+        report of each that responds."""
         reports: dict[str, _Report] = {}
 
         async def exchange_with(peer: str) -> None:
@@ -323,7 +330,8 @@ class Rotation:
         return msgspec.msgpack.encode(self._report(sender))
 
     async def _take(self, sender: str, payload: bytes) -> _Report:
-        """Raises :class:`PeerRejected`."""
+        """Decode a peer's report, and store any new secrets in it. Raises :class:`PeerRejected` if
+        the peer is not entitled to the secret, or if the report cannot be decoded or stored."""
         if not self._state.process or not self._keyring.entitled(sender):
             raise PeerRejected("this node does not share the cluster secret with that peer")
         try:
@@ -345,7 +353,8 @@ class Rotation:
                 self._trusted |= report.trusted
 
     async def _merge(self, rotations: tuple[Secret, ...]) -> None:
-        """Store them before anything uses them. Raises OSError."""
+        """Add these secrets to the keyring. They are stored on the disk before anything uses them.
+        Raises OSError."""
         keyring = self._keyring
         async with self._storing:
             merged, before = keyring.merged(rotations), keyring.current
@@ -361,7 +370,8 @@ class Rotation:
             self._changed.set()
 
     def _on_greeted(self, peer: str) -> None:
-        """It may have restarted with an older file."""
+        """Send the rotations again to a peer that has just connected, because it may have restarted
+        with an older file."""
         self._told.pop(peer, None)
         if self._keyring.rotations:
             self._changed.set()
@@ -379,8 +389,9 @@ class Rotation:
     # Restarting awake databases.
 
     async def _restart_all(self) -> None:
-        """Of the nodes on which a database has an older secret, the lowest restarts it. Those that
-        run with two secrets come first, since their members cannot reach each other."""
+        """Restart the databases that run with an older secret. Of the nodes on which a database has
+        one, the node with the lowest peer id does this. Databases that run with two secrets come
+        first, since their members cannot reach each other."""
         while True:
             await trio.sleep(_POLL_S / 4)
             if not self._supervisor.outdated():
@@ -409,7 +420,8 @@ class Rotation:
             return
         members, secret = self._live() & {*record.peers, self._me}, self._keyring.current.id
         subject, forced = f"{secret} {incarnation}", now > first + FORCE_AFTER_S
-        # A member without the new secret would stay behind, perhaps with the only quorum.
+        # Wait until every live member has the new secret. Otherwise those without it would stay
+        # behind, and they may be the only quorum.
         ready = forced or members <= self._keyring.holders
         paused = await self._pause.send(members, subject) if ready else {}
         if not forced and not all(paused.get(peer) for peer in members):

@@ -31,11 +31,12 @@ from runtime.gateway.log import Log
 
 CONNECTIONS: Final = 500
 HEAD_TIMEOUT_S: Final = 10.0
-"""For the head of a request."""
+"""Seconds within which the head of a request must arrive."""
 
 
 def application(data_dir: Path) -> Starlette:
-    """It needs no key: the metrics name no database and no application."""
+    """Return the application that serves ``/metrics``. It requires no key, because the metrics name
+    no database and no application."""
 
     async def make() -> bytes:
         return exposition.exposition(await asyncio.to_thread(rpc.request, data_dir, "figures"))

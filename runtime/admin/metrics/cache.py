@@ -12,15 +12,16 @@ from collections.abc import Awaitable, Callable
 from typing import Final, Generic, TypeVar
 
 FRESH_S: Final = (0.5, 5.0)
-"""An answer is used again for at least and at most so long."""
+"""The shortest and the longest time for which a response is reused, in seconds."""
 REST: Final = 10
-"""Between these bounds: so many times as long as it took."""
+"""Within those bounds, a response is reused for this many times as long as it took to produce."""
 
 T = TypeVar("T")
 
 
 class Shared(Generic[T]):
-    """One answer for all. A failure is shared too, so that nobody queues behind a stalled node."""
+    """Caches one response for all callers. A failure is shared too, so that requests do not queue
+    behind a stalled node."""
 
     def __init__(self, make: Callable[[], Awaitable[T]]) -> None:
         self._make = make

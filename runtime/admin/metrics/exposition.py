@@ -66,7 +66,7 @@ HISTOGRAMS: Final = {
 
 
 def exposition(figures: Mapping[str, Any]) -> bytes:
-    """``figures``: as the node gives them."""
+    """Render the result of the node's ``figures`` operation in Prometheus's text format."""
     registry = CollectorRegistry()
     registry.register(_Figures(figures))
     return generate_latest(registry)

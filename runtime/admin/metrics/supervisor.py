@@ -23,7 +23,7 @@ from runtime.loading import same_release
 from runtime.machine import priority
 
 PAUSE_S: Final = 1.0
-"""Between the end of the process and the next start."""
+"""Seconds between the end of the process and its next start."""
 STOP_S: Final = 0.3
 
 log = structlog.stdlib.get_logger("metrics")
@@ -39,7 +39,7 @@ class MetricsHost:
         return f"http://{reached_at(self.listener, '127.0.0.1')}/metrics"
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Start the process whenever a connection waits and none runs, until cancelled."""
         with self.listener:
             while True:
                 await trio.lowlevel.wait_readable(self.listener)
@@ -50,7 +50,8 @@ class MetricsHost:
                 await trio.sleep(PAUSE_S)
 
     async def _serve(self) -> int:
-        """The process ends when its input does, so it never outlives a node that was killed."""
+        """Run the process, and return its exit code. It ends when its standard input is closed, so
+        it never outlives a node that was killed."""
         descriptor = self.listener.fileno()
         arguments = (str(descriptor), str(self.data_dir))
         process = await trio.lowlevel.open_process(
