@@ -39,7 +39,7 @@ from runtime.rqlited.snapshot_files import snapshot_index
 T = TypeVar("T")
 
 THREADS: Final = 8
-"""For short work, and as many for work on whole databases."""
+"""The number of threads for short work. Work on whole databases has as many again."""
 CHECKPOINT_ENTRIES: Final = 50_000
 CHECKPOINT_S: Final = 300.0
 """An awake database gets a checkpoint at its first snapshot after so many entries, or after so long
@@ -54,19 +54,21 @@ log = structlog.stdlib.get_logger("history")
 
 
 class Progress(msgspec.Struct, frozen=True):
-    """How far one member is."""
+    """How far one member has archived a database, and where the writes in its log end."""
 
     generation: int
     archived: int
-    """Its history reaches this index, so that is committed."""
+    """The index that the member's history reaches. Everything up to it is committed."""
     last_write: int | None
-    """No later entry of its log is a write. None: it has lost its log, or cannot read it."""
+    """An index after which the member's log has no write. It is None if the member has lost its
+    log, or cannot read it."""
     running: bool
 
 
 class Archiver:
-    """``state`` is only read. ``tasks`` outlives the callers. ``keep_s``: the retention; with 0,
-    snapshots do not wait for history. Methods raise :class:`HistoryError` and OSError."""
+    """Adds segments to this node's histories. ``state`` is only read, and the nursery ``tasks``
+    outlives the callers. ``keep_s`` is the retention in seconds; if it is 0, snapshots do not wait
+    for history. Methods raise :class:`HistoryError` and OSError."""
 
     def __init__(
         self,
@@ -88,22 +90,27 @@ class Archiver:
         self.on_segment: list[Callable[[str, Segment], None]] = []
         self.on_gap: Callable[[str], None] = lambda _: None
         self.on_archived: Callable[[str, Position], None] = lambda _, __: None
-        """After it has archived writes of an awake database by itself."""
+        """Is called when the archiver has archived writes of an awake database on its own
+        initiative."""
         self.on_damage: Callable[[str, str], None] = lambda _, __: None
-        """Gets an incarnation whose snapshot is damaged, and how."""
+        """Is called with an incarnation whose snapshot is damaged, and a description of the
+        damage."""
 
     def history(self, history: str) -> History:
-        """Raises ValueError for an id that could leave the directory."""
+        """Return the local history with this id. Raises ValueError for an id that could lead out of
+        the directory."""
         if not HISTORY_ID.fullmatch(history):
             raise ValueError(f"{history[:64]!r} cannot be the id of a history")
         return History(self._directories.histories / history)
 
     async def thread(self, work: Callable[..., T], *arguments: object) -> T:
-        """A cancellation waits for it, so a lock that the caller holds covers all of the work."""
+        """Run short blocking work in a thread. A cancellation waits for the thread, so a lock that
+        the caller holds covers all of the work."""
         return await trio.to_thread.run_sync(work, *arguments, limiter=self._threads)
 
     async def long_thread(self, work: Callable[..., T], *arguments: object) -> T:
-        """The same for work that grows with the database. It never holds up a snapshot."""
+        """Like :meth:`thread`, for work that grows with the database. It uses other threads, so it
+        never holds up a snapshot."""
         return await trio.to_thread.run_sync(work, *arguments, limiter=self._long_threads)
 
     def cutoff(self) -> int:
@@ -123,7 +130,7 @@ class Archiver:
         self.on_gap(history.id)
 
     def _files(self, internal: str, incarnation: str, generation: int) -> ReplicaFiles | None:
-        """None unless the replica's directory has that generation."""
+        """Return the replica's files, or None unless its directory holds this generation."""
         files = self._directories.replica(internal, incarnation)
         return files if self._directories.generation(files) == generation else None
 
@@ -273,7 +280,8 @@ class Archiver:
         return snapshot_index(files)
 
     async def flush(self, incarnation: str) -> Progress | None:
-        """Archive all that this member knows to be committed. None: it is no member."""
+        """Archive all that this member knows to be committed, and return its progress. Returns None
+        if this node is not a member."""
         if (replica := self._state.replicas.get(incarnation)) is None:
             return None
         internal, generation = replica.internal, replica.record.generation
@@ -326,7 +334,8 @@ class Archiver:
     # Around each snapshot (H2).
 
     async def before_snapshot(self, run: Run, kept: int) -> int:
-        """How many entries the snapshot has to keep, instead of ``kept``. Half of these are a
+        """Archive the log before a snapshot cuts it, and return how many entries the snapshot has
+        to keep. That is ``kept``, or more if the archiver is still behind: half of ``kept`` is a
         margin for the entries that arrive meanwhile."""
         files, generation = run.files, self._directories.generation(run.files)
         if not self._keep_s or generation is None or self._reserve.shortage():
@@ -346,14 +355,16 @@ class Archiver:
         return max(kept, left + kept // 2)
 
     async def _during_snapshot(self, run: Run, generation: int) -> None:
-        """The log is cut at the end of a snapshot, and a long one outlasts any margin."""
+        """Archive once more while a slow snapshot runs. The log is cut at the end of the snapshot,
+        and by then more entries may have arrived than the margin allows for."""
         await trio.sleep(_DURING_SNAPSHOT_S)
         if run.snapshot_lock.locked():
             await self._catch_up(run, generation, trio.Event())
 
     def after_snapshot(self, run: Run) -> None:
         generation = self._directories.generation(run.files)
-        # At a sleep the engine requests this, when the members have compared their files.
+        # Skip a database that is going to sleep. The engine requests its archiving later, when the
+        # members have compared their files.
         if self._keep_s and generation and not run.quiet and not self._reserve.shortage():
             self._tasks.start_soon(self._after_snapshot, run, generation)
 

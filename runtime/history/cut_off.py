@@ -39,7 +39,7 @@ class CutOff:
         self._state, self._directories = state, directories
         self._archiver, self._tasks = archiver, tasks
         self._last: dict[str, trio.Event] = {}
-        """Incarnation → set when its latest effect has ended."""
+        """For each incarnation, an event that is set when its latest effect has ended."""
 
     def keep_tail(self, action: effects.KeepTail) -> None:
         who = (action.internal, action.incarnation, action.generation)
@@ -84,7 +84,9 @@ class CutOff:
                 await archiver.long_thread(self._write, history, files, generation)
 
     def _write(self, history: History, files: ReplicaFiles, generation: int) -> None:
-        """The replica's directory goes last: while it is there, the engine repeats this."""
+        """Write this member's last state to a file, and set its replica and segments aside. The
+        replica's directory is moved last, because the engine repeats this effect as long as it is
+        there."""
         folder = self._directories.cut_off / history.id
         folder.mkdir(parents=True, exist_ok=True)
         try:
@@ -117,7 +119,8 @@ class CutOff:
         return ""
 
     def files(self) -> list[Path]:
-        """What waits for the operator, without the WAL files of one who has opened it."""
+        """Return the files that wait for the operator. WAL files, which appear when the operator
+        opens one, are left out."""
         folder = self._directories.cut_off
         return sorted(matching(folder, "*/*.sqlite") + matching(folder, "*/files-*"))
 

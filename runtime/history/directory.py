@@ -55,7 +55,8 @@ def log_writes(files: ReplicaFiles, after: int, through: int) -> Iterator[Write]
 
 
 def _tail(files: ReplicaFiles, after: int, end: LogEnd) -> Iterator[Write]:
-    """A tail is named by its last term, so it must not have the entries of a later leader."""
+    """Yield the log's writes from ``after`` to ``end``. A tail is named by its last term, so this
+    raises :class:`Gap` if a later leader has replaced the last entry meanwhile."""
     yield from log_writes(files, after, end.index)
     if [entry.term for entry in _entries(files, end.index, end.index)] != [end.term]:
         raise Gap(f"a leader has replaced entry {end.index} of the Raft log")
@@ -81,8 +82,8 @@ def _entries(files: ReplicaFiles, first: int, last: int) -> Iterator[boltdb.Entr
 
 
 def last_entry(files: ReplicaFiles) -> tuple[int, int]:
-    """Term and index of the end of a stopped replica's log. A damaged log raises
-    :class:`HistoryError`: to take its snapshot for the end would lose writes."""
+    """Return the term and index of the end of a stopped replica's log. A damaged log raises
+    :class:`HistoryError`, because taking its snapshot for the end would lose writes."""
     try:
         last = [(entry.term, entry.index) for entry in islice(boltdb.backwards(files.raft_log), 1)]
     except FileNotFoundError:
@@ -112,7 +113,8 @@ class History:
         return self.path / segment.name
 
     def usage(self) -> int:
-        """Bytes of its files. One with several hard links counts with its share."""
+        """Return the bytes of this history's files. The size of a file with several hard links is
+        divided among them."""
         total = 0
         with suppress(FileNotFoundError), os.scandir(self.path) as entries:
             for entry in entries:
@@ -125,7 +127,8 @@ class History:
         self.path.mkdir(parents=True, exist_ok=True)
 
     def sync(self) -> None:
-        """Force its names to the disk, and its own name."""
+        """Sync this directory and its parent, so that the names of the segments and of the history
+        are durable."""
         sync_directory(self.path)
         sync_directory(self.path.parent)
 
@@ -304,7 +307,8 @@ class History:
         """Link a published generation to its origin, which promotes the tail through its end.
         Returns the link if it is new."""
         link = self._mark(generation, "link")
-        # The record has all of the current link. Only the next pin makes it necessary on the disk.
+        # The link is not synced here, because the record can recreate the current link. It has to
+        # be on the disk only when the next generation is pinned.
         if link is not None:
             for segment in self.segments():
                 if segment.kind == "pin" and segment.generation <= generation.number:
@@ -351,7 +355,7 @@ class History:
     # Reading.
 
     def writes(self, step: Step) -> Iterator[Write]:
-        """Raises :class:`Damaged`."""
+        """Yield the writes of one step, in ascending order. Raises :class:`Damaged`."""
         segment, after, through = step
         if after < through:
             for write in segments.read_entries(self.file(segment), segment):

@@ -12,7 +12,7 @@ class Gap(HistoryError):
 
 
 class Expired(Gap):
-    """It is older than all that is kept."""
+    """The position or time is older than all that is kept."""
 
 
 class NotCreated(Gap):
@@ -20,7 +20,7 @@ class NotCreated(Gap):
 
 
 class NotYet(Gap):
-    """The database has not reached it."""
+    """The database has not reached the position or time."""
 
 
 class Damaged(HistoryError):

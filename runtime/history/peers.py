@@ -32,7 +32,8 @@ _FLUSH_S: Final = 3.0
 _RESPONSE_S: Final = 5.0
 _PIECE_S: Final = 30.0
 _TRANSFERS: Final = 4
-"""Pieces in flight to this node. That leaves half of a peer's requests to others."""
+"""The most pieces that are in flight to this node. The limit leaves half of a peer's requests for
+other uses."""
 
 
 class Source(Protocol):
@@ -60,7 +61,7 @@ class _Request(msgspec.Struct, array_like=True):
 
 
 class Peers:
-    """Both sides of the protocol."""
+    """The client and the server of the protocol by which nodes read each other's histories."""
 
     def __init__(self, network: Network, archiver: Archiver, tasks: trio.Nursery) -> None:
         self._network, self._archiver, self._tasks = network, archiver, tasks
@@ -84,7 +85,8 @@ class Peers:
         return _decode(response, tuple[Progress | None])[0]
 
     async def flush(self, history: str) -> None:
-        """Let this node's history have the newest writes, if that takes only a moment."""
+        """Archive this node's newest writes, but wait only briefly for that. The archiving goes on
+        in the background."""
 
         async def flush() -> None:
             try:

@@ -25,14 +25,16 @@ from runtime.machine import priority
 from runtime.sql.sandbox import limits
 
 _MEMORY: Final = 2 << 30
-"""Bytes of address space. One batch has to fit, several times."""
+"""The limit on the replaying process's address space, in bytes. Several copies of one batch have to
+fit."""
 _OF_THE_BATCH: Final = (
     apsw.SQLError,
     apsw.ConstraintError,
     apsw.MismatchError,
     apsw.TooBigError,
 )
-"""Errors that rqlited has had too. Any other one is of this machine, and ends the replay."""
+"""The errors that the batch itself causes, so that rqlited had them too. Any other error is a fault
+of this machine, and ends the replay."""
 
 
 def replay(file: Path, writes: Iterable[bytes]) -> None:

@@ -29,7 +29,7 @@ from runtime.machine.directories import Directories
 from runtime.machine.reserve import DiskReserve
 
 STAGED: Final = "staged-"
-"""Begins the id of the history of an imported file."""
+"""The prefix of the id of an imported file's history."""
 OTHERS: Final = ("dropped.json", "aside")
 """A directory with one of these is not deleted here: it may have the last copy of something."""
 POLL_S: Final = 5.0
@@ -43,7 +43,8 @@ log = structlog.stdlib.get_logger("history")
 
 
 class Retention:
-    """``limit(app)``: bytes that the histories of an application may hold; 0: no limit."""
+    """Applies the retention to this node's histories. ``limit(app)`` returns the bytes that the
+    histories of an application may hold, or 0 for no limit."""
 
     def __init__(
         self,
@@ -60,7 +61,7 @@ class Retention:
         self._usage: dict[str, int] = {}
         """Bytes of each history that is not small."""
         self._least: set[str] = set()
-        """Those that cannot be shortened any further, until they change."""
+        """The histories that cannot be shortened any further until they change."""
         self._shortened: dict[str, tuple[int, str]] = {}
         """History → the cutoff that it was given early, and why."""
         archiver.on_segment.append(lambda history, _: self._changed.add(history))
@@ -101,7 +102,7 @@ class Retention:
         ]
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Delete expired history, and make room when it is short, until cancelled."""
         due = 0.0
         while True:
             await trio.sleep(POLL_S)
@@ -203,7 +204,7 @@ class Retention:
                     return sum(self._usage.get(incarnation, 0) for incarnation in histories) > limit
 
                 await self._shorten(histories, exceeded, f"{app} holds as much as its limit allows")
-        # At twice the reserve, so before writes are rejected.
+        # Begin when the free space falls to twice the reserve, which is before writes are rejected.
         await self._shorten(
             [*self._usage],
             lambda: self._reserve.spare() < self._reserve.wanted,
@@ -231,8 +232,9 @@ class Retention:
 
 
 def _stale_head(history: History, cutoff: int) -> Position | None:
-    """The head, if the window has passed its last write and it is more than one base. Older pages
-    and writes would keep deleted rows for ever."""
+    """Return the head if it should be compacted, or else None. That is so if the window has passed
+    its last write and it needs more than a single base checkpoint. Otherwise its older pages and
+    writes would keep deleted rows for ever."""
     timeline = history.timeline()
     if (head := timeline.head()) is None:
         return None

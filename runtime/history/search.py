@@ -52,7 +52,7 @@ class Page:
     entries: tuple[Entry, ...]
     """The newest first."""
     cursor: Position | None
-    """The ``before`` of the next page. None: there is none."""
+    """The ``before`` argument for the next page, or None if this is the last page."""
     gaps: tuple[str, ...] = ()
     """The ranges among these entries that history lacks."""
 
@@ -116,7 +116,8 @@ async def _entries(
 
 
 def _restore(link: Segment) -> Iterator[Entry]:
-    """A generation that does not continue the one before it changes the rows, like a write."""
+    """Yield an entry for a link that stands for a restore or an import. A generation that does not
+    continue the one before it changes the rows, as a write does."""
     if (end := ended(link)) is not None and end[:2] != link.origin[:2]:
         own = link.origin.history == link.history
         what = f"restored to {link.origin.position}" if own else "replaced by an import"
@@ -168,7 +169,8 @@ async def at_time(transfer: Readable, history: str, time: int) -> tuple[Position
 async def _in_generation(
     transfer: Readable, timeline: Timeline, generation: int, time: int
 ) -> tuple[int | None, bool]:
-    """None: the generation began later."""
+    """Return the index that this generation had reached at ``time``, or None if it began later, and
+    whether a later write was seen. Raises :class:`Gap` if history cannot tell."""
     link = timeline.link(generation)
     end, steps = timeline.end(generation), timeline.steps(generation)
     checkpoints = [
@@ -210,7 +212,8 @@ async def _in_generation(
 
 
 def _until(history: History, step: Step, time: int) -> tuple[int, bool]:
-    """The last write before the first later one, or 0; and whether there is a later one."""
+    """Return the index of the last write before the first one that is later than ``time``, or 0 if
+    there is none, and whether there is such a later write."""
     last, later = 0, False
     for write in history.writes(step):
         later = later or write.time > time

@@ -43,17 +43,17 @@ Kind = Literal["writes", "idle", "tail", "checkpoint", "link", "pin"]
 MAGIC: Final = b"TORPOR-HISTORY-1\n"
 HISTORY_ID: Final = re.compile(r"[a-z0-9_-]{1,64}")
 DRAFT: Final = ".draft"
-"""Ends the name of a file that is being written."""
+"""The suffix of a file that is still being written."""
 HASH: Final = 16
 """Bytes of a page's hash."""
 _BLOCK: Final = 1 << 20
 _LARGEST: Final = 2 * batch.LARGEST
-"""Bytes of a block. Its last write may be the largest batch."""
+"""The most bytes that a block may have. Its last write may be the largest batch."""
 _HEADER: Final = struct.Struct(">cII")
-"""Of a block: its type, its length, and the CRC-32 of its compressed bytes."""
+"""The header of a block: its type, its length, and the CRC-32 of its compressed bytes."""
 _WRITE: Final = struct.Struct(">QQI")
 _SHAPE: Final = struct.Struct(">II")
-"""Of a checkpoint: bytes of a page, and pages of the file."""
+"""The first block of a checkpoint: the page size in bytes, and the number of pages in the file."""
 _WRITES, _SIZE, _HASHES, _PAGES, _END = b"w", b"s", b"h", b"p", b"e"
 _CHECKPOINT_ID: Final = re.compile(r"[0-9a-f]{32}")
 
@@ -68,16 +68,18 @@ class Segment:
     through: int
     kind: Kind
     time: int = 0
-    """Unix nanoseconds of the latest write in it. Of a link or pin: when it was made."""
+    """The time of the segment's latest write, in Unix nanoseconds. For a link or pin, it is the
+    time at which that was made."""
     term: int = 0
-    """Of a tail: the last term of its log."""
+    """For a tail, the last term of its log."""
     id: str = ""
-    """Of a checkpoint: the digest of the whole SQLite file."""
+    """For a checkpoint, the digest of the whole SQLite file."""
     parent: str = ""
-    """Of a checkpoint: the ``id`` of the one that it differs from. Empty: it is a base."""
+    """For a checkpoint, the ``id`` of the checkpoint from which it differs. It is empty for a base,
+    which has all pages."""
     origin: Origin = EMPTY
     end: LogEnd | None = None
-    """Of a link or pin: where the previous generation ended."""
+    """For a link or pin, where the previous generation ended."""
 
     @property
     def position(self) -> Position:
@@ -103,8 +105,8 @@ class Segment:
 
     @staticmethod
     def parse(name: str) -> Segment:
-        """Raises ValueError unless ``name`` is exactly the name of a segment. So a name from a peer
-        or a bucket cannot leave the directory."""
+        """Parse a file name. Raises ValueError unless ``name`` is exactly the name of a segment, so
+        a name from a peer or a bucket cannot lead out of the directory."""
         return _parse(name)
 
 
@@ -337,7 +339,8 @@ def _hashes(run: bytes, size: int) -> bytes:
 
 
 def hash_pages(file: BinaryIO) -> Pages:
-    """Raises ValueError unless it is a SQLite file or empty, and OSError."""
+    """Hash every page of a SQLite file. Raises ValueError unless the file is a complete SQLite file
+    or empty, and OSError."""
     head, length = os.pread(file.fileno(), 18, 0), os.fstat(file.fileno()).st_size
     if not length:
         return Pages(4096, b"")

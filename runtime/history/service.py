@@ -46,7 +46,8 @@ _SETTLE_POLL_S: Final = 0.02
 _FILL_S: Final = 2.0
 _FILL_AGAIN_S: Final = 300.0
 _CLOCKS_NS: Final = 5 * 10**9
-"""A time may be so far ahead of this node's clock, and still mean the present."""
+"""Nanoseconds by which a requested time may be ahead of this node's clock, and still mean the
+present."""
 
 log = structlog.stdlib.get_logger("history")
 
@@ -86,12 +87,13 @@ class Histories:
         self._incomplete: dict[str, float] = {}
         """History → when to fill its gaps, by trio's clock."""
         self._givers: dict[str, Sequence[Peer]] = {}
-        """Where a new member has fetched a history. They may be members no longer."""
+        """For each history, the nodes from which this one fetched it as a new member. They may no
+        longer be members."""
         self.archiver.on_gap = self._mark_incomplete
         self.sources: list[Source] = []
-        """Tried after the members."""
+        """Further sources of segments, such as the bucket. They are tried after the members."""
         self.on_segment: Final = self.archiver.on_segment
-        """Each gets a history's id and a segment that this node has added to it."""
+        """Callbacks that get a history's id and each segment that this node adds to it."""
         self.wake: Callable[[Record], Awaitable[object]] | None = None
         """Wakes a database, and returns when that has succeeded or failed."""
         shutil.rmtree(directories.histories / _SCRATCH, ignore_errors=True)
@@ -110,12 +112,13 @@ class Histories:
         return self.retention.ids()
 
     def usage(self, history: str) -> int:
-        """Bytes on this node."""
+        """Return the bytes that a history takes on this node's disk."""
         return self.history(history).usage()
 
     def origin_size(self, record: Record) -> int | None:
-        """An estimate of the bytes of a database whose generation has not run here. None: it
-        has, or this node lacks its origin. It blocks, and may be called in any thread."""
+        """Estimate the bytes of a database whose generation has not run on this node yet. Returns
+        None if it has run, or if this node lacks its origin. It blocks, and may be called in any
+        thread."""
         generation, incarnation = record.generation, record.incarnation
         files = self._directories.replica(record.creation.internal, incarnation)
         if generation.origin.history and self._directories.generation(files) != generation.number:
@@ -124,7 +127,8 @@ class Histories:
         return None
 
     def members(self, history: str) -> tuple[Peer, ...]:
-        """Who should have it. Without a record, as after a drop, any live node may."""
+        """Return the nodes that should have a history. Without a record, as after a drop, any live
+        node may have it."""
         record = self._state.records.get(history)
         return tuple(sorted(self._live())) if record is None else record.peers
 
@@ -180,7 +184,8 @@ class Histories:
     async def _locate(
         self, transfer: Transfer, origin: Origin, sources: Sequence[Peer] = ()
     ) -> None:
-        """List ever more distant places, until they have ``origin`` or none is left."""
+        """Search for the segments that ``origin`` needs: first on this node, then on other nodes,
+        and last in the bucket. It stops as soon as they are found."""
         ids = [*dict.fromkeys((origin.history, transfer.into.id))]
 
         def found() -> bool:
@@ -254,9 +259,9 @@ class Histories:
         term: int = 0,
         sources: Sequence[Peer] = (),
     ) -> None:
-        """Write the database at exactly this position (H3) to ``path``, durably and atomically: a
-        file as rqlited had it: an outer file, in WAL mode. ``term``: see
-        :class:`Origin`. The first position of a generation has the contents of its origin."""
+        """Write the database at exactly this position (H3) to ``path``, durably and atomically. The
+        result is an outer file in WAL mode, as rqlited had it. For ``term``, see :class:`Origin`.
+        The first position of a generation has the contents of its origin."""
         origin, own = Origin(history, position, term), self.history(history)
         poll = trio.from_thread.check_cancelled
         damaged: list[Damaged] = []
@@ -290,7 +295,8 @@ class Histories:
 
     @asynccontextmanager
     async def _everything(self, history: str, *, bucket: bool) -> AsyncGenerator[Transfer]:
-        """What the members have. The bucket is listed too if they have nothing."""
+        """Yield a transfer that has listed all that the members have. The bucket is listed too if
+        ``bucket`` is set, if the generation is evicted, or if the members can restore nothing."""
         async with self._scratch(history) as scratch:
             transfer = Transfer(self.archiver, scratch)
             await self._peers.flush(history)
@@ -406,12 +412,14 @@ class Histories:
         return await self._settle(history)
 
     async def _settle(self, history: str) -> Position:
-        """An acknowledged write is in the log of one member of any majority. So an archived
-        position includes all of them if a majority has no write after it. That needs no strong
-        read, which would cost a database its seal."""
+        """Return a position that includes every acknowledged write. Such a write is in the log of
+        at least one member of any majority. So an archived position includes all of them if a
+        majority has no write after it. This needs no strong read, which would cost a database its
+        seal."""
         reports: dict[Peer, Progress] = {}
         last_writes: dict[tuple[int, Peer], int] = {}
-        """The lowest that each has reported, so that new writes do not put the result off."""
+        """The lowest last write that each member has reported, by generation and peer. Keeping the
+        lowest means that new writes cannot postpone the result."""
 
         def reached(record: Record) -> Position | None:
             number = record.generation.number
@@ -516,7 +524,9 @@ class Histories:
         restored = bool(record and record.generation.evicted and not self._state.config.evict_after)
 
         def unwanted() -> bool:
-            """The members evict one after another, so the first would get all of it back."""
+            """Return whether the gaps should be left unfilled, for example after an eviction. The
+            members evict one after another, so the first would otherwise fetch everything back from
+            the others."""
             replica = self._state.replicas.get(incarnation)
             evicted = replica and replica.record.generation.evicted and bootstrap.pending(replica)
             return bool(replica is None or (evicted and not restored)) or not history.path.exists()

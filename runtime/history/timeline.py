@@ -37,10 +37,12 @@ class Plan:
     """How to materialize a position."""
 
     chain: tuple[Segment, ...] = ()
-    """Checkpoints, the base first. None at all: begin with the empty database."""
+    """The checkpoints to apply, with the base first. If there are none, the plan begins with the
+    empty database."""
     steps: tuple[Step, ...] = ()
     links: tuple[Segment, ...] = ()
-    """Those that lead from the checkpoint's generation to the position's, or promote a tail."""
+    """The links that lead from the checkpoint's generation to the position's, or that promote a
+    tail."""
 
     @property
     def segments(self) -> list[Segment]:
@@ -69,10 +71,10 @@ class Timeline:
         )
         self._links: dict[_Key, Segment] = {}
         self._ranges = defaultdict[_Key, list[Segment]](list)
-        """The committed ones, in ascending order of ``through``."""
+        """The committed ranges of each generation, in ascending order of ``through``."""
         self._tails = defaultdict[Origin, list[Segment]](list)
         self._checkpoints = defaultdict[_Key, list[Segment]](list)
-        """Those whose chain is complete, in ascending order."""
+        """The checkpoints of each generation whose chain is complete, in ascending order."""
         self._parents: dict[Segment, Segment | None] = {}
         self._promoted: dict[Origin, Segment] = {}
         """The positions that links name, each with such a link."""
@@ -104,7 +106,8 @@ class Timeline:
     # What there is.
 
     def generations(self) -> list[int]:
-        """Those of this history of which anything is here, in ascending order."""
+        """Return the generations of this history of which any segment is here, in ascending
+        order."""
         keys = (*self._links, *self._ranges, *self._checkpoints)
         return sorted({number for history, number in keys if history == self.history})
 
@@ -189,7 +192,8 @@ class Timeline:
         return isinstance(self._plan(origin), Plan)
 
     def plan(self, origin: Origin) -> Plan:
-        """Raises :class:`Gap`, or one of its subclasses, and never plans less (H3)."""
+        """Return the plan that materializes exactly ``origin``. If a segment is missing, this
+        raises :class:`Gap` or a subclass, and never plans an earlier position instead (H3)."""
         found = self._plan(origin)
         if isinstance(found, Plan):
             return found
@@ -255,8 +259,8 @@ class Timeline:
     # What to upload, and what to delete.
 
     def published(self) -> list[Segment]:
-        """What is history: no pins, no tails that no link names, and no idle range that nothing
-        follows. So a wake without a write adds nothing."""
+        """Return the segments that count as history. That excludes pins, tails that no link names,
+        and idle ranges that nothing follows, so a wake without a write adds nothing."""
         last = defaultdict[_Key, int](int)
         for segment in self.segments:
             if segment.kind in ("writes", "checkpoint"):

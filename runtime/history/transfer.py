@@ -49,7 +49,8 @@ async def run_for_each(
 
 
 class Transfer:
-    """What the places that were listed have, for one operation. Segments are stored in ``into``."""
+    """Tracks, for one operation, which segments each listed place has, and fetches them into the
+    history ``into``."""
 
     def __init__(self, archiver: Archiver, into: History) -> None:
         self._archiver, self.into = archiver, into
@@ -60,7 +61,7 @@ class Transfer:
         self.errors: list[HistoryError | OSError] = []
         """Why a place was not listed, or a segment not received."""
         self.lost = False
-        """A segment that was listed could not be had."""
+        """Whether a segment that was listed could not be fetched."""
 
     async def list_local(self, *histories: History) -> None:
         """Take note of what is in ``into``, and in these other directories of this node."""
@@ -95,7 +96,8 @@ class Transfer:
         return self.timeline(origin.history).holds(origin)
 
     def explain(self, gap: Gap) -> HistoryError:
-        """A gap is certain only if every place has responded."""
+        """Return the error to raise for a gap. A gap is certain only if every place has responded.
+        Otherwise the error is :class:`Unavailable`, or a gap that also names a damaged segment."""
         for error in self.errors:
             if isinstance(error, Damaged):
                 return Gap(f"{gap}; {error}")
@@ -113,7 +115,8 @@ class Transfer:
 
     def _missing(self, origin: Origin) -> list[Segment]:
         near = {*self._here, *self._local}
-        # A few more writes are less to copy than the checkpoints of another member.
+        # Prefer a plan with a local checkpoint, because a few more writes are less to copy than the
+        # checkpoints of another member.
         writes = [segment for segment in self._remote if segment.kind != "checkpoint"]
         choices = [self._here, near]
         if any(segment.kind == "checkpoint" for segment in near):
@@ -124,8 +127,8 @@ class Transfer:
         return [segment for segment in plan.segments if segment not in self._here]
 
     async def store(self, wanted: Iterable[Segment]) -> bool:
-        """Returns False if one of them could not be had. That one is then forgotten. Raises OSError
-        if this node's disk fails."""
+        """Fetch these segments into ``into``. Returns False if one of them could not be fetched,
+        and then forgets that one. Raises OSError if this node's disk fails."""
         wanted = [segment for segment in wanted if segment not in self._here]
 
         def adopt() -> None:
@@ -164,8 +167,8 @@ class Transfer:
                 return
 
     async def read(self, segment: Segment, reader: Callable[[History], T]) -> T | None:
-        """The result of ``reader``, in a thread, on a directory that has this segment. None if it
-        cannot be had intact. It is then forgotten."""
+        """Run ``reader`` in a thread on a directory that has this segment, and return its result.
+        Returns None, and forgets the segment, if no intact copy can be fetched."""
         local = self._local.get(segment)
         if local is None and not await self.store([segment]):
             return None

@@ -44,9 +44,9 @@ class Survey(msgspec.Struct):
     """What a prefix can restore."""
 
     databases: list[tuple[Database, Origin]] = []
-    """Each with its newest position."""
+    """The databases that can be restored, each with its newest position."""
     keys: list[ApiKey] = []
-    """Those that are not revoked."""
+    """The API keys that are not revoked."""
     limits: list[AppLimit] = []
     profile: Profile | None = None
     dropped: dict[str, float] = {}
@@ -121,7 +121,8 @@ def spool(prefix: Prefix, directory: Path) -> tuple[Catalog, list[Serial]]:
 
 
 def _missing(serials: list[Serial], compacted: dict[str, int]) -> list[str]:
-    """The objects that a later one names, and that are neither there nor compacted."""
+    """Describe each journal object that a later one names as its predecessor, but that is neither
+    present nor compacted."""
     there = {(serial.node, serial.number) for serial in serials}
     return [
         f"the journal lacks what the node …{node} wrote at {utc(number / 1e9)}"
@@ -162,8 +163,8 @@ def survey(
     with ThreadPoolExecutor(_LISTERS) as pool:
         listings = (pool.map if parallel else map)(prefix.listing, named)
         for (key, database), listed in zip(named.items(), listings, strict=True):
-            # A link is followed, never a number: after a recovery, the journal may also have
-            # writes of the lost majority that are no part of the present.
+            # Follow the links instead of taking the highest position. After a recovery, the journal
+            # may also have writes of the lost majority that are no part of the present.
             timeline = Timeline(key, (*listed, *History(scratch / key).segments()))
             name, head = f"{database.app}/{database.name}", timeline.head()
             own = [segment for segment in timeline.segments if segment.history == key]

@@ -34,7 +34,7 @@ T = TypeVar("T")
 
 
 class Database(msgspec.Struct, frozen=True):
-    """One incarnation."""
+    """The catalog's entry for one incarnation of a database."""
 
     app: str
     name: str
@@ -47,7 +47,8 @@ class Database(msgspec.Struct, frozen=True):
     preference: Preference
     bookmarks: tuple[Bookmark, ...]
     record: Record
-    """As of its last change of members or tokens. A recovery needs it if no node has one."""
+    """The database's record, as of its last change of members or tokens. A recovery needs it if no
+    node has a record."""
 
     @classmethod
     def of(cls, record: Record) -> Database:
@@ -87,7 +88,7 @@ class Profile(msgspec.Struct, frozen=True):
 
     credentials: Credentials
     settings: tuple[str, ...]
-    """Those that a joining node would inherit, as ``--set`` takes them."""
+    """The settings that a joining node would inherit, in the form that ``--set`` takes."""
     since: float
     """When the node with these settings started, in Unix seconds. The latest start counts."""
 
@@ -103,13 +104,14 @@ class Catalog(msgspec.Struct):
     dropped: dict[str, float] = {}
     """Incarnation → when it was dropped, in Unix seconds. Nothing else of it is kept here."""
     keys: dict[str, ApiKey] = {}
-    """By their SHA-256 in hex. No key's text is anywhere."""
+    """The API keys, by their SHA-256 in hex. The text of a key is never stored."""
     limits: dict[str, AppLimit] = {}
     """By ``app/kind``."""
     compacted: dict[str, int] = {}
     """Node → the highest number of its journal objects that a compaction has deleted."""
     profiles: dict[str, Profile] = {}
-    """By the id in the CA's name, so there is one."""
+    """The profiles, by the cluster id in the CA's name. A cluster has one CA, so there is one
+    profile."""
 
     def __bool__(self) -> bool:
         return any(msgspec.structs.astuple(self))
@@ -162,13 +164,14 @@ class Changes:
         self._lost = Catalog()
 
     def learn(self, stored: Catalog) -> None:
-        """The bucket has this too. It may name a database that was dropped before this node's
-        start."""
+        """Note that the bucket also has ``stored``. The directory is compared again, because
+        ``stored`` may name a database that was dropped before this node started."""
         if self.known.merge(stored):
             self._digest = None
 
     def compare(self, stored: Catalog) -> None:
-        """This is all that the bucket has. Whatever it lacks is sent, even a second time."""
+        """Take ``stored`` as all that the bucket has. Whatever it lacks is sent, even if it was
+        sent before."""
         self._lost = stored.copy().merge(self.known)
         # Claim no compaction, because a wrong claim would hide a missing object of the journal.
         self._lost.compacted = {}

@@ -29,7 +29,8 @@ from runtime.history.segment import Segment
 from runtime.history.timeline import Timeline
 
 _DATABASES: Final = 8
-"""So many histories are on the local disk at one time."""
+"""The number of histories that are copied at one time, each of which is on the local disk
+meanwhile."""
 _TRANSFERS: Final = 16
 _RELISTS: Final = 5
 
@@ -41,7 +42,7 @@ class Copied:
     """The outcome for one database."""
 
     generation: Generation | None
-    """The one with which it continues. None: it is left out."""
+    """The generation with which the database continues, or None if it is left out."""
     losses: list[str]
     """What the old prefix should have and lacks, one line each."""
 
@@ -110,7 +111,8 @@ class Copier:
         record, newest = surveyed
         history = History(self.histories / record.incarnation)
         name = f"{record.creation.app}/{record.creation.name}"
-        history.erase()  # an earlier attempt may have been cut off
+        # Start from an empty directory, because an earlier attempt may have been interrupted.
+        history.erase()
         errors = self._download(transfers, history)
         try:
             generation = self._continue(history, record, newest.position, errors)
@@ -129,7 +131,8 @@ class Copier:
         return Copied(generation, [f"{name}: {error}" for error in errors])
 
     def _download(self, transfers: ThreadPoolExecutor, history: History) -> list[str]:
-        """Returns why objects could not be read."""
+        """Download all segments of a history, and add those from the journal. Returns an error
+        message for each segment that could not be read."""
         spooled, errors = History(self.spool / history.id), dict[Segment, str]()
         history.adopt(spooled, spooled.segments())
 
@@ -140,7 +143,9 @@ class Copier:
                 except (Damaged, WrongSecret) as error:
                     errors[segment] = str(error)
                 except Missing:
-                    pass  # a running cluster has replaced it, which the next listing shows
+                    # A running cluster has replaced this object. The next listing shows its
+                    # replacement.
+                    pass
                 else:
                     segments.publish(path, segment)
 

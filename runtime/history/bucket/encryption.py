@@ -75,7 +75,8 @@ class Secret:
 
     @property
     def id(self) -> bytes:
-        """Tells a wrong secret from a damaged object. It reveals nothing of the secret."""
+        """An id of the secret, which distinguishes a wrong secret from a damaged object. It reveals
+        nothing of the secret."""
         return hmac.digest(self.key, b"torpor history key id 1", "sha256")[:_ID]
 
     def encrypt(self, name: str, chunks: Iterable[bytes]) -> Iterator[bytes]:
@@ -100,7 +101,8 @@ class Secret:
             )
         if len(head) < HEAD or not head.startswith(_MAGIC):
             raise Damaged(f"the object {name} is damaged")
-        # The tag decides, so that a damaged key id is not taken for another secret.
+        # Try to decrypt even if the key id differs. The tag decides, so that a damaged key id is
+        # not taken for another secret.
         ours = head[len(_MAGIC) : len(_MAGIC) + _ID] == self.id
         cipher = self._cipher(name, head[HEAD - _SALT : HEAD])
         for nonce, block in _blocks(rest, BLOCK + _TAG, head[HEAD:]):

@@ -30,7 +30,8 @@ from runtime.history.timeline import Timeline
 RETRY_S: Final = 1.0
 _READERS: Final = 4
 _READ_S: Final = 2.0
-"""A replica that takes longer to report its writes does not hold up the others."""
+"""Seconds for a replica to report its writes. A slower one is skipped, so that it does not hold up
+the others."""
 
 log = structlog.stdlib.get_logger("bucket")
 
@@ -41,10 +42,10 @@ class _Cursor:
 
     generation: int
     after: int
-    """Where it began: the end of this node's segments."""
+    """The index at which the cursor began, which is the end of this node's segments."""
     sent: int
     read: int
-    """``(sent, read]`` has no write."""
+    """The index up to which the log was read. There is no write in ``(sent, read]``."""
 
 
 class Span(NamedTuple):
@@ -57,7 +58,8 @@ class Span(NamedTuple):
 
 @define
 class _Behind:
-    """A log that was not read to its end. ``since``: Unix seconds. ``because``: any error."""
+    """A log that was not read to its end. It has been behind ``since`` this time, in Unix seconds.
+    ``because`` is the error, if there was one."""
 
     since: float
     because: str = ""
@@ -87,16 +89,17 @@ class Journal:
         self.lock = trio.Lock()
         """Held while writes are on their way to the bucket."""
         self.sent = 0
-        """Objects so far."""
+        """The number of journal objects that this process has sent."""
         self.spans: dict[str, Span] = {}
-        """By incarnation. The reader deletes those that it needs no more."""
+        """What the journal has of each database, by incarnation. Whoever reads the spans deletes
+        those that are no longer needed."""
         self.waiting_since = 0.0
-        """When it collected what it has not sent yet, in Unix seconds, or 0."""
+        """When the unsent entry was collected, in Unix seconds, or 0 if nothing waits."""
         self._cursors: dict[str, _Cursor] = {}
         self._behind: dict[str, _Behind] = {}
         self._entry = Entry()
         self._number = 0
-        """That of the last object."""
+        """The serial number of the last object."""
 
     @property
     def errors(self) -> list[str]:
@@ -104,7 +107,8 @@ class Journal:
         return [lag.because for lag in self._behind.values() if lag.because]
 
     async def run(self, lag: float) -> None:
-        """Until cancelled."""
+        """Send what is new every ``lag`` seconds, until cancelled. The next attempt comes sooner
+        after a failure, or if a log was not read to its end."""
         while True:
             due, recent = trio.current_time() + lag, time.time() - RETRY_S
             if not await self.flush():
@@ -156,7 +160,8 @@ class Journal:
             if applying.get(key) == cursor.generation
         }
         self._behind = {key: lag for key, lag in self._behind.items() if key in applying}
-        # If there is more than one object takes, those go first that have waited longest.
+        # If there are more writes than fit into one object, the databases that have waited longest
+        # go first.
         waiting = {key: lag.since for key, lag in self._behind.items()}
         queue = iter(sorted(applying, key=lambda key: waiting.get(key, time.time())))
 
@@ -172,7 +177,8 @@ class Journal:
             self.waiting_since = now
 
     async def _read(self, incarnation: str, generation: int) -> None:
-        """Whatever keeps it from the log's end leaves the database in ``_behind``."""
+        """Add a database's new writes to the next object. If the end of its log is not reached, for
+        whatever reason, the database is left in ``_behind``."""
         began, ranges = time.time(), self._entry.ranges
         try:
             while sum(entry_range.size for entry_range in ranges) < BATCH:
@@ -203,7 +209,8 @@ class Journal:
         self._behind.setdefault(incarnation, _Behind(began))
 
     async def _begin(self, incarnation: str, generation: int) -> _Cursor:
-        """Begin where this node's segments end. Nothing says what was sent before a restart."""
+        """Create a cursor at the end of this node's segments. It cannot begin later, because
+        nothing records what was sent before a restart."""
         archiver = self._histories.archiver
         await archiver.link(incarnation)
         ours = await archiver.thread(archiver.history(incarnation).timeline)

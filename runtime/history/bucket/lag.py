@@ -45,7 +45,8 @@ class Lag:
         self._state, self._archiver, self._journal = state, archiver, journal
         self._uploaded, self._live = uploaded, live
         self.oldest: float | None = None
-        """When the oldest such write was made, in Unix seconds. None: there is none."""
+        """When the oldest write that the bucket may lack was made, in Unix seconds, or None if
+        there is no such write."""
         self._unknown, self._measured = "", 0.0
         self._reached: dict[str, Position] = {}
         self._found: dict[str, tuple[object, float | None]] = {}
@@ -59,14 +60,15 @@ class Lag:
         return self._unknown
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Measure the lag every second, until cancelled."""
         while True:
             await self._measure()
             await trio.sleep(_POLL_S)
 
     async def _measure(self) -> None:
         state, times, unknown = self._state, list[float](), self._unobserved()
-        # Every other replica has a complete receipt.
+        # Only these replicas can be ahead of the bucket. Every other replica has a complete
+        # receipt.
         without_receipt = state.uploads.keys() | state.awake
         for known in (self._reached, self._found, self._journal.spans):
             for incarnation in known.keys() - without_receipt:
@@ -84,7 +86,9 @@ class Lag:
         self._measured = time.monotonic()
 
     def _unobserved(self) -> str:
-        """A write is acknowledged by a majority, so a majority that is down may have any writes."""
+        """Return why the lag is unknown if a majority of some database's members is down, or else
+        an empty string. That majority may have acknowledged writes that this node has never
+        seen."""
         live = self._live()
         for group in self._state.catalog.groups():
             record = group.example

@@ -94,7 +94,8 @@ class Objects:
             else:
                 self._store.put(path, chain(first, blocks), chunk_size=_PART, max_concurrency=2)
             if self._directory is not None:
-                # obstore syncs nothing, and an eviction deletes the only other copies.
+                # Sync the file and its directories. obstore does not, and after an eviction this is
+                # the only copy.
                 file = self._directory / path
                 with file.open("rb") as opened:
                     os.fsync(opened.fileno())
@@ -169,7 +170,8 @@ class Objects:
         return S3Store.from_url(
             self.url,
             client_options={"timeout": self._timeout, "allow_http": endpoint.startswith("http:")},
-            # Callers repeat what fails, and report it meanwhile.
+            # Retry only briefly here. Callers repeat a failed request themselves, and report the
+            # failure meanwhile.
             retry_config={"max_retries": 2, "retry_timeout": self._timeout},
         )
 

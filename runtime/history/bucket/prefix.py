@@ -72,7 +72,8 @@ Listing = dict[Segment, list[Stored]]
 
 
 class Prefix:
-    """All methods raise :class:`runtime.history.bucket.encryption.BucketError`."""
+    """Reads and writes one cluster's objects. All methods raise
+    :class:`runtime.history.bucket.encryption.BucketError`."""
 
     def __init__(self, objects: Objects) -> None:
         self.objects = objects
@@ -83,7 +84,8 @@ class Prefix:
     # Segments.
 
     def listing(self, history: str, unreadable: bool = False) -> Listing:
-        """With ``unreadable``, also the objects that were rejected before."""
+        """List the segments of a history, each with its copies. Objects that were rejected before
+        are included only with ``unreadable``."""
         found: Listing = {}
         for stored in (self.objects.list if unreadable else self._list)(f"db/{history}"):
             for segment in parse_all([stored.stem]):
@@ -91,8 +93,9 @@ class Prefix:
         return found
 
     def put(self, history: str, segment: Segment, path: Path) -> None:
-        """Upload a segment's file. It replaces damaged copies. Raises OSError too, and history's
-        ``Damaged``: encryption would vouch for a file that this disk has changed."""
+        """Upload a segment's file, and delete any unreadable copies of it. The file is verified
+        first, because encryption would otherwise vouch for a file that this disk has corrupted. So
+        this also raises OSError and :class:`runtime.history.errors.Damaged`."""
         verify(path, segment)
         stem = f"db/{history}/{segment.name}"
         with path.open("rb") as file:
@@ -257,7 +260,8 @@ def by_history(ranges: Iterable[Range]) -> dict[str, list[Range]]:
 
 
 def merged(ranges: Iterable[Range]) -> list[Range]:
-    """Ranges that touch or overlap, each as one. Overlaps are equal, whoever sent them (H1)."""
+    """Join the ranges that touch or overlap. Where they overlap they have the same writes,
+    whichever member sent them (H1)."""
     found: list[Range] = []
     for entry_range in sorted(ranges, key=lambda entry_range: entry_range[:4]):
         if not found or found[-1][:2] != entry_range[:2] or found[-1].through < entry_range.after:

@@ -42,7 +42,7 @@ from runtime.history.timeline import Timeline
 from runtime.machine.directories import write_atomic
 
 DIRECTORY: Final = ".bucket"
-"""In the data directory."""
+"""The name of the folder in the data directory that holds the node's own files about the bucket."""
 JOURNAL_S: Final = 600.0
 """The age at which the journal is compacted. By then the members have uploaded nearly all of it."""
 LATE_S: Final = 30.0
@@ -78,11 +78,12 @@ class _Uploaded(msgspec.Struct, array_like=True):
     """What this node knows of one history in the bucket, so that it need not list it again."""
 
     through: Position
-    """The bucket can restore it."""
+    """A position that the bucket can restore."""
     files: str = ""
     """The digest of this node's segments when it last uploaded all of them."""
     expires: float = 0.0
-    """When the window passes its newest segment, in Unix seconds. 0: it has."""
+    """When the retention window passes the history's newest segment, in Unix seconds, or 0 if it
+    already has."""
 
 
 @define
@@ -95,7 +96,8 @@ class _Due:
 
 
 def place(url: str, cluster: str) -> str:
-    """A short name for a cluster's prefix in a bucket. What is known of one is void for another."""
+    """Return a short id for a cluster's prefix in a bucket. What a node knows about its uploads
+    holds only for the prefix with this id."""
     return hashlib.sha256(f"{url}/{cluster}".encode()).hexdigest()[:16]
 
 
@@ -139,7 +141,8 @@ class Bucket:
         self._tried, self._open, self._compared = trio.Event(), False, False
         self._unknown_since: float | None = time.time()
         self._errors: dict[str, str] = {}
-        """What has failed last time → why. The key of an upload is its history."""
+        """The error of each task whose last attempt has failed. The key of an upload is the id of
+        its history."""
         self._due: dict[str, _Due] = {}
         self._uploaded: dict[str, _Uploaded] = {}
         self._saved = True
@@ -150,7 +153,8 @@ class Bucket:
         self._losses: list[str] = []
         """What a restore of the whole cluster would report."""
         self._suspected: set[str] = set()
-        """The losses of the last survey, without their positions, which move on."""
+        """The losses that the last survey found. Their positions are removed, because those advance
+        between surveys."""
         self._tests = 0
         self._tested_at: float | None = None
         self._catalog_read = -math.inf
@@ -159,7 +163,8 @@ class Bucket:
         self._file = directory / f"uploaded-{place(objects.url, objects.cluster)}.json"
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Open the bucket, retrying until that succeeds, and then run all background tasks until
+        cancelled."""
         backoff = _POLL_S
         while not await self._try("catalog", self._begin):
             self._tried.set()
@@ -174,7 +179,8 @@ class Bucket:
             nursery.start_soon(self._test_restores)
 
     def _begin(self) -> None:
-        """Nothing is written before the secret is known to be that of the other nodes."""
+        """Read the catalog, and load the list of earlier uploads. This comes first, because nothing
+        may be written until this node's secret is known to be that of the other nodes."""
         for scratch in (restore_test.SCRATCH, _SURVEY):
             shutil.rmtree(self._directory / scratch, ignore_errors=True)
         known = self._journal.changes.known = self._prefix.update(Catalog())
@@ -285,8 +291,8 @@ class Bucket:
     # Uploads.
 
     async def upload(self, action: Upload) -> Position | None:
-        """Returns the position up to which the bucket has all writes. None: there were no files to
-        verify."""
+        """Run the engine's :class:`protocol.effects.Upload`. Returns the position up to which the
+        bucket has all writes, or None if there were no files to verify."""
         history, verify, listed = action.incarnation, action.verify, action.listed
         try:
             head = await self._upload(history, action.through, True, verify, listed)
@@ -297,7 +303,8 @@ class Bucket:
         return head and max(head, action.through)
 
     def _require(self, history: str, through: Position | None, checkpoints: bool = False) -> None:
-        """Upload in the background until it succeeds. None: through this node's newest position."""
+        """Upload a history in the background, retrying until that succeeds. If ``through`` is None,
+        the upload reaches this node's newest position."""
         if (due := self._due.get(history)) is not None:
             due.through = due.through and through and max(due.through, through)
             due.checkpoints |= checkpoints
@@ -328,7 +335,8 @@ class Bucket:
         verify: bool = False,
         listed: bool = False,
     ) -> Position | None:
-        """Returns how far the bucket is known to reach. None: there were no files to verify."""
+        """Upload the segments that the bucket lacks. Returns the position that the bucket is known
+        to reach, or None if there were no files to verify."""
         await self._opened()
         async with self._locks(history), self._uploads:
             if history not in self._state.records:
@@ -404,7 +412,8 @@ class Bucket:
         return _Uploaded(reached, files, expires), their_head
 
     def _read_back(self, history: str, positions: Iterable[Position]) -> None:
-        """H7. A put that was acknowledged is not believed: this is about to be the only copy."""
+        """Download and authenticate every segment that these positions need (H7). An acknowledged
+        put is not enough, because the bucket is about to have the only copy."""
         found = self._prefix.listing(history)
         theirs = Timeline(history, found)
         plans = (theirs.plan(Origin(history, position)) for position in positions)
@@ -441,8 +450,9 @@ class Bucket:
     # The journal.
 
     async def _compact_journal(self) -> None:
-        """Each node compacts its own objects, and the older ones of any node, which may be dead.
-        It lists the journal only while there may be some, so an idle cluster sends no request."""
+        """Compact the journal periodically. Each node compacts its own objects, and the older ones
+        of any node, since that node may be dead. The journal is listed only while it may have
+        objects, so an idle cluster sends no request."""
         sent, live, left = -1, self._live(), True
 
         def compact() -> None:

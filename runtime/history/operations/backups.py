@@ -70,7 +70,8 @@ class Backups:
         return [Finding("warning", MISSING, summary, detail)]
 
     async def run(self) -> None:
-        """Until cancelled. A bucket ends the waiver, so that a node without one is reported."""
+        """On a node that has a bucket, withdraw any waiver until cancelled, so that a node without
+        a bucket is reported."""
         while self._about is not None:
             await trio.sleep(_POLL_S)
             if self._waived:
@@ -87,7 +88,8 @@ class Backups:
         return Backup(self._waived, sorted(nodes, key=lambda node: node.name))
 
     async def waive(self, given: WaiveBackup) -> dict[str, str]:
-        """Raises :class:`Rejected`."""
+        """Waive the backup, or withdraw the waiver. Raises :class:`Rejected`, for example if a node
+        has a bucket."""
         with_bucket = [node.name for node in (await self.status()).nodes if node.url]
         if with_bucket and not given.undo:
             detail = f"{with_bucket[0]} has a bucket: give all nodes the same history.url, or none"

@@ -37,16 +37,18 @@ from runtime.operations import Rejected
 from runtime.rqlited import wal
 
 NOTE: Final = "dropped.json"
-"""In the directory of a history."""
+"""The name of the note's file in the directory of a history."""
 STAGED_FOR: Final = "imported-into"
-"""In that of an import's origin: the internal name of its database, by which it can be erased."""
+"""A file in the history of a staged import. It holds the internal name of the target database, so
+that an erasure can find the import."""
 _LISTED: Final = 1000
 """The most notes in one response."""
 _RETRY_S: Final = 60.0
 _SETTLES_S: Final = 5.0
-"""Just after a drop, members may still be stopping their rqlited."""
+"""Seconds for which an undrop waits for the members' notes. Just after a drop, they may still be
+stopping their rqlited."""
 _ARCHIVES_S: Final = 600.0
-"""And then they copy their logs."""
+"""Seconds for which an undrop waits while members are still copying their logs into history."""
 _POLL_S: Final = 0.05
 
 log = structlog.stdlib.get_logger("history")
@@ -60,11 +62,11 @@ class Note(msgspec.Struct, frozen=True):
     internal: str
     incarnation: str
     time: float
-    """Of the drop, in Unix seconds by this member's clock."""
+    """The time of the drop, in Unix seconds by this member's clock."""
     size: int
     stamp: Stamp = Stamp(0, 0, 0)
     members: tuple[str, ...] = ()
-    """Empty if this node had the data, but no record."""
+    """The peer ids of the members. It is empty if this node had the data, but no record."""
     replicas: int = 0
     sleep_after: int = -1
     expires: int = 0
@@ -75,13 +77,13 @@ class Note(msgspec.Struct, frozen=True):
     unstarted: Generation | None = None
     """The generation, if this member never bootstrapped it."""
     end: LogEnd | None = None
-    """None: its log has not been read, or is lost."""
+    """The end of this member's log, or None if the log has not been read yet, or is lost."""
     archived: bool = False
     """History has taken what the replica had, so ``end`` is final."""
 
 
 Notes = dict[str, Note]
-"""Those of one database, by peer."""
+"""The notes about one database, by peer id."""
 
 
 def origins_of(record: Record) -> tuple[str, ...]:
@@ -97,7 +99,8 @@ def newest(notes: Mapping[str, Note]) -> tuple[LogEnd | None, bool]:
 
 
 def latest(notes: Mapping[str, Note]) -> Note:
-    """The note with the last list of members. Of several, that of the first to drop its replica."""
+    """Return the note with the newest list of members. If several have it, return that of the
+    member that dropped its replica first."""
     return max(notes.values(), key=lambda note: (note.stamp, -note.time))
 
 
@@ -202,7 +205,8 @@ class Dropped:
             await archiver.thread(self._directories.delete, files)
 
     def _archive(self, note: Note, files: ReplicaFiles) -> Note:
-        """A replica is set aside unless its history is seen to have all that it has."""
+        """Copy the rest of a replica's log into its history, and return the updated note. The
+        replica is set aside unless the history is verified to have all of its contents."""
         history, end = self._histories.history(note.incarnation), None
         try:
             if (unstarted := note.unstarted) is not None:
@@ -236,7 +240,8 @@ class Dropped:
             self.notes.pop(incarnation, None)
 
     def _own(self, app: str) -> list[Note]:
-        """``app`` may also be APP/NAME."""
+        """Return this node's newest notes about the databases of ``app``, which may also be
+        APP/NAME, or empty for all."""
         found = [
             note for note in self.notes.values() if app in ("", note.app, f"{note.app}/{note.name}")
         ]
@@ -262,7 +267,8 @@ class Dropped:
         ]
 
     async def undrop(self, given: operations.Undrop) -> dict[str, str]:
-        """Raises :class:`Rejected`."""
+        """Bring a dropped database back from the newest log among its members. Raises
+        :class:`Rejected`, for example if most of them are missing and ``force`` is not set."""
         name = given.into or given.name
         internal_of(given.app, name)
         notes = await self._chosen(given)
@@ -294,8 +300,9 @@ class Dropped:
         return {"detail": detail}
 
     async def _chosen(self, given: operations.Undrop) -> Notes:
-        """Another database of the name never comes back by default, unless all others have
-        been brought back before."""
+        """Return the notes of the incarnation to undrop. If several of this name were dropped, the
+        caller must name one, unless all the others have been brought back before. Raises
+        :class:`Rejected`."""
         internal, began = internal_of(given.app, given.name), trio.current_time()
         state = self._origins.state
         while True:

@@ -48,7 +48,8 @@ class Order(msgspec.Struct, frozen=True):
 
 
 class Erasures:
-    """``state`` is only read. ``shown`` gives the names of the nodes."""
+    """Stores the orders to erase databases, repeats them to other nodes, and runs them here.
+    ``state`` is only read. ``shown`` returns the names of the nodes."""
 
     def __init__(
         self,
@@ -68,7 +69,8 @@ class Erasures:
         self._file = state_files.Durable(directories.data_dir / FILE)
         self._orders = state_files.read(self._file.path, dict[str, Order])
         self._answers: dict[str, dict[str, str]] = {}
-        """Order → peer → why it is not done there, or "" if it is."""
+        """For each order and peer, the reason why the erasure is not done there, or an empty string
+        if it is."""
         self._lock = trio.Lock()
         self._keep = PeerQuery(network, state.config.peer, "keep erasure", str, self._on_keep)
         self._erase = PeerQuery(network, state.config.peer, "erase", str, self._on_erase)
@@ -116,7 +118,8 @@ class Erasures:
         ]
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Repeat each order until all nodes have confirmed it, and then forget it. Runs until
+        cancelled."""
         while True:
             await trio.sleep(_REPEAT_S)
             for order in [] if self._state.syncing else [*self._orders.values()]:
@@ -135,7 +138,8 @@ class Erasures:
         return ", ".join(f"{self._shown().get(peer, peer)} {why}" for peer, why in waiting.items())
 
     async def _push(self, order: Order) -> dict[str, str]:
-        """Returns the nodes that are still not done, each with the reason."""
+        """Send the order to the live nodes that have not confirmed it. Returns the nodes that are
+        still not done, each with the reason."""
         peers = self._waiting(order).keys() & self._live()
         answers = await self._erase.send(peers, msgspec.json.encode(order).decode())
         self._answers.setdefault(order.id, {}).update(answers)
@@ -191,7 +195,8 @@ class Erasures:
 
 
 def _descendants(erased: set[str], children: list[tuple[str, tuple[str, ...], str]]) -> list[str]:
-    """The names of the databases that have begun with their rows, also through other forks."""
+    """Return the names of the databases that began with the rows of an erased one, directly or
+    through other forks."""
     found, names = set(erased), set[str]()
     while new := [
         child for child in children if child[0] not in found and found.intersection(child[1])

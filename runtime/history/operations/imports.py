@@ -27,7 +27,8 @@ class MigrationCheck(Protocol):
 
 @frozen
 class Imports:
-    """Every method raises :class:`~runtime.operations.Rejected`."""
+    """Stages an uploaded file, gives its contents to a database, and cleans up. Every method raises
+    :class:`~runtime.operations.Rejected`."""
 
     data_dir: Path
     histories: Histories
@@ -62,6 +63,7 @@ class Imports:
         return {"success": True} | ({"undo": undo} if undo else {})
 
     async def end(self, given: operations.Import) -> None:
-        """A majority of the members has the origin by now, or the import has failed."""
+        """Delete the staged history. By now a majority of the members has the origin, or the import
+        has failed."""
         with explained():
             await self.histories.erase(given.history)

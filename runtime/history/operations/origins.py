@@ -29,15 +29,16 @@ class Contents:
     sources: tuple[str, ...]
     """The nodes that have the origin."""
     size: int
-    """Bytes."""
+    """The size of the database in bytes."""
     replicas: int = 0
-    """For a new database; 0: as in the settings."""
+    """The number of replicas if a new database is created, or 0 for the number in the settings."""
 
 
 @frozen
 class Origins:
-    """``room(app, incarnation)``: the bytes that the application may still store, if that database
-    is left out; None: it has no limit."""
+    """Creates or replaces databases through the engine. ``room(app, incarnation)`` returns the
+    bytes that the application may still store if that database is not counted, or None if it has no
+    limit."""
 
     state: NodeState
     operate: Operate
@@ -109,7 +110,7 @@ class Origins:
 
 
 def internal_of(app: str, name: str) -> str:
-    """Raises :class:`Rejected`."""
+    """Return the internal name of a database. Raises :class:`Rejected` if the name is not valid."""
     try:
         return DatabaseName(app, name).internal
     except InvalidName as error:

@@ -38,12 +38,14 @@ from runtime.network.peer_query import WITHIN, PeerQuery
 from runtime.operations import NOW, Identity, Rejected
 
 DIRECTORY: Final = ".past"
-"""In the data directory: files on their way to a gateway worker. Emptied at each start."""
+"""The folder in the data directory for files on their way to a gateway worker. It is emptied at
+each start."""
 EXPIRY: Final = Identity("ttl", "", "operator")
 """Who drops an expired fork, in the audit log."""
 _TICK_S: Final = 2.0
 _HANDOVER_S: Final = 60.0
-"""A worker takes its file at once. After this time it has ended, or has given up."""
+"""Seconds after which a file that was made for a worker is deleted. A worker takes its file at
+once, so by then it has ended or given up."""
 _DROPS: Final = 32
 """Expired forks that one node drops at a time."""
 _POLL_S: Final = 0.005
@@ -59,8 +61,9 @@ log = structlog.stdlib.get_logger("history")
 
 
 class Past:
-    """Every public method raises :class:`~runtime.operations.Rejected`. ``state`` is only read.
-    ``fits_again``: whether this node's quota has room for a copy of a database."""
+    """Runs the operations on a database's past. Every public method raises
+    :class:`~runtime.operations.Rejected`. ``state`` is only read. ``fits_again`` returns whether
+    this node's quota has room for a copy of a database."""
 
     def __init__(
         self,
@@ -162,8 +165,8 @@ class Past:
         return operations.Resolved(record.incarnation, str(position))
 
     async def _set(self, incarnation: str, name: str, position: Position | None) -> None:
-        """Also waits for the live nodes, so that the client's next request finds the change on any
-        of them."""
+        """Set a bookmark, or delete it if ``position`` is None. This also waits for the live nodes,
+        so that the client's next request finds the change on any of them."""
         await self._done(lambda number: SetBookmark(0, number, incarnation, name, position))
         change = self._change(incarnation, name)
         await self._spread.send(self._live(), f"{incarnation} {name} {change}")
@@ -190,7 +193,8 @@ class Past:
     # Forks and restores.
 
     async def fork(self, record: Record, given: operations.Fork) -> operations.Forked:
-        """The source's members are preferred as the fork's, since they only make hard links."""
+        """Create a new database from a point in this one's history. The source's members are
+        preferred as the fork's members, since they only need to make hard links."""
         origin = Origin(record.incarnation, await self._position(record, given.at))
         app, sources = record.creation.app, self._histories.members(record.incarnation)
         # Each node counts its own replicas, and this one may have none of them.
@@ -205,8 +209,9 @@ class Past:
         return operations.Forked(given.fork, incarnation, str(origin.position), expires or None)
 
     async def restore(self, record: Record, given: operations.Restore) -> operations.Restored:
-        """A repeated request is answered from its receipt before its point is resolved: by now,
-        ``10m`` or a bookmark may mean another position."""
+        """Restore a database to a point in its history. A repeated request is answered from its
+        receipt before its point is resolved, because by now ``10m`` or a bookmark may mean another
+        position."""
         incarnation = record.incarnation
         client = _digest(given.key or secrets.token_hex())
         key = f"{client}/{_digest(f'{given.at}/{given.before}')}"
@@ -235,7 +240,7 @@ class Past:
                         await trio.to_thread.run_sync(path.unlink)
 
     def _expired(self) -> Iterable[Record]:
-        """Those of which this node is the first live member, a few at a time."""
+        """Return the next few expired forks of which this node is the first live member."""
         now, me = time.time(), self._state.config.peer
         due = [
             record for record in self._state.records.values() if 0 < record.creation.expires <= now
@@ -249,7 +254,7 @@ class Past:
         ][: max(0, _DROPS - len(self._expiring))]
 
     async def _drop(self, record: Record) -> None:
-        """If this fails, the next tick tries again."""
+        """Drop an expired fork. If that fails, the next tick tries again."""
         creation = record.creation
         try:
             await self._done(lambda number: DropDatabase(0, number, record.incarnation))

@@ -78,7 +78,8 @@ class Successor:
 
 @frozen
 class Prepared:
-    """``report``: lines for the operator. ``profile``: None if the backup has none."""
+    """The result of :func:`prepare`. ``report`` has lines for the operator. ``profile`` is None if
+    the backup has none."""
 
     founding: Founding
     profile: Profile | None
@@ -229,7 +230,8 @@ class Successors:
         self._found: list[str] = []
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Check the bucket periodically for clusters that were restored from this one, until
+        cancelled."""
         while True:
             # Errors are ignored here, because the uploads already report a failing bucket.
             with suppress(BucketError):

@@ -72,7 +72,8 @@ async def recover(
 
 
 def _new_key() -> str:
-    """The engine repeats its own requests, so each order needs a key."""
+    """Return a random idempotency key. Every order needs one, because the engine repeats its own
+    requests."""
     return secrets.token_hex(8)
 
 

@@ -31,12 +31,14 @@ from runtime.operations import PAGE, Recovered, Rejected
 
 _AT_ONCE: Final = 8
 _CATALOG_S: Final = 60.0
-"""The command lists the databases and then sends a request for each. Those share one catalog."""
+"""Seconds for which the bucket's catalog is reused. The command lists the databases and then sends
+a request for each, and those requests share one catalog."""
 _DROPPED: Final = "it was dropped while this node was down"
 
 
 class Recovery:
-    """``state`` is only read. ``shown`` gives the names of the nodes."""
+    """Runs ``torpor recover`` on the node that has the request. ``state`` is only read. ``shown``
+    returns the names of the nodes."""
 
     def __init__(
         self,
@@ -52,7 +54,8 @@ class Recovery:
         self._lacking = PeerQuery(network, state.config.peer, "lacking", list[str], self._own)
 
     async def recover(self, given: operations.Recover) -> list[Recovered]:
-        """Raises :class:`Rejected`, except for the failure of one among ``all``."""
+        """Recover one database, or all that need it. Raises :class:`Rejected`, except that with
+        ``all`` the failure of a single database is reported in its result."""
         if given.all == bool(given.name):
             raise Rejected("give either a name, or all", "bad-request")
         catalog = await self._catalog(given)
@@ -115,7 +118,8 @@ class Recovery:
         ]
 
     async def _lost(self, records: Sequence[Record]) -> list[tuple[Record, str]]:
-        """Those without a quorum of members that have their data or may come back, and why."""
+        """Return the databases that lack a quorum of members which have their data or may come
+        back, each with a sentence that says how many replicas are left."""
         lost: list[tuple[Record, str]] = []
         for at in range(0, len(records), PAGE):
             page = records[at : at + PAGE]
