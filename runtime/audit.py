@@ -32,14 +32,15 @@ from runtime.operations import PAGE, AuditEntry, AuditPage, Identity, ReadAudit
 
 FILE: Final = "audit.db"
 KEPT: Final = 100_000
-"""Entries of one application's callers of one scope."""
+"""The number of entries that are kept for each pair of application and scope."""
 PENDING: Final = 10_000
 """Entries that may wait for the disk."""
 RETRY_S: Final = 5.0
 _LONGEST: Final = 128
-"""Characters of an argument."""
+"""The length, in characters, at which a string argument is cut off."""
 _SECRET: Final = re.compile(r"(torpor_[0-9a-f]{8}_|eyJ)[\w.-]{16,}")
-"""A key or a token, which somebody may give in place of an id or a name."""
+"""Matches an API key or a token. A caller may pass one by mistake in place of an id or a name, and
+it must not be stored."""
 _SCHEMA: Final = """
     CREATE TABLE IF NOT EXISTS entries (
         at INTEGER PRIMARY KEY, caller TEXT, n INTEGER, app TEXT, key TEXT, entry BLOB);
@@ -51,12 +52,12 @@ _SCHEMA: Final = """
 log = structlog.stdlib.get_logger("audit")
 
 _Rows = list[tuple[int, AuditEntry]]
-"""Each entry after its time in microseconds, which is unique within a node."""
+"""Pairs of a time in microseconds and an entry. The time is unique within a node."""
 
 
 class AuditLog:
-    """``names`` returns the name of each known node by its peer id, and ``live`` the peers that are
-    up."""
+    """This node's audit log, which can also read those of the other nodes. ``names`` returns the
+    name of each known node by its peer id, and ``live`` returns the peers that are up."""
 
     def __init__(
         self,
@@ -166,7 +167,8 @@ class AuditLog:
         return AuditPage([entry for _, _, entry in found[:limit]], missing, cursor)
 
     async def _own(self, subject: str) -> _Rows | None:
-        """None if the entries cannot be read, or some are not stored."""
+        """Return this node's entries that match the query. Returns None if they cannot be read, or
+        if some are not stored yet, so that the reader lists this node as missing."""
         wanted = msgspec.json.decode(subject, type=ReadAudit)
         if not await self.flush():
             return None

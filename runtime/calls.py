@@ -20,14 +20,15 @@ from protocol.wire.records import SCOPES
 from runtime.problems import ApiError
 
 APPLICATION: Final = b"x-torpor-application"
-"""The application that a client means."""
+"""The header in which a client names its application."""
 SCHEMA: Final = b"x-torpor-schema"
 """The number of the migration that the client's database must have, or ``any``."""
 _SCHEMA: Final = re.compile(rb"[0-9]{1,9}")
 IDEMPOTENCY_KEY: Final = b"idempotency-key"
 JSON: Final = "application/json"
 NO_APP: Final = "(operator)"
-"""No application can have this name."""
+"""Stands for the application when an operator's request names none. No real application can have
+this name."""
 
 ByName = Mapping[bytes, bytes]
 """The headers of a request. Their names are in lower case."""
@@ -39,7 +40,7 @@ CLIENTS: Final = "/v1/database/"
 
 
 def public_path(path: str) -> str:
-    """Where clients find an endpoint. Those of management have their own prefix."""
+    """Return the full path of an endpoint. Management endpoints have their own prefix."""
     return f"/v1/{path}" if path.startswith("admin/") else CLIENTS + path
 
 
@@ -59,7 +60,8 @@ class Caller(msgspec.Struct, frozen=True):
     (R69). Raises :class:`ApiError`."""
 
     incarnation: str = ""
-    """For a token of the cluster: the only incarnation that it opens. It creates none (R90)."""
+    """The only incarnation that the caller may open, if it has a token that the cluster issued.
+    Such a token cannot create a database (R90)."""
     operator: bool = False
     """The key is an operator's. It acts as an admin key of the application that the request names,
     and ``app`` is :data:`NO_APP` if there is none."""
@@ -75,8 +77,9 @@ class Caller(msgspec.Struct, frozen=True):
         return self.key_id, self.app, self.scope, self.databases
 
     def reaches(self, incarnation: str) -> bool:
-        """Check this wherever a name has led to data. The first gateway may not know yet that the
-        token's database was dropped, and that another one has its name."""
+        """Return whether the caller may use this incarnation. Check it wherever a name has been
+        resolved to data: the first gateway may not know yet that the token's database was dropped,
+        and that another one has its name."""
         return not self.incarnation or self.incarnation == incarnation
 
     def opens(self, name: str) -> bool:
@@ -100,23 +103,24 @@ class Call(msgspec.Struct, frozen=True):
     caller: Caller
     request_id: str
     endpoint: str
-    """Its path below :data:`CLIENTS`, if it has one."""
+    """The endpoint's path below :data:`CLIENTS`, if it has one."""
     body: bytes
     timeout_s: float
-    """How long it may take, for the text of a failure."""
+    """The timeout in seconds. It appears in the error message, and ``deadline`` enforces it."""
     deadline: float
-    """Loop time."""
+    """The time at which the call times out, on the event loop's clock."""
     writes: bool = False
-    """It may have written something even when it fails."""
+    """Whether the call may write, in which case it may have written even when it fails."""
     idempotency_key: str = ""
     doubt: Doubt = msgspec.field(default_factory=Doubt)
     named: set[str] = msgspec.field(default_factory=set)  # pyright: ignore[reportUnknownVariableType]
-    """The database that it is about, as soon as its name is checked."""
+    """The name of the call's database, which :func:`checked` adds."""
     creates: bool | None = None
     """Whether its database is created if there is none (R23). None: only if the call writes, and
     the settings let writes create."""
     once: bool = False
-    """It has one effect however often it is sent, without a key of its client's."""
+    """Whether the call takes effect only once however often it is sent, even without an idempotency
+    key from its client."""
     awake: bool = False
     """Another member has the database awake, so wait only briefly at a closed gate. A member whose
     rqlited does not start would otherwise delay the search for the leader."""
@@ -125,7 +129,8 @@ class Call(msgspec.Struct, frozen=True):
     stand_in: bool = False
     """A follower may serve it, because nobody has answered as the leader."""
     settling: bool = False
-    """Its session is unreachable, so it only resolves the outcome of its step."""
+    """Whether the call's session is unreachable, so that the call only resolves the outcome of its
+    step."""
     schema: int = 0
     """Its statements run only if the database has the migration with this number."""
     schema_digest: str = ""
@@ -133,7 +138,7 @@ class Call(msgspec.Struct, frozen=True):
     migrates: bool = True
     """A database that is behind its set is migrated first."""
     sink: Sink | None = None
-    """Where its response goes, if that is a file."""
+    """Receives the response, if the response is a file."""
 
     changes: list[tuple[str, dict[str, Any]]] = msgspec.field(default_factory=list)  # pyright: ignore[reportUnknownVariableType]
     """See :meth:`audit`."""
@@ -155,13 +160,14 @@ class Call(msgspec.Struct, frozen=True):
 
     @property
     def repeatable(self) -> bool:
-        """It may be sent again even if rqlited may already have received it: it only reads, or its
-        key makes sure that it takes effect once."""
+        """Whether the call may be sent again even if rqlited has already received it. That is safe
+        if it only reads, or if it takes effect only once."""
         return not self.writes or self.once or self.idempotency_key != ""
 
     @property
     def may_be_forwarded(self) -> bool:
-        """It came from a client, or this node is to relay it."""
+        """Whether this node may forward the call: it came directly from a client, or this node is
+        to relay it."""
         return self.relay or not self.caller.forwarded
 
     @property
@@ -169,7 +175,8 @@ class Call(msgspec.Struct, frozen=True):
         return f"the request did not end within {self.timeout_s:g} s"
 
     def with_headers(self, headers: ByName) -> Call:
-        """This call with the schema that its client names. Raises :class:`ApiError`."""
+        """Return this call with the schema that its ``X-Torpor-Schema`` header requires. Raises
+        :class:`ApiError` if the header is malformed."""
         if (schema := headers.get(SCHEMA)) is None:
             return self
         if schema == b"any":

@@ -11,9 +11,11 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
 NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,39}")
-"""Too short for a peer id, and without the sign that joins a name and the end of an id."""
+"""A valid node name. It is too short to be a peer id, and cannot contain ``@``, which separates a
+name from the end of an id."""
 _PEER: Final = re.compile(r"(?<![/\w])12D3KooW\w{44}(?![\w-])")
-"""A peer id by itself. In an address it has to stay, since somebody may copy that."""
+"""Matches a peer id that stands alone. One inside an address is not replaced, since somebody may
+copy the address."""
 _END: Final = 8
 
 
@@ -26,7 +28,7 @@ class Names:
         self.given = given
 
     def shown(self) -> dict[str, str]:
-        """Peer → its name, for all known nodes."""
+        """Return the display name of each known node, by its peer id."""
         wanted = {peer: self.given.get(peer, "") for peer in self.known()}
         uses = Counter(wanted.values())
         return {

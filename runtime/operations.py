@@ -26,7 +26,7 @@ FILES_BYTES: Final = 2 << 20
 """The largest request with the files of migrations."""
 
 NOW: Final = "now"
-"""As a point in a database's history: after every write that was acknowledged."""
+"""The point in a database's history that follows every acknowledged write."""
 
 Text = Annotated[str, Meta(max_length=128)]
 Count = Annotated[int, Meta(ge=1, lt=2**62)]
@@ -702,16 +702,17 @@ OPERATOR: Final = Identity(LOCAL, "", "operator")
 
 class Operation(Struct, frozen=True):
     name: str
-    """On the control socket, and in the audit log."""
+    """The operation's name on the control socket and in the audit log."""
     takes: type[Arguments] = Arguments
     changes: bool = False
-    """It is audited, and is a POST. The others are GETs."""
+    """Whether the operation changes something. If so, it is audited and is a POST. Otherwise it is
+    a GET."""
     access: Literal["node", "gateway", "operator", "admin", "any"] = "node"
     """``node``: only through the control socket. ``gateway``: for an endpoint below
     ``/v1/database/``, which has authorized its caller. ``admin``: also the admin key of the
     application that it concerns. ``any``: every valid key or token."""
     path: str = ""
-    """Below :data:`PREFIX`."""
+    """The path of its endpoint below :data:`PREFIX`."""
     gives: type | None = None
     many: bool = False
     """The result is a list of ``gives``. Over HTTP it is ``items``, beside ``next_cursor``."""
@@ -821,7 +822,8 @@ OPERATIONS: Final = {operation.name: operation for operation in (
     Operation("bookmark delete", SetBookmark, True, "gateway", gives=Resolved),
     Operation("fork", Fork, True, "gateway", gives=Forked),
     Operation("restore", Restore, True, "gateway", gives=Restored),
-    # A token is worth the cluster's secret, which is more than an operator key opens.
+    # This has no endpoint, because a join token yields the cluster secret, which opens more than an
+    # operator key does.
     Operation("join token", JoinToken, True),
     # For the metrics, and for commands that read the node's disk.
     *map(Operation, ("status", "problems", "names", "figures", "gateway")),
@@ -834,15 +836,17 @@ OPERATIONS: Final = {operation.name: operation for operation in (
     Operation("migrate failed", MigrationFailed),
     # Creates an empty database, and fails if the name exists.
     Operation("create new", OneDatabase),
-    # Also to an even number, as a resize leaves it for a moment. Tests keep a database there.
+    # Unlike "set", this accepts an even number of replicas, which a resize normally passes through
+    # only for a moment. Tests use it to hold a database in that state.
     Operation("resize", SetDatabase, True),
 )}
 # fmt: on
 
 
 def timeout_of(name: str) -> float:
-    """Seconds for one operation. A forced retirement compares the logs of all of a node's
-    replicas. A gateway has its own deadline for what may copy a whole database."""
+    """Return the timeout of an operation in seconds. A forced retirement needs long, because it
+    compares the logs of all of a node's replicas. For operations that may copy a whole database,
+    the gateway applies its own deadline."""
     copies = name in ("import stage", "import", "undrop", "recover")
     if (
         copies

@@ -27,14 +27,15 @@ from runtime.node_names import name_of
 
 START_TIMEOUT: Final = 30.0
 STOP_TIMEOUT: Final = 10.0
-"""Seconds: twice what a node promises, before it is killed."""
+"""Seconds from SIGTERM until a node is killed. That is twice as long as a node promises to take."""
 Start = Callable[[Sequence[str], Mapping[str, str], int | None], Awaitable[trio.Process]]
 """Starts a process that is a node, with its arguments, its environment and the descriptor of its
 standard error (None: ours)."""
 _BLOCK: Final = 64
 _LOWEST: Final = 15_000
 _HIGHEST: Final = 32_000
-"""Port blocks are taken here: below the ports that Linux gives to outgoing connections."""
+"""Port blocks are chosen between these bounds, below the ports that Linux gives to outgoing
+connections."""
 
 
 class NodeDidNotStart(Exception):
@@ -123,7 +124,8 @@ def sections(
 
 
 def write_settings(path: Path, settings: Mapping[str, Mapping[str, Any]]) -> Path:
-    """Write a configuration file; each value is JSON, which YAML contains."""
+    """Write a YAML configuration file, and return its path. Each value is written as JSON, which is
+    valid YAML."""
     lines: list[str] = []
     for section, values in settings.items():
         lines += [
@@ -163,7 +165,7 @@ class SpawnedNode:
         return self.process.pid
 
     def rqliteds(self) -> list[psutil.Process]:
-        """The node's rqlited processes, those included that it has not reaped yet."""
+        """Return the node's rqlited processes, including those that it has not reaped yet."""
         return children(self.pid, "-raft-addr=")
 
     def status(self) -> dict[str, Any]:
@@ -282,7 +284,8 @@ async def spawned(
 
 
 async def _serving(process: trio.Process) -> str:
-    """The address in the one line that a node prints once it serves."""
+    """Wait for the line that a node prints once it serves, and return the gateway's URL from it.
+    Raises :class:`NodeDidNotStart`."""
     assert process.stdout is not None
     output = b""
     with trio.move_on_after(START_TIMEOUT):
