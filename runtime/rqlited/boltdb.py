@@ -15,7 +15,8 @@ from typing import Any, BinaryIO, Final
 import msgspec
 
 _HEAD: Final = struct.Struct("<QHHI")
-"""Of a page: its number, its kind, its elements, and how many more pages it takes."""
+"""The header of a page: its number, its kind, its count of elements, and its count of overflow
+pages."""
 _META: Final = struct.Struct("<IIIIQQQQQ")
 _BRANCH: Final = struct.Struct("<IIQ")
 _LEAF: Final = struct.Struct("<IIII")
@@ -24,7 +25,8 @@ _MAGIC: Final = 0xED0CDAED
 _IS_BRANCH: Final = 1
 _DEEPEST: Final = 16
 _LARGEST: Final = 1 << 30
-"""No page has so many bytes. One that rqlited writes just now may seem to."""
+"""An upper bound on the bytes of a page. A page that rqlited is writing at this moment may appear
+to be larger, and is rejected."""
 _COMMAND, _CONFIGURATION = 0, 5
 _CHUNK: Final = 1 << 20
 """Bytes of entries that are read before they are checked."""
@@ -32,7 +34,8 @@ _ATTEMPTS: Final = 50
 _YEAR_ONE_S: Final = 62_135_596_800
 """Seconds from the beginning of Go's time to that of Unix."""
 _HEADS: Final = {0xC4: 2, 0xC5: 3, 0xC6: 5, 0xD9: 2, 0xDA: 3, 0xDB: 5}
-"""In MessagePack, the first byte of a string → how many stand before its contents, if not one."""
+"""Maps the first byte of a MessagePack string to the length of its header. For any other first
+byte, the header is that byte alone."""
 
 
 class Unreadable(Exception):
@@ -44,11 +47,11 @@ class Entry(msgspec.Struct, rename="pascal"):
     index: int
     type: int
     data: msgspec.Raw
-    """Go writes these bytes as if they were text."""
+    """The payload. It is left undecoded, because Go encodes these bytes as if they were text."""
     appended_at: msgspec.Raw = msgspec.Raw(b"\xc0")
 
     def command(self) -> bytes | None:
-        """What rqlited applies; None for an entry of Raft's own."""
+        """Return the command that rqlited applies, or None if this is one of Raft's own entries."""
         return _contents(self.data) if self.type == _COMMAND else None
 
     def time(self) -> int:
@@ -63,7 +66,8 @@ class Entry(msgspec.Struct, rename="pascal"):
         return max(1, seconds * 10**9 + nanoseconds)
 
     def configuration(self) -> Any:
-        """The members of the group from this entry on; None if it does not change them."""
+        """Return the Raft configuration that this entry sets, or None if it does not change the
+        members."""
         if self.type != _CONFIGURATION:
             return None
         return msgspec.msgpack.decode(_contents(self.data))
@@ -79,7 +83,7 @@ def _contents(string: msgspec.Raw) -> bytes:
 
 
 def backwards(path: Path) -> Iterator[Entry]:
-    """All entries, the last one first. Raises OSError and :class:`Unreadable`."""
+    """Yield all entries of the log, the newest first. Raises OSError and :class:`Unreadable`."""
     with path.open("rb") as file:
         try:
             for _, value in _values(file):
@@ -89,9 +93,10 @@ def backwards(path: Path) -> Iterator[Entry]:
 
 
 def between(path: Path, first: int, last: int) -> Iterator[Entry]:
-    """The entries from index ``first`` to ``last`` that the log has, in ascending order. rqlited
-    may write meanwhile. It reuses pages, and they have no checksums, so only what two readings from
-    the root agree on is returned. Raises OSError and :class:`Unreadable`."""
+    """Yield the entries that the log has from index ``first`` to ``last`` inclusive, in ascending
+    order. rqlited may write meanwhile. It reuses pages, which have no checksums, so the tree is
+    read twice and only entries on which both readings agree are returned. Raises OSError and
+    :class:`Unreadable`."""
     failures = 0
     with path.open("rb", 0) as file:
         while first <= last:
@@ -131,7 +136,8 @@ def _chunk(file: BinaryIO, first: int, last: int) -> tuple[list[bytes], bool]:
 
 
 def _values(file: BinaryIO, since: bytes | None = None) -> Iterator[tuple[bytes, bytes]]:
-    """Keys and values: from the key ``since`` upwards, or else from the last one downwards."""
+    """Yield the keys and values of the bucket ``logs``, in ascending order from the key ``since``.
+    Without ``since``, yield all of them in descending order."""
 
     def meta(at: int) -> tuple[int, ...]:
         file.seek(at + _HEAD.size)
@@ -168,7 +174,7 @@ def _values(file: BinaryIO, since: bytes | None = None) -> Iterator[tuple[bytes,
     root = max(meta(0), meta(size), key=lambda fields: fields[-1])[4]
     if (bucket := _items(page(root)).get(b"logs")) is not None:
         number, _ = _BUCKET.unpack_from(bucket)
-        # A small bucket stands in its parent.
+        # BoltDB stores a small bucket inline in its parent, and gives it the page number 0.
         yield from below(page(number) if number else bucket[_BUCKET.size :], 0)
 
 

@@ -62,8 +62,9 @@ def _index(spec: StartSpec) -> int:
 
 
 def _clear(directories: Directories, files: ReplicaFiles, snapshot: Path) -> None:
-    """The marker is written last, so without one and without a log, this is a bootstrap that was
-    interrupted. It may be large, and has nothing to keep."""
+    """Make room for a new bootstrap. Existing data is set aside. The marker is written last, so a
+    directory with neither a marker nor a log is an interrupted bootstrap. It may be large and has
+    nothing worth keeping, so it is deleted."""
     if files.marker.exists() or files.raft_log.exists():
         directories.set_aside(files)
     elif files.path.exists():

@@ -27,7 +27,8 @@ from runtime.pages import outer
 from runtime.pages.layout import is_outer_file
 
 _INDEX: Final = struct.Struct("=14xHII")
-"""From the log's index: page size, last frame, pages of the database."""
+"""The fields that are read from the WAL index: the page size, the last frame, and the number of
+pages in the database."""
 _LOG_HEADER: Final = 32
 _FRAME_HEADER: Final = 24
 _OWN: Final = ((24, 28), (92, 100))
@@ -53,7 +54,7 @@ class _Database:
     page: int
     count: int
     newer: dict[int, int]
-    """Page → the position of its newer version in the write-ahead log."""
+    """Maps a page number to the byte offset of its newer version in the write-ahead log."""
 
     def one(self, number: int) -> bytes:
         at = self.newer.get(number)
@@ -61,7 +62,8 @@ class _Database:
         return _read(source, at, self.page)
 
     def runs(self) -> Iterator[tuple[int, bytes]]:
-        """All pages in order, many at once: the number of the first one, and their bytes."""
+        """Yield all pages in order, as runs of consecutive pages. Each item is the number of the
+        first page and the bytes of the run."""
         most = max(1, _RUN // self.page)
         number = 1
         while number <= self.count:
@@ -76,7 +78,8 @@ class _Database:
             number = end
 
     def free(self) -> set[int]:
-        """Free pages. Their bytes are remains of old data."""
+        """Return the numbers of the freelist's leaf pages. Their bytes are remains of old data, so
+        the digest ignores them."""
         found: set[int] = set()
         trunk, trunks = int.from_bytes(self.one(1)[32:36], "big"), 0
         while trunk:
@@ -161,8 +164,8 @@ def _blank_own(head: bytearray) -> None:
 
 
 def _of_rows(database: _Database, scratch: Path) -> bytes:
-    """The digest of the same database after SQLite has packed it anew. This is an outer file, so
-    SQLite sees only our schema, and the tenant's pages as blobs."""
+    """Return the digest of a vacuumed copy of the database. The file is an outer file, so SQLite
+    sees only our schema, and the tenant's pages as blobs."""
     copy, packed = scratch / "compared.sqlite", scratch / "packed.sqlite"
     try:
         with copy.open("wb") as file:

@@ -31,7 +31,7 @@ def admit(files: ReplicaFiles) -> str:
     users = [{"username": USER, "password": password, "perms": ["all"]}]
     text = json.dumps(users).encode()
     with suppress(FileNotFoundError):
-        # Replacing a file makes ext4 flush it, at every wake.
+        # Keep a file that is already correct. Replacing it would make ext4 flush it at every wake.
         if files.users.read_bytes() == text and not files.users.stat().st_mode & 0o077:
             return password
     write_atomic(files.users, text, private=True)

@@ -20,12 +20,13 @@ from attrs import frozen
 from runtime.rqlited.credentials import authorization
 
 _BODY: Final = 4 * 1024 * 1024
-"""The most bytes of an answer; more is an error. ``/status`` and ``/debug/vars`` have a few KB."""
+"""The size limit of a response body in bytes. ``/status`` and ``/debug/vars`` need only a few
+KB."""
 _IDLE: Final = 2
 _CHUNK: Final = 65536
 _COUNTED: Final = ("queries", "executions", "requests", "queued_executions", "backups", "loads")
-"""What a client can make rqlited do over HTTP. rqlited counts each request as it arrives, also one
-that then fails."""
+"""The names of rqlited's counters for the HTTP requests that a client can make. rqlited counts each
+request as it arrives, even one that then fails."""
 
 
 class RqliteError(Exception):
@@ -72,11 +73,11 @@ class Store:
     leader_id: str
     """The leader's node id; empty if it is unknown."""
     leads: bool
-    """This node leads."""
+    """Whether this member is the leader."""
     addresses: Mapping[str, str]
     """The voters of its own Raft configuration: node id → Raft address."""
     copying: Mapping[str, str]
-    """The same for non-voters, which are still catching up."""
+    """The Raft addresses of the non-voters, which are still catching up, by node id."""
 
     @property
     def voters(self) -> tuple[str, ...]:
@@ -122,13 +123,14 @@ class RqliteHttp:
         self.close()
 
     def close(self) -> None:
-        """Close the kept connections. Needs no await: there is nothing to flush."""
+        """Close the idle keep-alive connections. This is synchronous, because there is nothing to
+        flush."""
         while self._idle:
             self._idle.pop().socket.close()
 
     async def strong_read(self, within: float) -> None:
-        """``SELECT 1`` through the Raft log. It passes only when a quorum has committed everything
-        before it."""
+        """Run ``SELECT 1`` through the Raft log. The read succeeds only when a quorum has committed
+        every entry before it."""
         milliseconds = max(1, math.ceil(within * 1000))
         target = f"/db/query?level=strong&db_timeout={milliseconds}ms&q=SELECT%201"
         reply = (await self.request("GET", target, within)).json()
@@ -138,14 +140,15 @@ class RqliteHttp:
     async def query(
         self, sql: str, within: float, level: Literal["none", "weak", "strong"] = "weak"
     ) -> list[list[Any]]:
-        """The rows of one read."""
+        """Run one query at the consistency ``level``, and return its rows as lists of values."""
         milliseconds = max(1, math.ceil(within * 1000))
         target = f"/db/query?level={level}&db_timeout={milliseconds}ms&q={quote(sql)}"
         reply = (await self.request("GET", target, within)).json()
         return reply["results"][0].get("values", [])
 
     async def execute(self, *statements: str, within: float) -> None:
-        """Make writes in one transaction. After an error it is not known whether they happened."""
+        """Execute the statements in one transaction. After an error it is unknown whether they were
+        applied."""
         body = json.dumps([[statement] for statement in statements]).encode()
         (await self.request("POST", "/db/execute?transaction", within, body)).json()
 
@@ -169,7 +172,8 @@ class RqliteHttp:
             raise RqliteError(f"/status is not as expected: {error!r}") from None
 
     async def requests_counted(self, within: float) -> int:
-        """Client requests that this process has counted since its start, this node's included."""
+        """Return the number of client requests that rqlited has counted since its start, including
+        those of this node."""
         try:
             counters = (await self.request("GET", "/debug/vars?key=http", within)).json()["http"]
             return sum(int(counters.get(name, 0)) for name in _COUNTED)
@@ -177,8 +181,9 @@ class RqliteHttp:
             raise RqliteError(f"/debug/vars is not as expected: {error!r}") from None
 
     async def statements_failed(self, within: float) -> int:
-        """Writes that failed in SQLite on this member since its process began. Either they broke a
-        rule of the schema, which happened on all members, or only this member has a fault."""
+        """Return the number of writes that have failed in SQLite on this member since its process
+        began. Such a write either violated the schema, and so failed on all members, or met a fault
+        that only this member has."""
         try:
             return int(
                 (await self.request("GET", "/debug/vars?key=db", within)).json()["db"][
@@ -207,7 +212,8 @@ class RqliteHttp:
             )
 
     async def request(self, method: str, target: str, within: float, body: bytes = b"") -> Reply:
-        """Make one request. Only transport failures raise, whatever the answer is."""
+        """Send one request, and return the response whatever its status is. Only a transport
+        failure, a timeout or an oversized response raises :class:`RqliteError`."""
         try:
             with trio.fail_after(within):
                 # A kept connection may be dead already. So a GET is retried, and a POST never
@@ -253,7 +259,8 @@ class RqliteHttp:
     async def _exchange(
         self, stream: trio.SocketStream, method: str, target: str, body: bytes, *, kept: bool
     ) -> Reply | None:
-        """Returns None if a kept connection was dead before any byte of an answer came."""
+        """Send a request on ``stream``, and read the response. Returns None if the stream is a
+        reused connection (``kept``) that was dead before any byte of the response arrived."""
         head = (
             f"{method} {target} HTTP/1.1\r\nHost: {self._host}:{self._port}\r\n"
             f"Content-Type: application/json\r\nContent-Length: {len(body)}\r\n"

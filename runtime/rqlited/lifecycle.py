@@ -54,8 +54,8 @@ _POLL: Final = 0.1
 loaded machine took 1.4 times the baseline instead of 1.2."""
 _POLL_AFTER_LINE: Final = 0.002
 _EAGER: Final = 25
-"""How many reads follow a line at the short distance: the leader is known then, but its first entry
-is not committed yet."""
+"""The number of strong reads that are retried at the short interval after rqlited has logged a
+leader. The leader is known then, but its first entry is not committed yet."""
 _READ_TIMEOUT: Final = 10.0
 """Seconds for one strong read during a start: a long log may have to be replayed first."""
 _PROGRESS: Final = 0.5
@@ -68,7 +68,7 @@ _LEADER: Final = re.compile(r"node (?:\(ID=)?([^\s)]+)\)? is now Leader$")
 """rqlited logs this about itself and about another leader, as soon as it knows it."""
 _NO_LEADER: Final = "Leader is now unknown"
 _OPEN: Final = "node HTTP API available"
-"""It logs this once Raft has started, and has a configuration."""
+"""rqlited logs this line once Raft has started and has a configuration."""
 _JOINED: Final = b"successfully joined cluster"
 
 TIMER_SLACK: Final = 0.001
@@ -100,7 +100,8 @@ class ProcessConfig:
 
 
 class _NotStarted(Exception):
-    """There will be no process. Has the cause for its :class:`Exit`."""
+    """The process must not or cannot be started. ``cause`` is reported in the run's
+    :class:`Exit`."""
 
     def __init__(self, cause: Cause, detail: str) -> None:
         super().__init__(detail)
@@ -137,7 +138,8 @@ async def write_directory(
 
 
 def _last_change(directories: Iterable[Path]) -> int:
-    """When a file below them was last written, in Unix nanoseconds. Raises OSError."""
+    """Return the latest modification time of anything below these directories, in Unix nanoseconds.
+    Raises OSError."""
     files = (path for directory in directories for path in directory.rglob("*"))
     return max((path.stat().st_mtime_ns for path in files), default=0)
 
@@ -262,7 +264,8 @@ async def _spawn(run: Run, config: ProcessConfig, stack: ExitStack) -> trio.lowl
         os.close(stdin)
         raise
     try:
-        # Shielded: otherwise a process could be created that this code never learns of.
+        # Shield the spawn, because a cancellation could otherwise leave a process that this code
+        # never learns of.
         with trio.CancelScope(shield=True):
             run.process = process = await confined_start.open_process(
                 confinement(binary, files, spec) if config.confine else None,
@@ -380,9 +383,9 @@ async def _await_ready(run: Run, config: ProcessConfig, on_ready: Callable[[Read
 
 
 async def _ready_state(run: Run) -> Store | None:
-    """The state of rqlited's store, once a strong read passed. A member that joins may lead its
-    group before the configuration has its address. It has arrived only when the configuration has
-    it."""
+    """Return the state of rqlited's store if the member is ready, and None otherwise. It is ready
+    when a strong read has passed. A joining member must also appear in the Raft configuration with
+    its address, because it may lead its group before that is the case."""
     try:
         await run.strong_read(_READ_TIMEOUT)
         store = await run.http.store(_READ_TIMEOUT)
@@ -394,15 +397,16 @@ async def _ready_state(run: Run) -> Store | None:
 
 
 def _written(files: ReplicaFiles) -> int:
-    """A number of bytes that changes as long as a start is at work. Raises OSError."""
+    """Return a byte count that keeps changing while a start makes progress. Raises OSError."""
     return files.restored_bytes + incoming_bytes(files)
 
 
 async def _monitor_progress(
     run: Run, on_progress: Callable[[], None], measure: Callable[[], int]
 ) -> None:
-    """Rqlited prints nothing while it receives or restores a snapshot, or applies its log, but its
-    files grow."""
+    """Call ``on_progress`` whenever ``measure()`` changes, until the run is ready. rqlited logs
+    nothing while it receives or restores a snapshot, or applies its log, so the growth of its files
+    is the only sign of progress."""
     before = 0
     while True:
         await trio.sleep(_PROGRESS)

@@ -56,7 +56,7 @@ def record(files: ReplicaFiles, run: int, executable: str, identity: Identity | 
 
 
 def erase(files: ReplicaFiles) -> None:
-    """The process was reaped, so no process of this node runs here."""
+    """Delete ``run.json``. Call this once no process of this node runs on the directory."""
     files.run.unlink(missing_ok=True)
 
 
@@ -105,8 +105,8 @@ def running(files: ReplicaFiles) -> tuple[Identity, ...]:
 def _unrecorded(
     directories: Directories, executable: str, known: set[int]
 ) -> Iterator[tuple[ReplicaFiles, Identity]]:
-    """Processes on a directory of ours that was deleted while they ran, so that no record is
-    left."""
+    """Yield the processes that have no record, because their directory was deleted while they
+    ran."""
     for who, argv in processes.find(executable):
         path = Path(argv[-1])
         if who.pid not in known and len(path.parts) > 3 and path.parents[2] == directories.data_dir:

@@ -17,16 +17,16 @@ from protocol.inputs import Cause
 
 @frozen
 class Ready:
-    """A strong read passed. On a follower the leader answered it, so only the follower's index
-    shows whether it has caught up. Requests of direct clients during the start show in the first
-    :class:`Probe`, whose counter begins at 0."""
+    """A process is ready, because a strong read has passed. On a follower the leader answered that
+    read, so only ``applied_index`` shows whether the follower has caught up. Requests of direct
+    clients during the start appear in the first :class:`Probe`, whose counter begins at 0."""
 
     http_url: str = field(repr=False)
-    """With the password."""
+    """rqlited's URL. It includes the password, so it must not be logged."""
     applied_index: int
-    """This member's own."""
+    """The index of the last log entry that this member has applied."""
     voters: tuple[str, ...]
-    """Node ids, sorted."""
+    """The node ids of the voters, sorted."""
     leader: bool
     pid: int
 
@@ -74,7 +74,8 @@ class Exit:
 
     run: int
     code: int | None
-    """The exit status; negative: the signal that ended it; None: nothing was started."""
+    """The exit status. It is the negated signal number if a signal ended the process, and None if
+    no process was started."""
     cause: Cause
     """``stopped``: exit 0 after our SIGTERM. ``killed``: a SIGKILL, from this node or another
     process, or a SIGTERM before rqlited could handle it. ``data_foreign``: another major of rqlite
@@ -82,7 +83,7 @@ class Exit:
     detail: str
     """The last lines of stderr, bounded."""
     wal_empty: bool
-    """Required for a seal (P34)."""
+    """Whether the process left an empty write-ahead log, which a seal requires (P34)."""
 
 
 def cause_of(

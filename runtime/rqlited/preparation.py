@@ -42,14 +42,15 @@ NEVER: Final = 10**12
 during a read that is long enough to make it fail. So only the node triggers snapshots (P36)."""
 
 NO_GROUP: Final = 1000
-"""A member that expects so many others to found a group with never founds one. It votes meanwhile,
-and follows a leader that knows it. rqlited has no other way to wait like that."""
+"""The value of ``-bootstrap-expect`` for a member that must wait. It never finds this many members,
+so it never founds a group. Meanwhile it votes, and follows a leader that knows it. rqlited has no
+other way to wait like that."""
 
 _INHERITED: Final = ("PATH", "HOME", "LANG")
 """rqlited gets only these variables of our environment, and so none of the node's secrets."""
 FOREIGN: Final = ("clean_snapshot", "wsnapshots")
-"""Files of other majors: rqlited 9 leaves the first when it is stopped, from 9.2 on, and 10 keeps
-its snapshots in the second."""
+"""Files that show that another major version has written a directory. From 9.2 on, rqlited 9 leaves
+the first when it is stopped, and rqlited 10 keeps its snapshots in the second."""
 
 
 class DataMissing(Exception):
@@ -82,8 +83,8 @@ class Timers:
     least every fifth of the heartbeat timeout, so by default one may be lost."""
 
     def yielding(self) -> Timers:
-        """For a member that leaves the lead to others: it waits longer before it stands for
-        election."""
+        """Return the timers for a member that leaves the leadership to others. It waits longer
+        before it stands for election."""
         return Timers(min(8 * self.heartbeat, self.heartbeat + 2, LONGEST), self.lease)
 
 
@@ -99,10 +100,10 @@ class StartSpec:
     node_id: str
     http_port: int
     raft_port: int
-    """Both are on loopback. A ``bootstrap`` uses neither."""
+    """The HTTP port and the Raft port are both on loopback. A ``bootstrap`` uses neither."""
     advertised: str = ""
-    """The node's Raft address, as ``host:port``. Empty: the process is reached at its own port,
-    which is for benchmarks and salvage."""
+    """The node's Raft address, as ``host:port``. If it is empty, the process is reached at its own
+    port, as in benchmarks and salvage."""
     mode: Literal["bootstrap", "join", "restart"] = "restart"
     """``bootstrap`` only writes the directory (:mod:`runtime.rqlited.bootstrap`), ``join`` makes an
     empty one and joins a group, ``restart`` uses what is there."""
@@ -115,14 +116,16 @@ class StartSpec:
     sources: tuple[str, ...] = ()
     """The peers of the other members."""
     yields: bool = False
-    """It stands for election later than the others, so it leads only if they cannot."""
+    """If true, the member stands for election later than the others, so it leads only if they
+    cannot."""
     votes: bool = True
-    """False: it joins as a non-voter, to catch up."""
+    """If false, the member joins as a non-voter, in order to catch up."""
     incomplete: bool = False
-    """Its first join was interrupted, so its log may be blank although its group counts on its
-    vote."""
+    """Whether the member's first join was interrupted. Its log may then be blank although its group
+    counts on its vote."""
     accepts: bool = True
-    """False: the relay gets no route to it (P79)."""
+    """If false, the relay gets no route to this process, so other members cannot connect to it
+    (P79)."""
 
     @property
     def raft_address(self) -> str:
@@ -131,12 +134,13 @@ class StartSpec:
 
     @property
     def replicated(self) -> bool:
-        """Other nodes have replicas too."""
+        """Whether other nodes have replicas of this database too."""
         return bool(self.sources)
 
     @property
     def waits(self) -> bool:
-        """It neither joins nor founds a group: it waits for the one that has taken it in."""
+        """Whether the member neither joins nor founds a group, but waits for the group that has
+        already added it."""
         return self.incomplete and not self.join
 
 
@@ -188,12 +192,13 @@ def arguments(
     secrets: ReplicaFiles | None,
     join_within: float = JOIN_WITHIN,
 ) -> list[str]:
-    """The whole command line. ``secrets`` has the files with the TLS identity and the password;
-    None, without either, is for benchmarks and salvage. ``join_within`` is in seconds. The
-    directory comes last, since an orphan without a record is recognised by it."""
+    """Return rqlited's command line. ``secrets`` has the paths of the TLS identity and the
+    password. Benchmarks and salvage pass None, to run without either. ``join_within`` is in
+    seconds. The directory comes last, since an orphan without a record is recognised by it."""
     http, raft = f"{LOOPBACK}:{spec.http_port}", spec.raft_address
-    # Nobody connects to this one. Answers name it, and so tell which member gave them: on
-    # loopback, members on different machines could have the same address.
+    # Nobody connects to the advertised HTTP address. Responses name it, and so show which member
+    # gave them. A loopback address would not do, because members on different machines could have
+    # the same one.
     named = f"{raft.rpartition(':')[0]}:{spec.http_port}"
     timeout = _duration(timers.heartbeat)
     flags = {
@@ -227,7 +232,8 @@ def arguments(
         flags["bootstrap-expect-timeout"] = "24h"
     if not spec.votes:
         flags["raft-non-voter"] = "true"
-    # From 8.30 on. Otherwise each member would write statistics that are not in the log.
+    # Disable the automatic optimization that rqlite has from 8.30 on. Otherwise each member would
+    # write statistics that are not in the log.
     if "auto-optimize-int" in binary.flags:
         flags["auto-optimize-int"] = "0h"
     return [

@@ -28,7 +28,7 @@ from runtime.rqlited.running import Run
 from runtime.rqlited.tls import server_name
 
 _RESPONSE_TIMEOUT: Final = 1.0
-"""Seconds for one member. One that takes longer counts as absent."""
+"""Seconds to wait for one member's response. A member that takes longer counts as absent."""
 _NODE_URL: Final = b"\x02" + (2).to_bytes(8, "little") + b"\x08\x01"
 """A request that changes nothing: rqlite's header byte for its cluster service, the length, and the
 command GET_NODE_API_URL in Protocol Buffers."""
@@ -36,7 +36,7 @@ _POLL: Final = 0.05
 
 
 class TooFewMembers(Exception):
-    """No quorum of the others listens. The text is one line."""
+    """Too few of the other members are reachable to form a quorum. The message is one line."""
 
 
 async def await_quorum(addresses: Sequence[str], identity: Path, name: str, within: float) -> None:
@@ -75,7 +75,8 @@ async def await_quorum(addresses: Sequence[str], identity: Path, name: str, with
 
 
 def client_context(identity: Path) -> ssl.SSLContext:
-    """For connections to the members of the database with this TLS identity. Raises OSError."""
+    """Return a TLS context for connections to the members of the database whose identity is in this
+    PEM file. Raises OSError."""
     context = ssl.create_default_context(ssl.Purpose.SERVER_AUTH, cafile=str(identity))
     context.load_cert_chain(identity)
     return context
@@ -147,7 +148,8 @@ async def reachable(run: Run, address: str, seconds: float) -> bool:
 
 
 _QUORUM_TIMEOUT: Final = 1.0
-"""Seconds in which the others have to listen: all of them were ready a moment ago."""
+"""Seconds in which a quorum of the other members has to respond. This is short, because all of them
+were ready a moment ago."""
 
 
 @frozen
@@ -155,7 +157,7 @@ class Removal:
     """The result of a removal."""
 
     ok: bool
-    """None of the nodes is a voter, and a strong read has passed since."""
+    """True if none of the removed nodes is a voter any more, and a strong read has passed since."""
     applied_index: int = 0
     """The leader's own index after that read."""
     error: str = ""

@@ -14,12 +14,13 @@ KEPT: Final = 10_000
 """Entries that a snapshot keeps for members that were away for a moment. A member that lacks older
 ones gets the whole database."""
 LARGE_LOG: Final = 64 << 20
-"""Bytes that these entries may have. Each has whole statements, so without this a small database
-could take ten gigabytes."""
+"""The most bytes that the kept entries may take. Each entry has whole statements, so without this
+limit a small database could take ten gigabytes."""
 BATCH: Final = 64
 LARGE_BATCH: Final = 8 << 20
-"""A leader sends so many entries at once, whatever their size, and begins again if that takes more
-than ten seconds. A snapshot gets time by its size. So no larger batch is kept."""
+"""A leader sends ``BATCH`` entries at once, whatever their size, and begins again if that takes
+more than ten seconds. The timeout of a snapshot grows with its size instead. So the log keeps no
+batch of more bytes than this."""
 
 
 def end_of(files: ReplicaFiles) -> tuple[int, int]:

@@ -106,7 +106,7 @@ class _End:
 
 
 class _Connection:
-    """A client, and from the second stage on its rqlited."""
+    """A client's socket and, from the second stage on, the socket to its rqlited."""
 
     def __init__(self) -> None:
         self.ends: list[_End] = []
@@ -127,7 +127,7 @@ class Server:
         self._chosen: dict[ssl.SSLSocket, _Backend] = {}
         """The backend whose identity each client is asked for, until its handshake ends."""
         self._ends: dict[int, _End] = {}
-        """By descriptor."""
+        """The sockets of all connections, by file descriptor."""
         self._pending = Pending()
         self._deadlines: dict[_Connection, float] = {}
         """The connections in their first two stages, oldest first."""
@@ -140,7 +140,7 @@ class Server:
             self._epoll.register(source, select.EPOLLIN)
 
     def run(self) -> None:
-        """Return when the channel is closed."""
+        """Relay connections until the node closes the channel."""
         listener, channel = self._listener.fileno(), self._channel.fileno()
         while True:
             ready = dict(self._epoll.poll(HANDSHAKE_TIMEOUT / 10 if self._deadlines else -1))
@@ -164,7 +164,8 @@ class Server:
                 self._expire()
 
     def _read_routes(self) -> bool:
-        """Return False if the channel is closed."""
+        """Apply the route changes that have arrived on the channel. Returns False if the channel is
+        closed."""
         with suppress(BlockingIOError):
             while message := self._channel.recv(_RECORD):
                 name, route = json.loads(message)
@@ -198,7 +199,8 @@ class Server:
             self._close(end.connection)
 
     def _select(self, client: ssl.SSLSocket, name: str | None, _: ssl.SSLContext) -> int | None:
-        """OpenSSL calls this with the server name of a ClientHello."""
+        """Choose the backend for a client. OpenSSL calls this with the server name of a
+        ClientHello, and sends the alert that is returned for an unknown name."""
         if (backend := self._backends.get(name or "")) is None:
             return ssl.ALERT_DESCRIPTION_UNRECOGNIZED_NAME
         client.context, self._chosen[client] = backend.accepting, backend
@@ -250,8 +252,9 @@ class Server:
                     self._watch(either_end, select.EPOLLIN)
 
     def _connect(self, connection: _Connection, backend: _Backend) -> None:
-        """On loopback, the kernel accepts or refuses a connection within the call. Only a full
-        backlog would make it wait, and then the handshake fails as if it had been refused."""
+        """Connect to the backend, and begin the second handshake. On loopback, the kernel accepts
+        or refuses a connection within the call. Only a full backlog would make it wait, and then
+        the connection fails as if it had been refused."""
         with socket.socket() as plain:
             plain.setblocking(False)
             plain.connect_ex((LOOPBACK, backend.port))
@@ -269,8 +272,9 @@ class Server:
     # The third stage.
 
     def _copy(self, end: _End, events: int) -> None:
-        """A socket is read only while the other one has accepted all earlier bytes. So a slow
-        receiver slows its sender, and a connection buffers one record in each direction."""
+        """Relay bytes for the epoll ``events`` of one socket. A socket is read only while the other
+        one has accepted all earlier bytes. So a slow receiver slows its sender, and a connection
+        buffers one record in each direction."""
         client, server = end.connection.ends
         other = server if end is client else client
         try:

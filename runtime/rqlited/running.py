@@ -31,7 +31,8 @@ class Archiver(Protocol):
     """History's part in each snapshot (H2)."""
 
     async def before_snapshot(self, run: Run, kept: int) -> int:
-        """How many entries the snapshot has to keep, instead of ``kept``. Raises OSError."""
+        """Return how many log entries the snapshot has to keep, in place of the proposed ``kept``.
+        Raises OSError."""
         ...
 
     def after_snapshot(self, run: Run) -> None: ...
@@ -39,7 +40,7 @@ class Archiver(Protocol):
 
 @define(eq=False)
 class Run:
-    """A run whose process starts or lives."""
+    """One run of an rqlited, whose process is starting or running."""
 
     spec: StartSpec
     http: RqliteHttp
@@ -53,15 +54,15 @@ class Run:
     """The cluster secret that its TLS identity follows from, once it has one."""
     ready: bool = False
     quiet: bool = False
-    """Its gate is closed for a hibernation. A strong read now would add an entry to the log, and
-    the database would get no seal."""
+    """Whether the database's gate is closed for a hibernation. A strong read now would add an entry
+    to the log, and the database would get no seal."""
     progressed: float = -math.inf
     """When its start was last seen to make progress."""
     leader: str | None = None
-    """The node id of its leader, as it has last logged it. Empty: it knows none. None: Raft has not
-    started in it yet."""
+    """The node id of the leader that rqlited has logged last. It is empty if rqlited knows no
+    leader, and None if Raft has not started yet."""
     memory_limit: int = 0
-    """Bytes of memory that the process may have; 0: it is not bounded yet."""
+    """The memory limit of the process in bytes, or 0 if none has been set yet."""
     own_requests: int = 0
     """Requests of this node that rqlited has counted."""
     terminated: bool = False
@@ -74,7 +75,8 @@ class Run:
     joined: trio.Event = field(factory=trio.Event)
     stderr_tail: deque[str] = field(factory=lambda: deque[str](maxlen=_LINES))
     probe_lock: trio.Lock = field(factory=trio.Lock)
-    """One probe at a time: otherwise the read of one would look like traffic to another."""
+    """Serializes probes. Otherwise the strong read of one probe would look like client traffic to
+    another."""
     snapshot_lock: trio.Lock = field(factory=trio.Lock)
     """Held during a snapshot, and by whoever needs the files to stay as they are."""
     applied: int | None = None
@@ -86,7 +88,8 @@ class Run:
     installs: Installs = field(factory=Installs)
 
     async def strong_read(self, within: float) -> None:
-        """Raises :class:`RqliteError`."""
+        """Run a strong read, and count it as the node's own request if rqlited has responded.
+        Raises :class:`RqliteError`."""
         try:
             await self.http.strong_read(within)
         except RqliteError as error:
@@ -135,7 +138,8 @@ class Run:
         try:
             kept = await _kept(self.files)
             if self.archiver is not None:
-                with suppress(OSError):  # history never stops a write
+                # A failure of history must not prevent the snapshot, and so never stops a write.
+                with suppress(OSError):
                     kept = await self.archiver.before_snapshot(self, kept)
             await self.http.snapshot(kept, _left(deadline))
             taken = True
@@ -144,7 +148,8 @@ class Run:
         except RqliteError as error:
             return Snapshot(ok=False, error=str(error))
         finally:
-            if not taken:  # it failed, or it is not known whether it will
+            # The snapshot has failed, or its outcome is unknown.
+            if not taken:
                 self._mark_snapshot_failed()
             self.snapshot_lock.release()
         self.raft_bytes_at_snapshot, self.installs = self.files.raft_log_bytes, Installs()

@@ -31,7 +31,7 @@ from runtime.rqlited.preparation import (
 
 RAFT_LOG: Final = "raft.db"
 _STARTED_WITHIN_S: Final = 3600.0
-"""Until rqlited has applied its log and leads. For gigabytes this takes minutes."""
+"""Seconds to wait until rqlited has applied its log and leads. For gigabytes this takes minutes."""
 _WRITTEN_WITHIN_S: Final = 3600.0
 _POLL_S: Final = 0.05
 _CRASHED: Final = ("panic:", "fatal error:")
@@ -44,8 +44,8 @@ class SalvageFailed(Exception):
 
 @contextmanager
 def stopped(directory: Path) -> Generator[None]:
-    """No rqlited starts on this directory meanwhile. Raises :class:`SalvageFailed` unless it is
-    that of an rqlited 8 that has ended."""
+    """Lock a data directory, so that no rqlited starts on it during the block. Raises
+    :class:`SalvageFailed` unless the directory belongs to an rqlited 8 that has exited."""
     log = directory / RAFT_LOG
     if not log.is_file() or not log.stat().st_size:
         raise SalvageFailed(f"{directory} is not an rqlite data directory: it has no {RAFT_LOG}")

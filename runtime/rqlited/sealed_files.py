@@ -35,8 +35,8 @@ from runtime.machine.file_stat import FileStat, is_sealed
 from runtime.rqlited.snapshot_files import snapshot_file
 
 LARGE: Final = 8 << 20
-"""Bytes. A smaller database is restored and hashed in milliseconds, so it is compared each time,
-which also finds silent damage."""
+"""The size in bytes from which a database counts as large. A smaller one is restored and hashed in
+milliseconds, so it is compared each time, which also finds silent damage."""
 _EMPTY: Final = 4096
 """Bytes of the database file that rqlited creates before it restores its snapshot."""
 
@@ -48,9 +48,11 @@ class Kept:
     seal: Seal
     stamp: tuple[int, ...]
     snapshot: tuple[int, ...] = ()
-    """Of a large database: the stamp of Raft's snapshot, which has the same contents."""
+    """The stamp of Raft's snapshot, which has the same contents. It is set only for a large
+    database."""
     digests: tuple[str, str] = ("", "")
-    """Of a large database: the digest of its bytes and that of its rows, in hex, where known."""
+    """The digests of the database's bytes and of its rows, in hex. They are set only for a large
+    database, and are empty where unknown."""
 
 
 @define
@@ -59,15 +61,15 @@ class _Rest:
     """For how long the machine had been suspended when the run began, or this process (µs). The
     engine's clock does not count this time."""
     kept: Kept | None = None
-    """What the last run left. None while one runs."""
+    """The file that the last run left, or None while a run is in progress."""
     origin: Kept | None = None
     """What this run began with, if the database is large and its files were unchanged."""
     retained: bool = False
-    """The file of ``origin`` has a second name."""
+    """Whether a hard link keeps the file of ``origin`` readable."""
     restored: tuple[int, ...] = ()
     """The stamp of the database file when this run had restored ``origin``."""
     digests: dict[tuple[int, bool], bytes] = field(factory=dict[tuple[int, bool], bytes])
-    """(Applied index, thorough) → the digest that this run has reported."""
+    """The digests that this run has reported, by applied index and by whether they are thorough."""
 
 
 @define
@@ -106,35 +108,36 @@ class SealedFiles:
             return False
 
     def ready(self, place: ReplicaFiles) -> None:
-        """The run has restored its snapshot, and applied its log."""
+        """Note that the run has restored its snapshot and applied its log."""
         rest = self._rests[place.incarnation]
         if rest.origin is not None and rest.origin.snapshot == _snapshot_stamp(place):
             rest.restored = _stamp(place.database)
 
     def release(self, place: ReplicaFiles) -> bool:
-        """The run is ready or has ended. Returns whether there is a retained file, which the caller
-        has to delete."""
+        """Stop serving the retained file, because the run is ready or has ended. Returns whether
+        such a file exists, in which case the caller has to delete it."""
         self._rest(place).retained = False
         return os.path.lexists(place.retained)
 
     def digest(self, place: ReplicaFiles, *, thorough: bool) -> bytes:
         """The digest of the last comparison if nothing was written since; otherwise empty."""
         rest = self._rest(place)
-        # In this order: a snapshot changes the database file before it empties the log.
+        # Check the WAL before the file's stamp, because a snapshot changes the database file before
+        # it empties the WAL.
         if rest.origin and rest.restored and place.wal_empty:
             if rest.restored == _stamp(place.database):
                 return bytes.fromhex(rest.origin.digests[thorough])
         return b""
 
     def compared(self, place: ReplicaFiles, applied: int, digest: bytes, *, thorough: bool) -> None:
-        """The run has reported this digest at this index."""
+        """Remember that the run has reported this digest at the index ``applied``."""
         rest = self._rest(place)
         rest.digests = {key: known for key, known in rest.digests.items() if key[0] == applied}
         rest.digests[applied, thorough] = digest
 
     def keep(self, place: ReplicaFiles, seal: Seal) -> Kept | None:
-        """The run has stopped cleanly. Returns what :func:`store` has to make durable, or None if
-        the run left no file."""
+        """Remember the file that a run has left at its clean stop. Returns what :func:`store` has
+        to make durable, or None if the run left no file."""
         rest = self._rests[place.incarnation]
         stamp = _stamp(place.database)
         kept = Kept(seal, stamp) if stamp else None
@@ -185,7 +188,8 @@ def store(place: ReplicaFiles, kept: Kept) -> None:
 
 
 def _stamp(path: Path | None) -> tuple[int, ...]:
-    """Empty if there is no such file."""
+    """Return the :class:`FileStat` of a file as a tuple, which is empty if there is no such
+    file."""
     try:
         return astuple(FileStat.of(str(path))) if path else ()
     except OSError:

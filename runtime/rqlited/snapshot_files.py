@@ -32,7 +32,8 @@ SNAPSHOTS: Final = "rsnapshots"
 META: Final = "meta.json"
 FULL_NEEDED: Final = "FULL_NEEDED"
 ASIDE: Final = "torn"
-"""In the replica's directory, beside rqlited's own: the last snapshot that was set aside."""
+"""The folder that has the last snapshot that was set aside. It is in the replica's directory,
+beside rqlited's own."""
 
 
 log = structlog.stdlib.get_logger("node")
@@ -99,7 +100,8 @@ def repair(files: ReplicaFiles) -> None:
 
 
 def _repair(files: ReplicaFiles) -> str:
-    """What was repaired; empty if nothing had to be, or nothing could be."""
+    """Repair a torn snapshot, and return a description of the repair. The result is empty if no
+    repair was needed or possible."""
     found = [
         path
         for path in files.rqlite.joinpath(SNAPSHOTS).glob("*-*-*")
@@ -125,7 +127,8 @@ def _repair(files: ReplicaFiles) -> str:
     if voters is None:
         return ""
     meta = intact[before] | voters | {"ID": path.name, "Term": term, "Index": index}
-    # Durably: the next snapshot deletes the one before, and then this could not be repaired again.
+    # Write the file durably. The next snapshot deletes the previous one, and then this file could
+    # not be repaired again.
     write_atomic(path / META, json.dumps(meta).encode(), durable=True)
     return (
         f"snapshot {path.name} was cut off while it was made: its description is that of "
@@ -134,8 +137,9 @@ def _repair(files: ReplicaFiles) -> str:
 
 
 def _voters_since(files: ReplicaFiles, since: int, term: int, index: int) -> dict[str, Any] | None:
-    """The last change of the voters after entry ``since``, up to that of this term and index, as a
-    snapshot describes it. Empty: there was none. None: the log is incomplete."""
+    """Return the last change of the voters after entry ``since``, up to the entry with this term
+    and index, as fields of a snapshot's metadata. Returns an empty dict if there was no change, and
+    None if the log is incomplete."""
     entries = dropwhile(lambda entry: entry.index > index, backwards(files.raft_log))
     try:
         for wanted in range(index, since, -1):
@@ -158,7 +162,8 @@ def _read(path: Path) -> dict[str, Any] | None:
 
 
 def _order(path: Path) -> tuple[int, int] | None:
-    """Term and index: ``<term>-<index>-<milliseconds>``."""
+    """Return the term and index in a snapshot's name, ``<term>-<index>-<milliseconds>``, or None
+    for any other name."""
     parts = path.name.split("-")
     if len(parts) != 3 or not all(part.isdecimal() for part in parts):
         return None

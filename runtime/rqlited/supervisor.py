@@ -85,8 +85,8 @@ class Supervisor:
         """How many processes could not be spawned, or crashed before they were ready."""
 
     async def sweep_orphans(self) -> tuple[Orphan, ...]:
-        """When the node starts, before the first :meth:`run`: end what an earlier process of the
-        node left running."""
+        """Kill the processes that an earlier process of the node left running, and return them.
+        Call this when the node starts, before the first :meth:`run`."""
         assert not self._runs, "the sweep would stop our own children"
         return await rqlited_orphans.sweep(self._config.directories, str(self._config.binary.path))
 
@@ -171,8 +171,8 @@ class Supervisor:
         return await raft.campaign(current, trio.current_time() + within, leader)
 
     async def reaches(self, incarnation: str, address: str) -> bool:
-        """False if the member at this Raft address does not answer for as long as a leader's lease
-        lasts."""
+        """Return whether the member at this Raft address is reachable. The result is False only if
+        it does not respond for as long as a leader's lease lasts."""
         current = self._runs.get(incarnation)
         return current is None or await raft.reachable(current, address, self._config.timers.lease)
 
@@ -199,13 +199,15 @@ class Supervisor:
         return await current.snapshot(timeout)
 
     def no_snapshot(self, incarnation: str) -> AbstractAsyncContextManager[object]:
-        """Waits for a snapshot that is under way, and keeps others from beginning. A snapshot moves
-        pages from the WAL to the database file, so a digest would be of neither state."""
+        """Return a context manager that waits for a snapshot in progress, and keeps others from
+        beginning. A snapshot moves pages from the WAL to the database file, so a digest taken
+        meanwhile would match neither state."""
         current = self._runs.get(incarnation)
         return nullcontext() if current is None else current.snapshot_lock
 
     def keep_quiet(self, incarnation: str, *, quiet: bool) -> None:
-        """The gate of this database has closed, or has opened again."""
+        """Record that this database's gate has closed for a hibernation (``quiet``), or has opened
+        again."""
         if (current := self._runs.get(incarnation)) is not None:
             current.quiet = quiet and current.ready
 
@@ -214,7 +216,7 @@ class Supervisor:
         return self._reserve.spare()
 
     def run_of(self, incarnation: str) -> Run | None:
-        """The run that starts or lives, with or without a process."""
+        """Return this incarnation's current run, which may have no process yet, or None."""
         return self._runs.get(incarnation)
 
     def running(self) -> tuple[Run, ...]:

@@ -18,9 +18,10 @@ from attrs import frozen
 from runtime.machine.directories import ReplicaFiles
 
 _INDEX: Final = struct.Struct("=14xHI")
-"""From the index: page size, last frame."""
+"""The fields that are read from the WAL index: the page size and the last frame."""
 _FIRST_PAGE: Final = struct.Struct(">16sH10xI4xI")
-"""From the first page: magic string, page size, pages, free pages."""
+"""The fields that are read from the first page: the magic string, the page size, the number of
+pages, and the number of free pages."""
 _MAGIC: Final = b"SQLite format 3\0"
 _NUMBERS: Final = 4_096
 """Each block of the index begins with the page numbers of so many frames."""
@@ -48,7 +49,8 @@ def size(files: ReplicaFiles) -> int:
 
 
 def _newest_first_page(index: Path) -> tuple[int, int]:
-    """The last frame of the log with the first page, and the size of a page. 0: none has it."""
+    """Return the number of the last WAL frame that holds page 1, and the page size in bytes. Both
+    are 0 if no frame holds that page."""
     try:
         file = os.open(index, os.O_RDONLY | os.O_CLOEXEC)
     except FileNotFoundError:  # The index is missing if rqlited was killed.
@@ -70,7 +72,8 @@ def _newest_first_page(index: Path) -> tuple[int, int]:
 
 
 def _page_bytes(page: int) -> int:
-    """The largest size does not fit into the two bytes that it has, and is written as 1."""
+    """Decode a page size. The largest size, 65536, does not fit into the two bytes of its field,
+    and is written as 1."""
     return 65_536 if page == 1 else page
 
 
@@ -86,7 +89,8 @@ _HEADER: Final = struct.Struct("=16xI")
 _MARKS: Final = struct.Struct("=5I")
 _MARKS_AT: Final = 100
 _LOCKS_AT: Final = 123
-"""The byte of the first mark. Those of the other four follow."""
+"""The offset of the lock byte for the first read mark. The lock bytes of the other four follow
+it."""
 _FLOCK: Final = struct.Struct("hhqqi4x")
 
 

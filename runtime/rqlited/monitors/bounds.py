@@ -24,7 +24,8 @@ from runtime.rqlited.running import Run
 from runtime.rqlited.supervisor import Supervisor
 
 INTERVAL_S: Final = 0.25
-"""In this time a statement can take half a gigabyte, so the reserve must be larger."""
+"""Seconds between two checks. A statement can write half a gigabyte in this time, so the disk
+reserve must be larger than that."""
 GROWTH: Final = 1.5
 """A process may always have this many times the memory that it has when it is ready."""
 REPORT_CHANGE: Final = 1 / 32
@@ -83,7 +84,9 @@ class BoundsMonitor:
                 self._limit_memory(run)
 
     def _report_space(self, short: bool) -> None:
-        """The next snapshot writes what is in a write-ahead log twice more."""
+        """Report the free space to the engine if it has changed notably. Twice the size of the
+        write-ahead logs counts as used already, because the next snapshot writes their contents
+        twice more."""
         due = 2 * sum(run.files.wal_bytes for run in self._supervisor.running())
         spare = max(0, self._reserve.spare() - due)
         reported, stored = self._reported, self._stored()
@@ -97,8 +100,8 @@ class BoundsMonitor:
             self._on_room(short, spare, stored)
 
     def _kill_disk_hogs(self, shortage: str) -> bool:
-        """End the processes that hold so much that it may be why the disk runs short. Returns
-        whether to wait for the room that this makes."""
+        """Kill the processes whose temporary data is large enough to have caused the shortage.
+        Returns True if the caller should wait for the space that this frees."""
         hogs = {
             run: taken
             for run in self._supervisor.running()

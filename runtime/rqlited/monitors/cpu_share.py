@@ -21,11 +21,12 @@ from runtime.rqlited.supervisor import Supervisor
 
 INTERVAL_S: Final = 1.0
 IDLE_CORES: Final = 0.03
-"""A database that uses less is idle, and does not count."""
+"""A database that uses fewer cores than this is idle, and does not count towards its application's
+use."""
 HEAVY_CORES: Final = 0.25
-"""An application is lowered above this."""
+"""An application's priority is lowered when its databases use more cores than this."""
 LIGHT_CORES: Final = 0.1
-"""It is restored below this."""
+"""An application's priority is restored when its use falls to this many cores."""
 OVERLOAD_HOLD_S: Final = 20.0
 """Priorities stay low for this long after overload, since that may be what ended it."""
 
@@ -92,7 +93,8 @@ class CpuShareMonitor:
 
 
 async def _adjusted(run: Run, steps: int) -> bool:
-    """On failure, the next check tries again."""
+    """Set the priority of a run's process, and return whether that succeeded. After a failure, the
+    next check tries again."""
     for _ in range(2):
         if (
             run.process

@@ -27,7 +27,8 @@ INTERVAL_S: Final = 1.0
 RESTART_S: Final = 30.0
 """A replica is restarted at most this often. Its intact pages are served in between."""
 REBUILD_S: Final = 120.0
-"""It is rebuilt at most this often, since the member that it is copied from may be damaged too."""
+"""A replica is rebuilt at most this often, since the member that it is copied from may be damaged
+too."""
 MEMORY_S: Final = 3600.0
 """Damage counts as found again for this long after a restart."""
 
@@ -39,12 +40,13 @@ class DamageMonitor:
         self._supervisor = supervisor
         self._restarted: dict[str, float] = {}
         self._rebuilt: dict[str, float] = {}
-        """By incarnation, when that was last done, on trio's clock."""
+        """The time of each replica's last rebuild on trio's clock, by incarnation. ``_restarted``
+        has the same for restarts."""
         self._intact: dict[Run, int] = {}
         """When each run's write-ahead log had last been modified, at its last good check."""
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Check the replicas at every interval, until cancelled."""
         while True:
             await trio.sleep(INTERVAL_S)
             await self.check()

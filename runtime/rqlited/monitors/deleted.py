@@ -28,7 +28,7 @@ class DeletedFilesMonitor:
     def __init__(self, supervisor: Supervisor) -> None:
         self._supervisor = supervisor
         self._checks: dict[int, int] = {}
-        """Run → consecutive checks that found files missing."""
+        """Maps a run's number to the count of consecutive checks that found its files missing."""
 
     async def run(self) -> None:
         while True:

@@ -32,9 +32,11 @@ INTERVAL_S: Final = 5.0
 ENTRIES_EVERY: Final = 12
 """The applied index is read at every nth check only, since ``/status`` is expensive."""
 LONG_ENTRIES: Final = 8_192
-"""Log entries since the last snapshot. Strong reads make some too, although they write nothing."""
+"""A snapshot is due after this many log entries. Strong reads add entries too, although they write
+nothing."""
 TOO_LONG: Final = 16
-"""At this multiple of a long log sessions give way to the snapshot."""
+"""When the log reaches this multiple of ``long_log``, the snapshot no longer waits for sessions
+that read an old state."""
 READER_WAIT_S: Final = 4.0
 """How long each check waits for a moment without a long read."""
 SNAPSHOT_S: Final = 8.0
@@ -89,7 +91,8 @@ class LogMonitor:
                     return
             taken = await self._supervisor.snapshot(files.incarnation, SNAPSHOT_S)
             deadline = trio.current_time() + INTERVAL_S
-            # rqlited takes no snapshot while it sends one, which it then does most of the time.
+            # Retry quickly, because rqlited takes no snapshot while it sends one, and with a
+            # follower in this loop it is sending most of the time.
             while needed and _BEING_SENT in taken.error and trio.current_time() < deadline:
                 await trio.sleep(_POLL_S)
                 taken = await self._supervisor.snapshot(files.incarnation, SNAPSHOT_S)

@@ -19,7 +19,8 @@ from runtime.rqlited.supervisor import Supervisor
 
 INTERVAL_S: Final = 1.0
 WITHIN_S: Final = 60.0
-"""A program that takes longer hangs. No load of the machine explains that."""
+"""Seconds after which ``rqlited -version`` counts as hung. No load on the machine explains such a
+delay."""
 
 
 class ProgramMonitor:
@@ -41,7 +42,7 @@ class ProgramMonitor:
         self._error = ""
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Test the program whenever a test is due, until cancelled."""
         while True:
             await trio.sleep(INTERVAL_S)
             before, self._checked = self._checked, self._fingerprint()

@@ -25,13 +25,16 @@ from runtime.rqlited.wal import size
 
 INTERVAL_S: Final = 0.25
 MIN_BYTES: Final = 128 << 10
-"""Bytes that an empty database takes on the disk, with Raft's log. So many empty ones count too."""
+"""The bytes that an empty database takes on disk, including Raft's log. Each database counts as at
+least this large, so that many empty ones also reach a limit."""
 SLEEPING_BATCH: Final = 500
-"""Hibernating databases measured per check. After a start, none is known."""
+"""The number of hibernating databases that one check measures for the first time. After the node
+starts, no size is known."""
 MAX_REPORTED: Final = 10_000
 """The most full databases in one message to the gateway."""
 _SMALL_GROWTH: Final = 256 << 10
-"""Less than a stage."""
+"""Growth up to this many bytes is smaller than one stage of a large transaction, so it needs no
+check for staged data."""
 _UNREADABLE: Final = (OSError, FilesReplaced, SnapshotLost, outer.Damaged)
 
 
@@ -59,17 +62,18 @@ class SizeMonitor:
         self._origin_size = origin_size
         self._stale: set[str] = set()
         self._logs: dict[str, tuple[int, int]] = {}
-        """Incarnation → size and modification time of its WAL at the last check."""
+        """The size and modification time of each WAL at the last check, by incarnation."""
         self.sizes: dict[str, int] = {}
-        """Incarnation → bytes. What was written last comes last."""
+        """The size of each database in bytes, by incarnation. The most recently written one comes
+        last."""
         self._large: dict[str, int] = {}
         """The part of ``sizes`` that is at the limit of a database."""
         self._apps: dict[str, str] = {}
-        """Incarnation → application."""
+        """The application of each database, by incarnation."""
         self._counts: dict[str, int] = {}
-        """Incarnation → bytes for which it counts in its application."""
+        """The bytes that each database counts towards its application's limit, by incarnation."""
         self._held = Counter[str]()
-        """Application → bytes of all its databases."""
+        """The total bytes of each application's databases."""
         self.total = 0
         """The sum of ``sizes``."""
         self.full = Full()
@@ -95,13 +99,14 @@ class SizeMonitor:
             self._on_full(full)
 
     def room(self, app: str, without: str = "") -> int | None:
-        """The bytes that an application may still store, if the database ``without`` is left out.
-        None: it has no limit."""
+        """Return the bytes that an application may still store, not counting the incarnation
+        ``without``. Returns None if the application has no limit."""
         limit = self._applications.limit(app)
         return limit - self._held[app] + self._counts.get(without, 0) if limit else None
 
     def changed(self, incarnation: str) -> None:
-        """A database has got other contents without running."""
+        """Measure this database again at the next check, because its contents have changed while it
+        was not running."""
         self._stale.add(incarnation)
 
     def fits_again(self, incarnation: str) -> bool:
@@ -141,8 +146,9 @@ class SizeMonitor:
                 self._record(key, found)
 
     def _size_at_rest(self, record: Record, files: ReplicaFiles) -> int:
-        """A fork counts from its creation. Otherwise an application could make any number of them,
-        and then wake them."""
+        """Return the size in bytes of a replica that is not running. A fork counts at its origin's
+        size from its creation. Otherwise an application could create any number of forks, and then
+        wake them."""
         estimate = self._origin_size(record)
         return size(files) if estimate is None else estimate
 
@@ -164,8 +170,9 @@ class SizeMonitor:
 
 
 def _committed_size(files: ReplicaFiles, before: int) -> int:
-    """The bytes of a running replica, without stages: those would make its application look full
-    while a large transaction is replicated. ``before``: the last result."""
+    """Return the size in bytes of a running replica, without staged data, which would make its
+    application appear full while a large transaction is replicated. ``before`` is the previous
+    result."""
     found = size(files)
     if found > before + _SMALL_GROWTH:
         with outer.opened(files.database, files.wal, files.wal_index) as file:

@@ -38,7 +38,7 @@ class Stall:
     pid: int
     seconds: float
     killed: bool
-    """It was killed, and has not ended yet."""
+    """Whether the process has been killed, but has not exited yet."""
 
 
 class StallMonitor:
