@@ -27,7 +27,8 @@ selects a route."""
 
 
 class CannotListen(Exception):
-    """A listen address cannot be used. One line: the cause and what to do (R61)."""
+    """A listen address cannot be used. The message is one line with the cause and what to do
+    (R61)."""
 
 
 class PeerAddress(NamedTuple):
@@ -61,8 +62,8 @@ def parse(text: str) -> PeerAddress | None:
 
 
 def dialable(texts: Iterable[str], peer: str) -> tuple[str, ...]:
-    """Those of the addresses which ``peer`` gives for itself that can be dialled: without the peer
-    id, and not more than the bound."""
+    """Filter the addresses that ``peer`` reports for itself down to those that can be dialled. They
+    are returned without the peer id, and there are at most ``bounds.ADDRESSES_PER_PEER``."""
     good: list[str] = []
     for text in texts:
         address = parse(text)
@@ -116,9 +117,8 @@ def check_listen(listen: Iterable[str]) -> tuple[PeerAddress, ...]:
 
 
 def check_own(host: str) -> None:
-    """``host`` is the setting ``node.advertise_host``. The databases of this node listen there for
-    their other members. So it has to be an address of this machine. Raises
-    :class:`CannotListen`."""
+    """Check that ``host``, the setting ``node.advertise_host``, is an address of this machine,
+    because the other members of its databases connect to it. Raises :class:`CannotListen`."""
     try:
         probe(host, 0)
     except OSError as error:

@@ -22,8 +22,8 @@ log = structlog.stdlib.get_logger("transport")
 
 
 class AddressBook:
-    """Peer id → multiaddrs, cached in ``path``. The ``bootstrap`` addresses from the settings are
-    kept whatever a peer reports."""
+    """The multiaddrs of each peer by its id, cached in the file ``path``. The ``bootstrap``
+    addresses from the settings are kept whatever a peer reports."""
 
     def __init__(self, path: Path, me: str, bootstrap: Iterable[str] = ()) -> None:
         self._path: Final = path

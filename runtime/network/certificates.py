@@ -72,7 +72,8 @@ def provide(identity: Path, secret: bytes, peer: str) -> Certificate:
 
 
 def derived_key(secret: bytes, purpose: bytes) -> ec.EllipticCurvePrivateKey:
-    """A key on P-256 that is the same wherever it is derived."""
+    """Derive a P-256 key from ``secret`` by HKDF. Every node gets the same key for the same
+    ``purpose``."""
     derived = HKDF(hashes.SHA256(), 48, salt=None, info=purpose).derive(secret)
     return ec.derive_private_key(int.from_bytes(derived, "big") % (_ORDER - 1) + 1, ec.SECP256R1())
 

@@ -31,9 +31,11 @@ from runtime.settings.tls_pair import Pair
 POLL_S: Final = 10.0
 RENEW_AFTER: Final = dt.timedelta(days=30)
 _BACKDATED: Final = dt.timedelta(days=30)
-"""For clients whose clocks are behind."""
+"""A certificate is valid from this long before it is issued, so that clients whose clocks are
+behind accept it."""
 _VALID: Final = dt.timedelta(days=365)
-"""With the above, less than the 398 days that some browsers allow."""
+"""How long a certificate is valid after it is issued. Together with ``_BACKDATED``, this stays
+below the 398 days that some browsers allow."""
 _PEM: Final = serialization.Encoding.PEM
 
 log = structlog.stdlib.get_logger("gateway")
@@ -68,8 +70,8 @@ class ClusterCa:
         self.hash: Final = hash_of(self.pem)
 
     def issue(self, hosts: Iterable[str], now: dt.datetime | None = None) -> Pair:
-        """A new key, and a server's certificate for these names and addresses, followed by the
-        CA's."""
+        """Issue a server certificate with a new key, for the names and addresses in ``hosts``. The
+        returned chain has that certificate, followed by the CA's."""
         own, now = ec.generate_private_key(ec.SECP256R1()), now or _now()
         certificate = (
             certificates.builder(_name("Torpor node"), own.public_key(), self._name, self._key)
@@ -109,7 +111,8 @@ class IssuedTls:
         while True:
             await trio.sleep(POLL_S)
             hosts, now = self._given | own_hosts(), self._now()
-            # The clock may also have been ahead at the last issue.
+            # Renew also if the certificate was issued in the future, because the clock may have
+            # been ahead at that time.
             if hosts <= self._hosts and self._issued <= now < self._issued + RENEW_AFTER:
                 continue
             self._hosts, self._issued = hosts, now
@@ -124,7 +127,8 @@ def own_hosts() -> frozenset[str]:
     found = {"localhost", name} if HOST.fullmatch(name) else {"localhost"}
     try:
         interfaces = psutil.net_if_addrs()
-    except OSError:  # a sandbox without netlink
+    # A sandbox without netlink cannot list the interfaces.
+    except OSError:
         interfaces = {}
     for addresses in interfaces.values():
         ips = [

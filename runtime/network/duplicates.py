@@ -19,7 +19,8 @@ _ALL: Final = (1 << bounds.REORDERED) - 1
 
 
 def new_series() -> int:
-    """The number before the first one of a series. It does not depend on a clock."""
+    """Begin a random series, and return the sequence number that precedes its first broadcast. The
+    number does not depend on a clock."""
     return secrets.randbits(31) << _COUNT_BITS
 
 
@@ -36,7 +37,8 @@ class SeenBroadcasts:
         return behind >= bounds.REORDERED or (behind >= 0 and bits >> behind & 1 == 1)
 
     def add(self, author: bytes, number: int) -> None:
-        """Only for a broadcast whose signature is checked, or a forger could silence its author."""
+        """Record a broadcast as seen. Call this only after its signature has been checked, or a
+        forger could suppress the author's real broadcasts."""
         series = self._authors.pop(author, None) or OrderedDict[int, tuple[int, int]]()
         highest, bits = series.pop(number >> _COUNT_BITS, (number, 0))
         if number > highest:

@@ -40,7 +40,8 @@ log = structlog.stdlib.get_logger("transport")
 
 
 def _ignore_peer_record(_frame: rpc_pb2.RPC, _host: IHost, _peer: ID) -> bool:
-    """Replaces libp2p's function. True lets it process the rest of the frame."""
+    """Skip the signed peer record of a frame, in place of libp2p's function that consumes it.
+    Returning True lets libp2p process the rest of the frame."""
     return True
 
 
@@ -58,7 +59,8 @@ _module.SUBSCRIPTION_CHANNEL_SIZE = 1
 
 
 def router(limit: int) -> GossipSub:
-    """Gossipsub with settings that work here. ``limit``: connections that this node may have."""
+    """Return a gossipsub router with settings that suit a Torpor cluster. ``limit`` is the number
+    of connections that this node may have."""
     return GossipSub(
         protocols=[PROTOCOL],
         # The degrees 3/2/4 split ten nodes for good in one run of three. With these, every node of
@@ -129,14 +131,15 @@ class Gossip(libp2p_pubsub.Pubsub):
             )
 
     def _receive(self, forwarder: ID, msg: rpc_pb2.Message) -> bool:
-        """Whether the broadcast is passed on; if so, it was delivered here too. The cheapest checks
-        come first."""
+        """Validate another node's broadcast, and deliver it to the engine. Returns True if it was
+        delivered, in which case it is forwarded too. The cheapest checks come first."""
         inbox, now = self._inbox, trio.current_time()
         by = str(forwarder)
         if not self._forwarders.take(by, now):
             inbox.rate_limited(by)
             return False
-        # libp2p's short memory holds where an author draws more series than are remembered.
+        # Consult libp2p's short-lived cache too. It catches duplicates from an author that has
+        # begun more series than are remembered here.
         if self._seen_broadcasts.has(msg.from_id, int.from_bytes(msg.seqno)) or self._is_msg_seen(
             msg
         ):

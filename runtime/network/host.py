@@ -45,7 +45,8 @@ from runtime.network.keyring import PROOF_BYTES, Keyring
 from runtime.network.muxer import Muxer
 
 _UNLIMITED: Final = 1_000_000
-"""Set for libp2p's own limits, which also count what ours must not. Our own limits decide."""
+"""The value for libp2p's own connection limits, which disables them in effect. They also count
+connections that must not count, so only our own limits apply."""
 
 log = structlog.stdlib.get_logger("transport")
 
@@ -263,8 +264,8 @@ class Host:
         await self.network.dial_addr(Multiaddr(address), ID.from_base58(peer))
 
     def listens(self) -> bool:
-        """Whether each listen address is bound. libp2p is content with one of them, and does not
-        report the others."""
+        """Whether every listen address is bound. libp2p starts as long as one of them is, and does
+        not report the others."""
         return all(str(address) in self.network.listeners for address in self.listen)
 
     def connections(self, peer: str) -> list[Any]:

@@ -43,7 +43,8 @@ class IdentityUnusable(Exception):
 
 @frozen
 class Identity:
-    """``peer``: libp2p peer id. ``key``: the ed25519 seed, 32 bytes."""
+    """The keys of a node. ``peer`` is its libp2p peer id, and ``key`` is the 32-byte seed of its
+    ed25519 key."""
 
     peer: str
     key: bytes = field(repr=False)

@@ -40,8 +40,8 @@ class Bans:
         return offence is not None and now < offence.until
 
     def refused(self, peer: str, now: float) -> bool:
-        """One message of ``peer`` exceeded its rate limit. Returns whether this very message makes
-        it a flood."""
+        """Count one message of ``peer`` that has exceeded its rate limit. Returns True if this
+        message makes it a flood, and so begins a ban."""
         offence = self._offences.get(peer)
         if offence is None:
             if len(self._offences) >= bounds.PEERS:
@@ -100,7 +100,7 @@ class Inbox:
         return True
 
     def connected(self, peer: str) -> None:
-        """The first connection to ``peer`` is up."""
+        """Notify the engine that the first connection to ``peer`` is up."""
         if not self._offer(PeerConnected(0, peer)):
             self.count("engine_busy")
 
@@ -109,7 +109,8 @@ class Inbox:
         return self._bans.banned(peer, trio.current_time()) or not self._admits(peer)
 
     def rate_limited(self, peer: str) -> None:
-        """A message of an authenticated peer exceeded its rate limit."""
+        """Count a message of an authenticated peer that has exceeded its rate limit, and disconnect
+        the peer if it floods."""
         self.count("gossip_limited")
         if self._bans.refused(peer, trio.current_time()):
             log.warning("peer disconnected", peer=peer, because="it floods")

@@ -28,7 +28,8 @@ from attrs import define, field
 from runtime.credentials import Credentials
 
 KEPT: Final = 32
-"""So many secrets are proved. A member that has missed more rotations needs a copy of the file."""
+"""The number of recent secrets that a greeting proves. A member that has missed more rotations
+needs a copy of the file."""
 PROOF_BYTES: Final = 16
 
 _HEAD: Final = "/key/swarm/psk/1.0.0/\n/base16/\n"
@@ -42,16 +43,17 @@ class Secret(msgspec.Struct, frozen=True, omit_defaults=True):
     number: Annotated[int, msgspec.Meta(ge=0, lt=2**32)]
     key: Annotated[bytes, msgspec.Meta(min_length=32, max_length=32)]
     tokens_until: int = 0
-    """Unix seconds at which all earlier tokens end; this secret then signs the new ones. 0: the
-    rotation leaves tokens as they are."""
+    """The time in Unix seconds at which all earlier tokens end, in which case this secret signs the
+    new ones. It is 0 if the rotation leaves tokens as they are."""
     members: tuple[str, ...] = ()
-    """The peers that may fetch it."""
+    """The peers that may fetch this secret."""
     retired: tuple[str, ...] = ()
-    """The peers that were retired before it was made. Any other retired one may have it."""
+    """The peers that were retired before this secret was made. Any other retired peer may have
+    it."""
 
     @property
     def id(self) -> str:
-        """Names it, and reveals nothing of it."""
+        """An identifier of this secret, which reveals nothing of its key."""
         digest = hashlib.sha256(b"torpor secret id 1\0" + self.key).hexdigest()
         return f"{self.number}-{digest[:16]}"
 
@@ -61,19 +63,21 @@ class Secret(msgspec.Struct, frozen=True, omit_defaults=True):
 
 @define
 class Keyring:
-    """``rotations`` is in ascending order, and changes while the node runs."""
+    """The cluster's secrets, and the peers that are known to hold the current one. ``rotations`` is
+    in ascending order, and changes while the node runs."""
 
     founding: bytes = field(repr=False)
     rotations: tuple[Secret, ...] = ()
     inherited: Credentials | None = None
-    """Those of the cluster from which this one was restored. It derives none of its own then."""
+    """The credentials of the cluster from which this one was restored. If they are set, this
+    cluster derives none of its own."""
     holders: set[str] = field(factory=set[str], eq=False)
     """The peers that are known to have the current secret."""
     retired: Callable[[], Collection[str]] = field(default=tuple, eq=False)
     on_greeted: Callable[[str], None] = field(default=lambda _peer: None, eq=False)
-    """Is called with each peer that a greeting has admitted."""
+    """A callback that gets each peer that a greeting has admitted."""
     on_excluded: Callable[[str, bool], None] = field(default=lambda _by, _retired: None, eq=False)
-    """Is called with a peer that has a newer secret and will not share it, and with whether that
+    """A callback that gets a peer that has a newer secret and will not share it, and whether that
     is because this node was retired."""
 
     @classmethod
@@ -104,7 +108,7 @@ class Keyring:
 
     @property
     def secrets(self) -> tuple[Secret, ...]:
-        """Those that a greeting proves, oldest first."""
+        """The secrets that a greeting proves, oldest first."""
         return (Secret(0, self.founding), *self.rotations)[-KEPT:]
 
     @property
@@ -112,9 +116,9 @@ class Keyring:
         return self.rotations[-1] if self.rotations else Secret(0, self.founding)
 
     def merged(self, others: Iterable[Secret]) -> Keyring:
-        """A keyring that has these rotations too. Only the newest keeps its lists of peers: an
-        older one never becomes current again. One that has ended tokens is kept for ever, or those
-        would be valid again."""
+        """Return a keyring that also has the rotations in ``others``. Only the newest rotation
+        keeps its lists of peers, because an older one never becomes current again. A rotation that
+        has ended tokens is kept for ever, or those tokens would be valid again."""
         every = {
             rotation.id: rotation for rotation in (*others, *self.rotations) if rotation.number
         }
@@ -147,7 +151,8 @@ class Keyring:
         proved = [hmac.compare_digest(expected, proof) for proof in proofs]
         if any(proved):
             self.holders.add(peer)
-            # Only a peer that knows all that this node knows is believed.
+            # Believe that this node is excluded only if the peer has proved this node's current
+            # secret, and has a newer one too.
             if not proved[-1] and greeting[0] != _ADMITTED:
                 self.on_excluded(peer, greeting[0] == _RETIRED)
                 return False

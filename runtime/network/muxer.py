@@ -44,8 +44,9 @@ class Lock:
 
 
 class Socket(TrioTCPStream):
-    """Takes all that has arrived, up to a bound, and hands it out without waiting again. The bound
-    is also what one peer can keep the loop busy with before others have their turn."""
+    """A TCP stream that reads all that has arrived, up to ``bounds.READ_BYTES``, and serves later
+    reads from that buffer without yielding. The bound also limits how long one peer can keep the
+    event loop busy before other tasks run."""
 
     def __init__(self, stream: trio.SocketStream) -> None:
         super().__init__(stream)
@@ -87,7 +88,8 @@ class Stream(yamux.YamuxStream):
 
 
 class Wrapped(net_stream.NetStream):
-    """A stream as libp2p gives it to others."""
+    """The stream that libp2p passes to protocol handlers, with a :class:`Lock` that does not yield
+    when it is free."""
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
@@ -127,7 +129,8 @@ class Muxer(yamux.Yamux):
             await self.secured_conn.close()
 
 
-# libp2p makes its own classes, whatever it is configured with.
+# libp2p instantiates its own classes whatever it is configured with, so they are replaced in its
+# modules.
 _muxers: Any = muxer_multistream
 _muxers.Yamux = Muxer
 _yamux: Any = yamux

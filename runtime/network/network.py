@@ -133,7 +133,7 @@ class Network:
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Run until cancelled. The task counts as started when it listens. Raises
         :class:`CannotListen` if it never could."""
-        # In a thread, because the import takes 0.5-0.9 s, and the gateway's workers start
+        # Import libp2p in a thread, because that takes 0.5-0.9 s, and the gateway's workers start
         # meanwhile.
         session = await trio.to_thread.run_sync(_load_session, abandon_on_cancel=True)
         listened = False

@@ -47,7 +47,8 @@ class PeerQuery(Generic[T]):
         return cast("T", await answer if inspect.isawaitable(answer) else answer)
 
     async def send(self, peers: Iterable[str], subject: str = "") -> dict[str, T]:
-        """The answers that came, by peer. This node may be among the peers."""
+        """Query the peers concurrently, and return the responses that arrived in time, by peer id.
+        This node may be among the peers."""
         answers: dict[str, T] = {}
 
         async def query_peer(peer: str) -> None:

@@ -34,7 +34,7 @@ class PeerRejected(Exception):
 
 
 class Rpc:
-    """Both sides of the protocol. ``open_stream(peer)`` opens a stream to a connected peer."""
+    """The client and the server side of the request protocol."""
 
     def __init__(self) -> None:
         self._handlers: dict[str, Handler] = {}

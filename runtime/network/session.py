@@ -214,8 +214,8 @@ class Session:
                             return
         finally:
             self._dialling.discard(peer)
-            # With jitter: two nodes that reject each other's simultaneous dials
-            # would otherwise go on so for ever.
+            # Add jitter to the backoff. Otherwise two nodes that reject each other's simultaneous
+            # dials would go on doing so for ever.
             backoff.until = trio.current_time() + backoff.length * random.uniform(0.5, 1.0)
             backoff.length = min(self._max_backoff, 2 * backoff.length)
 

@@ -104,7 +104,8 @@ def _exchange(url: str, host: str, port: int, authority: str, token: Token) -> t
 
 
 def _check_reachable(peers: list[str]) -> None:
-    """Otherwise the new node would start, and wait for its cluster without saying why."""
+    """Raise :class:`NotJoined` unless one of these multiaddrs accepts a connection. Without this
+    check the new node would start, and wait for its cluster without saying why."""
     failure = "it has no address"
     for address in filter(None, map(parse, peers)):
         try:

@@ -38,8 +38,8 @@ _HEAD_BYTES: Final = 4096
 _CONNECTIONS: Final = 32
 _WITHIN_S: Final = 10.0
 _PAUSE_S: Final = 0.05
-"""Between two connections. Each handshake takes some milliseconds of the engine's event loop, and
-anybody can request one."""
+"""The pause in seconds after each accepted connection. Each handshake takes some milliseconds of
+the engine's event loop, and anybody can request one."""
 
 log = structlog.stdlib.get_logger("join")
 
@@ -52,11 +52,11 @@ class Welcome(msgspec.Struct, frozen=True):
     peers: list[str]
     """The multiaddrs of the responding node."""
     settings: list[str]
-    """Those that all nodes should share, as ``--set`` takes them."""
+    """The settings that all nodes should share, in the form that ``--set`` takes."""
     history_secret: bytes
-    """Empty without a bucket."""
+    """The secret of the history bucket. It is empty if the cluster has no bucket."""
     versions: Versions
-    """Those of the responding node. Later releases may only add fields to this message."""
+    """The versions of the responding node. Later releases may only add fields to this message."""
 
 
 def invitation(
@@ -73,8 +73,8 @@ def invitation(
 def instructions(
     settings: Settings, ca: ClusterCa, made: dict[str, Any] | None, gateway: Address
 ) -> str:
-    """What ``torpor init`` prints. ``made``: an :func:`invitation`, if machines can join.
-    ``gateway``: where clients reach this node."""
+    """Return the instructions that ``torpor init`` prints. ``made`` is an :func:`invitation`, or
+    None if machines cannot join. ``gateway`` is the address at which clients reach this node."""
     text = ""
     if made is not None:
         text += f"\nTo add a machine, run this on it before {_utc(made['expires'])}:\n\n"
@@ -148,7 +148,7 @@ class JoinServer:
             done()
 
     async def _exchange(self, plain: trio.SocketStream, host: str) -> None:
-        # A certificate for this connection alone, so that a proof cannot be replayed.
+        # Issue a certificate for this connection alone, so that a proof cannot be replayed.
         pair = self._ca.issue([self._address.host])
         stream = trio.SSLStream(plain, tls_pair.context(pair), server_side=True)
         head = b""

@@ -16,13 +16,15 @@ from typing import Final
 from attrs import field, frozen
 
 LIFETIME_S: Final = 3600.0
-"""Of the token that ``torpor init`` prints, and the default of later ones."""
+"""The lifetime in seconds of the token that ``torpor init`` prints. It is also the default for
+later tokens."""
 _FORM: Final = re.compile(r"torpor_join_([0-9a-f]{64})_([0-9]{1,12})_([0-9a-f]{32})")
 
 
 @frozen
 class Token:
-    """``ca_hash``: see :mod:`runtime.pins`. ``expires``: Unix seconds."""
+    """A join token. ``ca_hash`` pins the cluster's CA (see :mod:`runtime.pins`), and ``expires`` is
+    in Unix seconds."""
 
     ca_hash: str
     expires: int
@@ -43,9 +45,10 @@ class Token:
         return f"torpor_join_{self.ca_hash}_{self.expires}_{self.secret.hex()}"
 
     def request_proof(self, certificate: bytes) -> str:
-        """What the joining machine sends. ``certificate``: the server's, in DER."""
+        """Return the proof, in hex, that the joining machine sends. ``certificate`` is the server's
+        certificate in DER."""
         return hmac.digest(self.secret, b"request\0" + certificate, "sha256").hex()
 
     def response_proof(self, certificate: bytes, body: bytes) -> str:
-        """What the server sends with the ``body`` of its response."""
+        """Return the proof, in hex, that the server sends with the ``body`` of its response."""
         return hmac.digest(self.secret, b"response\0" + certificate + body, "sha256").hex()
