@@ -9,7 +9,8 @@ import time
 from typing import Final
 
 _CLOCK: Final = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
-"""A system without this clock (macOS) uses its monotonic clock, which is the nearest."""
+"""The clock that includes the time of a suspend. A system without it (macOS) uses its monotonic
+clock, which is the nearest equivalent."""
 
 
 def microseconds() -> int:

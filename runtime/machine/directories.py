@@ -72,7 +72,8 @@ class ReplicaFiles:
 
     @property
     def temporary(self) -> Path:
-        """For temporary files of its rqlited, and of exports. Emptied before each start."""
+        """The directory for the temporary files of this replica's rqlited, and of exports. It is
+        emptied before each start."""
         return self.path / TEMPORARY
 
     @property
@@ -81,7 +82,7 @@ class ReplicaFiles:
 
     @property
     def retained(self) -> Path:
-        """During a wake: a hard link to the database file of the last clean stop."""
+        """A hard link to the database file of the last clean stop. It exists only during a wake."""
         return self.rqlite / "sealed.sqlite"
 
     @property
@@ -91,7 +92,8 @@ class ReplicaFiles:
 
     @property
     def restored_bytes(self) -> int:
-        """Grows while a start restores the snapshot to a scratch file, and applies the log."""
+        """A byte count that grows while a start restores the snapshot to a scratch file, and
+        applies the log."""
         return self.wal_bytes + sum(map(_size, self.rqlite.glob("rqlite-restore-*")))
 
     @property
@@ -120,7 +122,8 @@ class ReplicaFiles:
 
     @property
     def wal_empty(self) -> bool:
-        """A stopped replica can be sealed only if this is true (P34)."""
+        """Whether the write-ahead log is empty or missing. A stopped replica can be sealed only if
+        this is true (P34)."""
         return self.wal_bytes == 0
 
     @property
@@ -146,7 +149,7 @@ class Aside:
 
     @property
     def place(self) -> Path:
-        """A directory that has nothing else."""
+        """The directory that contains this replica and nothing else."""
         return self.files.path.parent
 
 
@@ -156,15 +159,18 @@ class Directories:
     def __init__(self, data_dir: Path | str) -> None:
         self.data_dir: Final = Path(data_dir).expanduser().absolute()
         self.histories: Final = self.data_dir / ".history"
-        """Has a directory for each history; see :mod:`runtime.history.directory`."""
+        """The directory that has a subdirectory for each history; see
+        :mod:`runtime.history.directory`."""
         self.scratch: Final = self.data_dir / ".scratch"
-        """Stays empty. Transactions create their temporary files in it, without names."""
+        """The directory in which transactions create their temporary files. Those have no names, so
+        it stays empty."""
         self.moves = 0
         """How many replicas this object has set aside."""
 
     @property
     def cut_off(self) -> Path:
-        """Rows that wait for the operator; see :mod:`runtime.history.cut_off`."""
+        """The directory of the rows that wait for the operator; see
+        :mod:`runtime.history.cut_off`."""
         return self.data_dir / ".cut-off"
 
     def prepare(self) -> None:
@@ -208,7 +214,8 @@ class Directories:
         return files
 
     def generation(self, files: ReplicaFiles) -> int | None:
-        """The generation whose Raft state a directory has. None: it has no valid marker."""
+        """Return the generation whose Raft state a directory has, or None if the directory has no
+        valid marker."""
         number = (_marker(files.marker, files.incarnation) or {}).get("generation")
         return number if isinstance(number, int) else None
 
@@ -228,8 +235,8 @@ class Directories:
         return (self.replica(name, incarnation) for name, incarnation, _ in self._walk())
 
     def _walk(self) -> Iterator[tuple[str, str, str]]:
-        """Name, incarnation and path of each replica, as text, since pathlib would take most of
-        the time of a walk."""
+        """Yield the name, incarnation and path of each replica. They are plain strings, since
+        pathlib would take most of the time of a walk."""
         try:
             names = sorted(os.scandir(self.data_dir), key=lambda entry: entry.name)
         except FileNotFoundError:
@@ -250,8 +257,9 @@ class Directories:
         ]
 
     def marked(self, with_raft_log: Container[str] = ()) -> list[tuple[str, str]]:
-        """Name and incarnation of the replicas whose marker names them. Only these are surely ours.
-        The incarnations in ``with_raft_log`` count only if they have Raft's log too."""
+        """Return the name and incarnation of each replica whose marker matches its directory. Only
+        these certainly belong to Torpor. The incarnations in ``with_raft_log`` are listed only if
+        they have Raft's log too."""
         return [
             (name, incarnation)
             for name, incarnation, path in self._walk()
@@ -307,7 +315,8 @@ def _size(file: Path) -> int:
 
 
 def _exists(file: str) -> bool:
-    """Unlike ``os.path.exists``, it raises OSError if the disk cannot tell."""
+    """Return whether a file exists. Unlike ``os.path.exists``, this raises OSError if a disk error
+    prevents the check."""
     try:
         os.stat(file)  # noqa: PTH116
     except (FileNotFoundError, NotADirectoryError):

@@ -21,7 +21,8 @@ from typing import Final
 from attrs import frozen
 
 LEAST: Final = 2
-"""ABI 1 forbids every rename between directories, which rqlited needs for its snapshots."""
+"""The oldest usable version of Landlock's interface. ABI 1 forbids every rename between
+directories, which rqlited needs for its snapshots."""
 
 _CREATE, _ADD_RULE, _RESTRICT_SELF = 444, 445, 446
 _VERSION: Final = 1  # This is a flag of _CREATE.
@@ -56,7 +57,8 @@ class Confinement:
     ports: tuple[int, ...] = ()
     """The TCP ports that the process may listen on, if the kernel can restrict them (ABI 4)."""
     connects: Iterable[int] | None = None
-    """In the same way, the ports to which it may connect, on any host. None: all."""
+    """The TCP ports to which the process may connect, on any host, if the kernel can restrict them
+    (ABI 4). None allows all ports."""
 
 
 def abi() -> int:
@@ -125,5 +127,5 @@ def _fail() -> None:
 
 
 def all_with(rights: int, paths: Iterable[str]) -> tuple[tuple[Path, int], ...]:
-    """Each of these paths with the same rights."""
+    """Pair each path with the same ``rights``, as :attr:`Confinement.files` expects."""
     return tuple((Path(path), rights) for path in paths)

@@ -23,10 +23,11 @@ Range = tuple[int, int]
 LOOPBACK: Final = "127.0.0.1"
 """The address that rqlited binds to. Other nodes reach it through :mod:`runtime.rqlited.relay`."""
 _SERVERS: Final = (10_000, 14_999)
-"""These ports lie below those of outgoing connections (from 32768 on Linux), and below those that
-the settings give rqlited."""
+"""The range from which :func:`free_port` chooses. It lies below the ports of outgoing connections
+(from 32768 on Linux), and below those that the settings give rqlited."""
 _CURSOR: Final = count(os.getpid() * 997)
-"""Each process begins at another place in that range."""
+"""The position of the next port to try. Each process begins at a different place in the range, so
+that two rarely choose the same port."""
 
 
 class PortsExhausted(Exception):

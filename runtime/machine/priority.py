@@ -15,13 +15,15 @@ from pathlib import Path
 from typing import Final
 
 RQLITED: Final = 5
-"""Nice levels below the node. Under contention, five levels give a third of the CPU time."""
+"""The number of nice levels by which an rqlited normally runs below its node. Under contention,
+five levels give a third of the CPU time."""
 OVERLOADED: Final = 13
-"""For all databases of an overloaded node."""
+"""The nice levels for all databases of an overloaded node."""
 HEAVY: Final = 15
-"""For the databases of an application that uses the CPU continuously."""
+"""The nice levels for the databases of an application that uses the CPU continuously."""
 PAUSE_S: Final = 0.11
-"""Linux lets ordinary users change the value of a session only ten times a second."""
+"""Seconds to wait before a change is retried. Linux lets ordinary users change the nice value of a
+session only ten times a second."""
 _MAX_NICE: Final = 19
 _SET_TIMER_SLACK: Final = 29  # This is an option of prctl().
 
@@ -71,7 +73,8 @@ def _set_threads(pid: int, nice: int) -> None:
 
 
 def _set_session(pid: int, nice: int) -> bool:
-    """With autogroups, Linux divides CPU time by session, so only this value counts."""
+    """Set the nice value of a process's session. With autogroups, Linux divides CPU time by
+    session, so only this value counts. Returns False if the kernel's rate limit applied."""
     try:
         Path(f"/proc/{pid}/autogroup").write_text(str(nice))
     except OSError as error:

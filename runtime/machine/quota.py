@@ -20,8 +20,8 @@ ANYTHING: Final = 2
 """What a write may add to its database: nothing, the row of an idempotency key, or anything."""
 
 SLACK: Final = 16 << 20
-"""By so many bytes keys may make a full database larger, but by at most an eighth of its
-limit."""
+"""The bytes by which idempotency keys may enlarge a full database. The slack is at most an eighth
+of the database's limit."""
 
 AT_ITS_LIMIT: Final = "hold as much as database.max_size_per_app, or torpor app set, allows"
 
@@ -32,7 +32,7 @@ class Full:
     :data:`NOTHING` or :data:`KEYED`."""
 
     databases: Mapping[str, int] = field(factory=dict[str, int])
-    """By incarnation."""
+    """The full databases, by incarnation."""
     applications: Mapping[str, int] = field(factory=dict[str, int])
 
 
@@ -42,7 +42,7 @@ class AppLimits:
 
     databases: Mapping[str, int] = field(factory=dict[str, int])
     rates: Mapping[str, int] = field(factory=dict[str, int])
-    """Requests in a second."""
+    """The limit on each application's requests per second."""
 
 
 @define
@@ -51,7 +51,7 @@ class Quota:
 
     limit: Callable[[str], int]
     _smallest: dict[str, int] = field(factory=dict[str, int], init=False)
-    """The smallest size of each since it became full."""
+    """The smallest size in bytes that each database or application has had since it became full."""
 
     def full(self, held: Mapping[str, int]) -> dict[str, int]:
         """Given sizes in bytes, return the full ones, and what their writes may still add."""

@@ -17,7 +17,8 @@ T = TypeVar("T")
 
 
 def read(path: Path, kind: type[T]) -> T:
-    """What the file holds, or an empty value of its kind."""
+    """Decode a JSON file as ``kind``. Returns ``kind()`` if the file is missing, unreadable or
+    damaged."""
     try:
         return msgspec.json.decode(path.read_bytes(), type=kind)
     except (OSError, ValueError, msgspec.MsgspecError):
@@ -25,7 +26,8 @@ def read(path: Path, kind: type[T]) -> T:
 
 
 async def write(path: Path, value: object) -> None:
-    """In a thread, so that a slow disk does not hold up the node."""
+    """Replace the file with ``value`` as JSON, and ignore disk errors. The write runs in a thread,
+    so that a slow disk does not hold up the node."""
     data = msgspec.json.encode(value)
     with suppress(OSError):
         await trio.to_thread.run_sync(write_atomic, path, data, abandon_on_cancel=True)
@@ -40,7 +42,8 @@ class Durable:
         self._storing = trio.Lock()
 
     async def store(self, value: object) -> str:
-        """Write it, if it has changed. Returns why that has failed, or nothing."""
+        """Write ``value`` durably as JSON, if ``changed`` is set. Returns the reason if the write
+        has failed, and an empty string otherwise."""
         async with self._storing:
             if not self.changed:
                 return ""

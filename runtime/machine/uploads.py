@@ -18,7 +18,7 @@ from typing import Final
 from runtime.machine.directories import matching
 
 DIRECTORY: Final = ".uploads"
-"""In the data directory."""
+"""The name of the folder for uploads, in the data directory."""
 UPLOADED: Final = "uploaded"
 """The file as the client has sent it."""
 INNER: Final = "copy/inner"
@@ -29,7 +29,8 @@ BUILT: Final = "built"
 
 @contextmanager
 def place(uploads: Path) -> Generator[Path]:
-    """A new directory below ``uploads``, until the block ends. Raises OSError."""
+    """Create and lock a new directory below ``uploads``, and delete it when the block ends. Raises
+    OSError."""
     uploads.mkdir(mode=0o700, exist_ok=True)
     path = uploads / secrets.token_hex(16)
     path.mkdir(mode=0o700)
@@ -41,7 +42,8 @@ def place(uploads: Path) -> Generator[Path]:
 
 
 def sweep(uploads: Path) -> None:
-    """Delete the files that no worker uses. An empty directory may be about to be locked."""
+    """Delete the directories that no worker has locked. An empty directory is left alone, because
+    its worker may be about to lock it."""
     for path in {file.parent for file in matching(uploads, "*/*")}:
         with suppress(OSError), _locked(path):
             shutil.rmtree(path)
