@@ -83,11 +83,13 @@ class Admin:
 
     @property
     def place(self) -> str:
-        """For a prompt: where a change will happen, unless that is this machine."""
+        """A phrase for confirmation prompts that names the remote gateway. It is empty for the
+        local node."""
         return f" at {self.remote.url}" if self.remote else ""
 
     def on_node(self, command: str) -> None:
-        """End a command that needs the node's own disk or socket, unless it is for this machine."""
+        """Raise :class:`Unreachable` if the cluster is remote. Commands that need the node's own
+        disk or socket call this first."""
         if self.remote:
             raise Unreachable(
                 f"torpor {command} does not work through {self.remote.url}: run it on a node, "
@@ -122,7 +124,8 @@ class Admin:
 
 
 def _has_node(directory: Path) -> bool:
-    """A node of ``torpor up`` counts only while it runs, since its data stays for good."""
+    """Return whether ``directory`` is a node's data directory. A node of ``torpor up`` counts only
+    while it runs, since its data stays after it has stopped."""
     try:
         return (directory / (rpc.SOCKET if directory == FIRST_NODE else STORE)).exists()
     except PermissionError:  # The directory probably belongs to the node of another user.
@@ -144,8 +147,9 @@ def json_too(command: Any) -> Any:
 
 
 def seconds_of(option: str, text: str, least: float, most: float, otherwise: str = "") -> float:
-    """The seconds of a duration that was given for an option. ``otherwise``: what else it
-    accepts."""
+    """Parse the duration that was given for ``option``, and return it in seconds. Raises
+    ``click.BadParameter`` unless it lies between ``least`` and ``most``. ``otherwise`` is appended
+    to that error, to name the other values that the option accepts."""
     from runtime.settings.file import Location, Value
     from runtime.settings.kinds import InvalidValue, duration
 

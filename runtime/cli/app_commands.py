@@ -24,7 +24,8 @@ def _bytes(_context: click.Context, _parameter: click.Parameter, text: str | Non
 
 
 def _count(_context: click.Context, _parameter: click.Parameter, text: str | None) -> int | None:
-    """0 is refused: some would mean no limit by it, and others that nothing is allowed."""
+    """Parse the value of a limit's option. 0 is rejected, because some users would mean no limit by
+    it, and others that nothing is allowed."""
     if text is None or text in _WORDS:
         return None if text is None else _WORDS["default"]
     if not re.fullmatch(r"[1-9][0-9]{0,8}", text):

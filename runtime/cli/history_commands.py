@@ -159,5 +159,6 @@ def _time(seconds: float) -> str:
 
 
 def _line(text: str) -> str:
-    """A client has written this text, and it must not control the terminal."""
+    """Return the text on one line, with unprintable characters escaped. A client has written it, so
+    it must not be able to control the terminal."""
     return "".join(c if c.isprintable() else repr(c)[1:-1] for c in " ".join(text.split()))

@@ -245,7 +245,8 @@ def _rests(after: float | str) -> str:
 
 
 def _size(count: int | None) -> str:
-    """``-``: the database has no replica here."""
+    """Format a size in bytes. None, which means that the database has no replica here, is shown as
+    ``-``."""
     if count is None:
         return "-"
     return f"{count >> 10} KiB" if count < 1 << 20 else f"{count / (1 << 20):,.1f} MiB"

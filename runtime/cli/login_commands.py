@@ -76,8 +76,8 @@ def login(
 
 
 def _pinned(url: str, host: str, wanted: str | None) -> str:
-    """The PEM of the CA to trust for this gateway, or nothing for the system's. No key has been
-    sent yet."""
+    """Return the PEM of the CA to trust for this gateway, or an empty string for the system's CAs.
+    This runs before any key is sent."""
     parts, saved = urlsplit(url), profiles.at(url, None).ca
     if parts.scheme != "https":
         if wanted is not None:

@@ -24,7 +24,7 @@ from torpor import Client, MayHaveCommitted, Rows, TorporError
 from torpor.values import json_value
 
 LIMIT: Final = 100
-"""The rows or names in a result by default. More would crowd out the agent's context."""
+"""The default number of rows or names in a result. More would crowd out the agent's context."""
 VALUE_LENGTH: Final = 2_000
 """The most characters of a text, or bytes of a BLOB, in a result."""
 
@@ -165,8 +165,9 @@ def server(client: Client, *, writes: bool, drop: bool, restore: bool = False) -
 
 
 def _as_text(tool: Callable[..., object]) -> Callable[..., str]:
-    """Results are JSON text, since a host written in JavaScript would round the 64-bit integers of
-    a structured result. The agent sees the text of a ``ToolError``, and of no other exception."""
+    """Wrap a tool so that it returns JSON text, since a host written in JavaScript would round the
+    64-bit integers of a structured result. Errors become ``ToolError``, the only exception whose
+    text the agent sees."""
 
     @wraps(tool)
     def call(**arguments: object) -> str:

@@ -186,7 +186,8 @@ def _chosen(admin: Admin, which: dict[str, str]) -> dict[str, str]:
 def _finish(
     admin: Admin, which: dict[str, str], answer: Answered, *lines: str, no_wait: bool
 ) -> None:
-    """Print the answer, and follow the set until it rests. The cluster does not need this."""
+    """Print the response, then show progress until the rollout or the undo has ended or paused. The
+    cluster continues whether or not this command waits."""
     if no_wait:
         admin.show(answer, *lines, answer["detail"])
         return

@@ -36,7 +36,8 @@ def path() -> Path:
 
 
 def load() -> Profiles:
-    """Raises :class:`Unusable`."""
+    """Read the saved profiles, of which there are none if the file is missing. Raises
+    :class:`Unusable` if it is damaged, or if other users have access to it."""
     if not path().exists():
         return Profiles()
     try:
@@ -46,7 +47,8 @@ def load() -> Profiles:
 
 
 def at(url: str, key: str | None) -> Profile:
-    """A gateway that the user has named. A profile with that URL supplies what is missing."""
+    """Return a profile for a gateway that the user has named by its URL. A saved profile with that
+    URL supplies the CA, and the key if none is given."""
     url, saved = url.rstrip("/"), load()
     same = [name for name, profile in saved.profiles.items() if profile.url == url]
     if not same:

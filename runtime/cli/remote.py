@@ -23,7 +23,8 @@ def trusting(ca: str) -> ssl.SSLContext | None:
 
 
 def request(profile: Profile, do: str, arguments: dict[str, object]) -> Any:
-    """As :func:`runtime.admin.rpc.request`. Raises ClickException."""
+    """Run the operation ``do`` through the profile's gateway, as :func:`runtime.admin.rpc.request`
+    does through a node's socket. Raises ClickException."""
     operation = OPERATIONS[do]
     if not profile.key:
         raise Unusable(f"no key for {profile.url}: set TORPOR_KEY, or use torpor login URL")

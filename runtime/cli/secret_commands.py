@@ -13,7 +13,8 @@ from runtime.operations import LONGEST_GRACE
 
 _POLL_S: Final = 0.25
 _STALLED_S: Final = 90.0
-"""Without progress for so long, the command stops waiting. The rotation goes on."""
+"""After this many seconds without progress, the command stops waiting. The rotation continues
+without it."""
 
 
 @click.group()

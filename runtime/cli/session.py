@@ -54,8 +54,8 @@ class Session:
     timing: bool = False
     """Whether to show how long each statement takes."""
     at: str | None = None
-    """The position of the earlier state that it reads. Then each statement is a request of its own,
-    without the connection."""
+    """The position of the earlier state that the session reads, or None for the present. If it is
+    set, each statement is a request of its own, and does not use ``connection``."""
 
     def run(self, text: str) -> None:
         """Run a statement, or one of the shell's own commands. Raises
@@ -130,7 +130,8 @@ class Session:
         )
 
     def _schema(self) -> dict[str, str]:
-        """Read in the session, so with its temporary and uncommitted tables."""
+        """Return the CREATE statement of each table, by name. The schema is read in the session, so
+        it includes temporary and uncommitted tables."""
         if self.at is not None:
             return {str(name): str(sql) for name, sql in self._past(_TABLES).rows}
         return dict(self.connection.execute(_TABLES))

@@ -30,7 +30,8 @@ def plan(admin: Admin, options: tuple[str, ...]) -> None:
 
 
 def timeline(admin: Admin, html: Path, database: str, recordings: tuple[Path, ...]) -> NoReturn:
-    """A recording knows nodes by their peer ids. If a node runs here, it says their names."""
+    """Replace this process with the simulator, which writes a timeline to ``html``. A recording
+    identifies nodes only by peer id, so their names are fetched from a node if one is reachable."""
     names: list[str] = []
     with suppress(Unreachable, NodeRejected):
         for node in admin.request("nodes"):

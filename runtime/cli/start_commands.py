@@ -189,8 +189,9 @@ def start(config: Path | None, changes: Sequence[str], *, check: bool) -> None:
 
 
 def _become_node(config: Path | None, changes: Sequence[str], *arguments: str) -> NoReturn:
-    """The node takes over this process, so it gets the signals of whoever has started it."""
-    # -P: no code is loaded from the working directory.
+    """Replace this process with the node, so that the node gets the signals of whoever has started
+    the command."""
+    # With -P, Python loads no code from the working directory.
     command = [sys.executable, "-P", "-m", "runtime.node", *arguments]
     if config:
         command.append(f"--config={config}")
@@ -199,7 +200,8 @@ def _become_node(config: Path | None, changes: Sequence[str], *arguments: str) -
 
 
 def _chosen(config: Path | None, changes: Sequence[str]) -> tuple[Path | None, list[str]]:
-    """The file and the changes, with the options before the command's name."""
+    """Return the settings file and the changed settings, merged with the ``--config`` and
+    ``--data-dir`` that were given before the command's name."""
     before = click.get_current_context().find_root().params
     data_dir = [f"node.data_dir={before['data_dir']}"] if before["data_dir"] else []
     return config or before["config"], [*data_dir, *changes]

@@ -47,8 +47,9 @@ def _bare(text: str) -> str:
 
 
 def joined(script: Iterable[str], in_transaction: Callable[[], bool]) -> Iterator[str]:
-    """The statements of a script, with many rows of a dump in each INSERT. One request for each row
-    would take longer than a transaction may. Outside of one, each row commits by itself."""
+    """Yield the statements of a script, joining consecutive rows of a dump into one INSERT. One
+    request for each row would take longer than a transaction may last. Outside a transaction
+    nothing is joined, because each row must commit by itself."""
     into, rows = "", ""
     for statement in script:
         row = _ROW.fullmatch(statement) if in_transaction() else None

@@ -62,14 +62,15 @@ class Target:
     url: str
     key: str = field(repr=False)
     tls: ssl.SSLContext | None = None
-    """For an https address; None trusts the system's certificates."""
+    """The TLS context for an https address. With None, the system's certificates are trusted."""
 
     @property
     def internal(self) -> str:
         return DatabaseName(self.app, self.database).internal
 
     def client(self, timeout: float = 40.0) -> Client:
-        """Raises :class:`Failed`."""
+        """Return a client for the gateway, with a ``timeout`` in seconds. Raises :class:`Failed` if
+        the client rejects its arguments."""
         try:
             return Client(self.app, [self.url], self.key, timeout=timeout, tls=self.tls)
         except ValueError as error:
@@ -77,7 +78,8 @@ class Target:
 
     @contextmanager
     def opened(self) -> Generator[Database]:
-        """The database, for some calls. An error of theirs ends the command."""
+        """Yield a handle to the database. A ``TorporError`` within the block is raised as
+        :class:`Failed`, which ends the command."""
         try:
             with self.client() as client:
                 yield client.database(self.database)
@@ -126,7 +128,8 @@ def at_option(meaning: str) -> Any:
 def target(
     database: str, admin: Admin, url: str | None, key: str | None, key_file: Path | None
 ) -> Target:
-    """Put the options together. Raises :class:`Failed` and UsageError."""
+    """Resolve ``APP/NAME`` and the connection options into a :class:`Target`. Raises
+    :class:`Failed` and UsageError."""
     app, slash, name = database.partition("/")
     if not (app and slash and name):
         raise click.UsageError(f"{database!r} is not APP/NAME, as torpor databases shows them")
@@ -165,7 +168,8 @@ def gateway(
 
 
 def failed(error: TorporError) -> Failed:
-    """The message for the user when a call has failed."""
+    """Convert a client's error into the exception that ends the command with the right exit
+    code."""
     kind = (
         GatewayUnreachable if isinstance(error, Unreachable | Unauthorized | Forbidden) else Failed
     )

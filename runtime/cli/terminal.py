@@ -112,7 +112,8 @@ def history_file(state: Path | None = None) -> Path:
 
 
 def prompt_session(history: Path, words: Words, **options: Any) -> PromptSession[str]:
-    """Enter sends a complete statement. Otherwise it begins a new line."""
+    """Create the shell's prompt. Enter submits the input if it is a complete statement, and
+    otherwise begins a new line."""
     keys = KeyBindings()
     session: PromptSession[str] = PromptSession(
         history=FileHistory(str(history)),

@@ -75,10 +75,12 @@ SECTIONS: Final = {
         "plan": ("simulator_commands:plan", "Find out what machines a load needs."),
     },
 }
-"""Each command: its file in this folder with its name there, and its line in ``torpor --help``."""
+"""The commands, by their section in ``torpor --help``. Each has its ``module:function`` in this
+package, and its line of help."""
 _PLACES: Final = {name: place for part in SECTIONS.values() for name, (place, _) in part.items()}
 DATA_DIR: Final = Path("data")
-"""The default of ``node.data_dir``. To load the settings takes longer than most commands."""
+"""The default of ``node.data_dir``. It is repeated here, because loading the settings takes longer
+than most commands do."""
 
 
 class _Commands(click.Group):
@@ -152,7 +154,8 @@ def _data_dir(config: Path | None) -> Path:
 
 
 def _is_of_a_node(directory: Path) -> bool:
-    """Many projects have a folder ``data`` of their own."""
+    """Return whether a directory has a node's store. Its existence alone is not enough, because
+    many projects have a folder ``data`` of their own."""
     try:
         return (directory / STORE).exists()
     except PermissionError:  # The directory probably belongs to the node of another user.

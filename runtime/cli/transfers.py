@@ -21,7 +21,8 @@ from torpor.policy import Answered, problem_of
 from torpor.wire import timeouts, wire
 
 LONGEST_S: Final = 86_400.0
-"""The longest ``gateway.transfer_timeout``. A database is copied before its first byte comes."""
+"""The timeout of a transfer in seconds, which is the largest ``gateway.transfer_timeout``. It must
+be long, because the gateway copies a database before it sends the first byte."""
 
 
 def export(target: Target, file: Path, at: str | None = None) -> int:

@@ -52,8 +52,9 @@ _PORTS: Final = 130
 
 
 def run(directory: Path | None, nodes: int | None, say: Callable[[str], None]) -> None:
-    """Run until Ctrl-C. ``directory``: None for a new one that is deleted at the end. ``nodes``:
-    None for as many as there were. Raises :class:`~runtime.spawned.NodeDidNotStart`."""
+    """Run the nodes until Ctrl-C. If ``directory`` is None, a temporary one is used and deleted at
+    the end. If ``nodes`` is None, the directory keeps the number of nodes that it has, and a new
+    one gets one node. Raises :class:`~runtime.spawned.NodeDidNotStart`."""
     place = directory or Path(tempfile.mkdtemp(prefix="torpor-"))
     failed: list[NodeDidNotStart] = []
 
@@ -101,7 +102,8 @@ async def _serve(directory: Path, count: int, say: Callable[[str], None], *, sta
 
 
 async def _until_all_ended(nodes: list[SpawnedNode], say: Callable[[str], None]) -> None:
-    """Whoever kills a node wants to see that the others go on."""
+    """Report each node that exits, and raise :class:`NodeDidNotStart` after the last. The others
+    keep running, because a user who kills a node wants to see a failover."""
     while True:
         node = nodes.pop(await first_ended(nodes))
         place, code = node.data.parent, node.process.returncode
@@ -113,7 +115,8 @@ async def _until_all_ended(nodes: list[SpawnedNode], say: Callable[[str], None])
 
 
 def _check_place(place: Path) -> None:
-    """The settings in a copy of the directory still lead to the original's data."""
+    """Raise :class:`NodeDidNotStart` if a node's settings name a data directory other than its own.
+    The settings in a copied directory would still lead to the original's data."""
     named = load(place / "node.yaml").node.data_dir
     if named.resolve() != (place / "data").resolve():
         raise NodeDidNotStart(
@@ -123,7 +126,8 @@ def _check_place(place: Path) -> None:
 
 
 def _key(directory: Path) -> str:
-    """The key, or nothing if it was deleted."""
+    """Return the API key, and create it at the first start. The result is empty if the key's file
+    was deleted later."""
     place = directory / "key"
     key = place.read_text("ascii").strip() if place.exists() else ""
     if not key and not (directory / "node1" / "node.yaml").exists():
@@ -142,7 +146,8 @@ def _blocks(directory: Path, count: int) -> Sequence[PortBlock | None]:
 def _write(
     place: Path, block: PortBlock, key: str, nodes: Sequence[SpawnedNode], count: int
 ) -> None:
-    """The settings of a new node. It joins the first one of these nodes, or founds the cluster."""
+    """Write the settings of a new node. It joins the first of ``nodes``, or founds the cluster if
+    there are none."""
     peers, last = block.http
     gateway = GATEWAY if not nodes and can_bind("127.0.0.1", GATEWAY) else peers + 1
     metrics = METRICS if not nodes and can_bind("127.0.0.1", METRICS) else peers + 2

@@ -86,7 +86,8 @@ def _write_cluster(directory: Path, nodes: Sequence[SpawnedNode], key: str) -> P
 
 
 def _invite(console: Console, nodes: Sequence[SpawnedNode], key: str, cluster: Path) -> None:
-    """What to type in another terminal: the README's examples go on from the first line."""
+    """Print commands to try in another terminal. The README's examples rely on the variables that
+    the first command exports."""
 
     def say(line: str) -> None:
         console.print(line, highlight=False, soft_wrap=True, markup=False)

@@ -29,8 +29,9 @@ from runtime.rqlited.raft import TIMEOUT_NOW
 CREATE: Final = "CREATE TABLE IF NOT EXISTS bench (id INTEGER PRIMARY KEY, value TEXT)"
 INSERT: Final = "INSERT INTO bench (value) VALUES ('x')"
 PLAIN: Final = Timers(0.25)
-"""For rqlited without ``TimeoutNow``. It waits for its timer at each start, so it gets a short one:
-with our default, it would be four times as easy to beat."""
+"""The Raft timers for a baseline that gets no ``TimeoutNow``. Such an rqlited waits for its
+election timer at each start, so the timer is short. With our default, the baseline would be four
+times as easy to beat."""
 _RETRY_INTERVAL: Final = 0.001
 _READY: Final = (b"is now Leader", b"HTTP API available")
 
@@ -49,7 +50,7 @@ class Baseline:
     addresses: tuple[tuple[int, int], ...]
     processes: tuple[subprocess.Popen[bytes], ...] = ()
     timeout_now: bool = False
-    """The first member gets Raft's ``TimeoutNow`` as soon as it can win."""
+    """Whether the first member is sent Raft's ``TimeoutNow`` as soon as it can win an election."""
 
 
 async def baseline_create(
@@ -81,7 +82,8 @@ async def baseline_wake(baseline: Baseline, *, deadline: float = 30.0) -> float:
 
 
 async def baseline_write(baseline: Baseline, sql: str, *, deadline: float = 30.0) -> None:
-    """The statement is repeated until it is acknowledged."""
+    """Send a statement to the first member, and retry until it is acknowledged. Raises
+    :class:`BaselineFailed` after ``deadline`` seconds."""
     body = json.dumps([sql]).encode()
     await _until(baseline, 0, b"POST /db/execute", body, b"", time.perf_counter() + deadline)
 
@@ -107,7 +109,7 @@ async def baseline_join(baseline: Baseline, rows: int, *, deadline: float = 120.
 
 
 async def baseline_stop(baseline: Baseline) -> float:
-    """SIGTERM to all; the seconds until all have ended."""
+    """Send SIGTERM to all members, and return the seconds until all have exited."""
     start = time.perf_counter()
     for process in baseline.processes:
         process.terminate()
@@ -129,8 +131,9 @@ def _empty(directory: Path) -> None:
 
 
 async def _start(baseline: Baseline, *, found: bool, deadline: float) -> float:
-    """Returns when each member gave a strong answer; gives when the first one did. At a wake, the
-    first one acknowledges a write instead."""
+    """Start all members, and wait until each has answered a strong read. At a wake, the first
+    member acknowledges a write instead. Returns the ``time.perf_counter()`` value at which the
+    first member responded."""
     assert not baseline.processes, "the baseline is already up"
     until = time.perf_counter() + deadline
     answered = [0.0] * len(baseline.addresses)
@@ -200,7 +203,8 @@ async def _member(
     write: bool = False,
 ) -> None:
     assert process.stderr is not None
-    # A copy of the descriptor: trio closes its own. The few lines after these fit in the pipe.
+    # Give trio a duplicate of the descriptor, because it closes the one that it gets. Nobody reads
+    # stderr afterwards, but the few later lines fit in the pipe.
     async with trio.lowlevel.FdStream(os.dup(process.stderr.fileno())) as stderr:
         output = b""
         with trio.move_on_after(until - time.perf_counter()):

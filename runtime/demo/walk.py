@@ -55,7 +55,8 @@ class Step:
 
 @define(eq=False)
 class Walk:
-    """Needs one running node for each replica, and starts as many plain rqlited."""
+    """Runs and times the steps of the demo. It needs one running node for each replica, and starts
+    as many plain rqlited processes for comparison."""
 
     console: Console
     nodes: list[SpawnedNode]
@@ -65,7 +66,7 @@ class Walk:
     baseline: Baseline | None = None
 
     async def run(self) -> None:
-        """All steps. Raises :class:`DidNotHold` at the first that does not hold."""
+        """Run all steps. Raises :class:`DidNotHold` at the first one whose check fails."""
         raw_create = await self._raw_create()
         ours, _ = await self._ours(0, "creating", "exec", CREATE)
         self._add(
@@ -172,8 +173,9 @@ class Walk:
         return seconds * 1e3
 
     async def _raw(self, what: str, statement: list[Any], member: int = 0) -> float:
-        """With its short timers, plain rqlited loses its leader on a busy machine. So this is
-        repeated if it fails."""
+        """Run a statement on the baseline, and return the milliseconds that it took. It is retried
+        if it fails, because with its short timers plain rqlited loses its leader on a busy
+        machine."""
         assert self.baseline is not None
         url = f"http://127.0.0.1:{self.baseline.addresses[member][0]}/db/{what}"
         with trio.move_on_after(_ELECTED_WITHIN):
@@ -213,5 +215,5 @@ def _held(holds: bool, otherwise: str) -> None:
 
 
 def milliseconds(value: float) -> str:
-    """As a person reads it."""
+    """Format a duration in milliseconds for display. From one second on, it is shown in seconds."""
     return f"{value / 1e3:.2f} s" if value >= 1000 else f"{value:.1f} ms"

@@ -81,7 +81,8 @@ def extract(
 
 
 def _scratch(output: Path) -> tempfile.TemporaryDirectory[str]:
-    """The work is done on the disk that the operator has chosen for the results."""
+    """Return a temporary directory inside ``output``, so that the work is done on the disk that the
+    operator has chosen for the results."""
     return tempfile.TemporaryDirectory(dir=output.absolute(), prefix=_SCRATCH)
 
 

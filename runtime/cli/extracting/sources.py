@@ -43,8 +43,9 @@ class Failed(Exception):
 
 @frozen
 class Built:
-    """``state``: which state of its database a file has. ``loss``: why it is known or likely to
-    lack acknowledged writes; empty if there is no sign of that."""
+    """Describes an outer file that was rebuilt. ``state`` says which state of its database the file
+    has. ``loss`` says why it is known or likely to lack acknowledged writes, and is empty if there
+    is no sign of that."""
 
     state: str
     loss: str = ""
@@ -95,7 +96,8 @@ def local(path: Path, scratch: Path, locks: ExitStack) -> Source:
 
 @contextmanager
 def _stopped(lock: Path, owner: str) -> Generator[None]:
-    """A node and an rqlited each hold an exclusive lock on one file while they run."""
+    """Keep ``owner`` from starting during the block, or raise :class:`Failed` if it is running. A
+    node and an rqlited each hold an exclusive lock on one file while they run."""
     if not lock.exists():
         yield
         return
@@ -108,7 +110,8 @@ def _stopped(lock: Path, owner: str) -> Generator[None]:
 
 
 def _data_directory(directories: Directories, scratch: Path) -> Source:
-    """The store's records say which databases exist, and which generation is the present."""
+    """Return the databases in a node's data directory. The records in its store say which databases
+    exist, and which generation of each is the current one."""
     try:
         _copy(directories.data_dir / store.FILE, scratch / store.FILE)
         with store.Store(scratch) as opened:
@@ -137,7 +140,9 @@ def _data_directory(directories: Directories, scratch: Path) -> Source:
 
 
 def _of_record(directories: Directories, record: Record, unstarted: bool, into: Path) -> Built:
-    """``unstarted``: this node is a member, and has never run the record's generation."""
+    """Rebuild the outer file of a record's database at ``into``, from its replica or else from its
+    history. ``unstarted`` means that this node is a member, but has never run the record's
+    generation."""
     files = directories.replica(record.creation.internal, record.incarnation)
     history, generation = History(directories.histories / record.incarnation), record.generation
     if (number := directories.generation(files) or 0) >= generation.number:

@@ -111,7 +111,8 @@ def _changes(where: Target, *, replace: bool) -> list[str]:
 
 
 def _contents(source: Source) -> list[str]:
-    """The checks are the gateway's own, so most files that it would reject are not sent."""
+    """Describe each table, index, view and trigger of the source in one line. This runs the
+    gateway's own checks, so most files that it would reject are never sent."""
     kinds = definitions(source.database)
     return [
         f"{definition.kind} {definition.name}"

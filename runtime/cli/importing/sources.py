@@ -40,14 +40,14 @@ _TABLES: Final = "SELECT name FROM pragma_table_list WHERE type = 'table' AND sc
 _STORED: Final = """SELECT name, wr FROM pragma_table_list WHERE type IN ('table', 'shadow')
     AND schema = 'main' AND name != 'sqlite_schema' ORDER BY name"""
 _NAMED: Final = 5
-"""So many tables are named in an error."""
+"""The most tables that one error message names."""
 _SEQUENCE: Final = re.compile(r'\s*(DELETE FROM|INSERT INTO) "?sqlite_sequence\b')
 _COUNTS: Final = "SELECT 1 FROM sqlite_schema WHERE name = 'sqlite_sequence'"
 _NOT_DUMPED: Final = """SELECT t.name FROM pragma_table_list t, pragma_table_info(t.name) c
     WHERE t.type = 'table' GROUP BY t.name
     HAVING count(*) >= 500 OR instr(t.name, char(39)) OR max(instr(c.name, char(34)))"""
-"""Of tables that are so wide, or have quotes in names, a dump of rqlite 8.26.7 has no rows. It does
-not say so."""
+"""Finds the tables that have 500 columns or more, or quotes in their names. A dump of rqlite 8.26.7
+silently omits the rows of such tables."""
 _BINARY: Final = "import the SQLite file itself, or rqlite's backup without fmt=sql"
 
 Trust = Literal["log", "file"]
@@ -60,22 +60,25 @@ class Source:
 
     database: Database
     file: Path
-    """The SQLite file that has all of it."""
+    """The SQLite file that has the whole database, without a separate log."""
     path: Path
     """What the user has named."""
     stamps: _Stamps
-    """Of its file and its logs, before the first byte was read."""
+    """The inode, size and modification time of the source's file and of its logs, from before the
+    first byte was read."""
 
     def check_unchanged(self) -> None:
-        """No lock is taken, so a writer could have made a mixture of what was read."""
+        """Raise :class:`Failed` if the source has changed since it was opened. No lock is taken, so
+        after a concurrent write the bytes that were read could mix two states."""
         if _stamps(self.path) != self.stamps:
             raise Failed(f"{self.path} was changed while it was read: stop what writes to it")
 
 
 @contextmanager
 def opened(path: Path, trust: Trust | None = None) -> Generator[Source]:
-    """``trust``: which part of an rqlite's directory counts. Raises :class:`Failed`, also for
-    errors of reading within the block."""
+    """Open the source at ``path`` as a SQLite database. For an rqlite's directory, ``trust``
+    chooses between its Raft log and its database file. Raises :class:`Failed`, also for read errors
+    within the block."""
     # Follow symbolic links, because the logs are beside the file, not beside a link to it.
     path = path.resolve()
     try:
@@ -141,9 +144,10 @@ def _with_its_log(path: Path, copy: Path) -> Path:
 
 
 def _of_directory(directory: Path, place: Path, trust: Trust | None) -> Path:
-    """Raft's log may lead to other rows than rqlited had. It is applied without foreign keys,
-    random values come out anew, and a snapshot that failed has lost rows. So rqlited's own
-    file has to agree, or the user chooses one of the two."""
+    """Return a SQLite file with the database of an rqlite's data directory. Replaying Raft's log
+    may give other rows than rqlited had, because the log is applied without foreign keys, random
+    values are drawn again, and a snapshot that failed has lost rows. So rqlited's own file has to
+    agree with the replay, unless the user chooses one of the two."""
     own, replayed = directory / _RQLITES, place / "replayed.sqlite"
     if trust != "log" and not own.exists():
         raise Failed(
@@ -266,7 +270,8 @@ def _head(file: Path) -> bytes:
 
 
 def _stamps(path: Path) -> _Stamps:
-    """By the ending of each file that has something in it."""
+    """Return the inode, size and modification time of each non-empty file of a source. The key is
+    the suffix that is appended to ``path`` to name that file."""
     stamps: _Stamps = {}
     for ending in (f"/{RAFT_LOG}",) if path.is_dir() else ("", *_LOGS):
         file = Path(f"{path}{ending}")
