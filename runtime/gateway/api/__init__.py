@@ -2,6 +2,7 @@
 
 - ``app``: admits each request. ``endpoint``: from a request to a call. ``routes``: the table.
 - ``handlers``: SQL and databases. ``sessions``: the endpoint of sessions.
+- ``hrana``: libSQL's protocol. ``past``: restores and forks. ``console``: the web console.
 - ``transfers``, ``imports``: export and import. ``rqlite_interface``: rqlite's own API.
 - ``management``: the endpoints of :mod:`runtime.operations`, which the node runs.
 - ``tokens``: issuing and revoking tokens. ``platform``: Turso's Platform API, on top of the others.
