@@ -192,7 +192,7 @@ def test_R66_the_server_wheel_has_no_client_and_no_tests_and_requires_the_client
     expected = {path for path in ours if not path.startswith("runtime/client/")}
     assert set(files) == expected | ({f"runtime/rqlited/{BUNDLED}"} if HAS_PINNED else set())
     assert f"Requires-Dist: torpor-client=={__version__}\n" in metadata["METADATA"]
-    assert "Requires-Dist: uvloop==" in metadata["METADATA"]
+    assert "Requires-Dist: apsw==" in metadata["METADATA"]
 
 
 @pytest.mark.long
