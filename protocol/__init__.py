@@ -24,7 +24,8 @@ import-linter checks (``pyproject.toml``):
 - ``charts``: the declared state machines of a replica
 - ``wire``: messages, durable rows, and their encoding
 
-``recording``, the format of the flight recorder, stands above ``node``.
+``recording``, the format of the flight recorder, stands above ``node``. ``workers`` has the inputs
+and effects that gateway workers exchange with the engine.
 
 A *record* is a database's entry in the directory: its members and its phase. Its members change it
 as in Paxos: an *epoch* is a ballot number (not Raft's term), and a *promise* rejects lower ones. A

@@ -11,6 +11,8 @@ One step returns one :class:`Effects`. **The order is part of the contract**, as
 4. Log the ``decisions``. They change nothing.
 
 A driver may batch steps: all their writes in order in one transaction, then the rest in order.
+
+The effects that gateway workers receive unchanged are defined in :mod:`protocol.workers`.
 """
 
 from __future__ import annotations
@@ -23,14 +25,13 @@ from protocol.ids import Peer
 from protocol.wire.messages import Message
 from protocol.wire.records import (
     FIRST_GENERATION,
-    ApiKey,
     AppLimit,
     Generation,
-    Phase,
     Position,
     Record,
     Seal,
 )
+from protocol.workers import Described, ExtendWake, Forget, Hop, Keys, Route, TrustGateways
 
 Problem = Literal[
     "insufficient-nodes",
@@ -198,16 +199,6 @@ class CheckRestore:
 
 
 @frozen
-class ExtendWake:
-    """Notify all workers that a start is making progress, so that queries keep waiting. With
-    ``full`` it waits for a slot of ``max_databases`` instead, for that reason."""
-
-    app: str
-    name: str
-    full: str = ""
-
-
-@frozen
 class Probe:
     """Read a ready rqlited's counters and indexes, after a strong read if ``strong``. → Probed with
     the same ``token``, always. ``reads`` may limit it to the request counter, or to the status
@@ -342,13 +333,6 @@ class Gate:
 
 
 @frozen
-class Forget:
-    """Make all workers discard the gate of a database that hibernates or was dropped."""
-
-    incarnation: str
-
-
-@frozen
 class Answer:
     """The response to a :class:`protocol.inputs.DatabaseRequest` or an operator's command.
 
@@ -370,63 +354,10 @@ class Halt:
 
 
 @frozen
-class Hop:
-    """A member's gateway: the ``host:port`` for forwarded queries, and the SHA-256 of its
-    certificate. Both come from its signed heartbeats."""
-
-    peer: str
-    gateway: str
-    fingerprint: bytes
-
-
-@frozen
-class Route:
-    """The response to a :class:`protocol.inputs.DatabaseRequest` if other nodes serve the database.
-    ``hops`` are their gateways, best first, and never empty."""
-
-    request: int
-    incarnation: str
-    app: str
-    name: str
-    hops: tuple[Hop, ...]
-
-
-@frozen
-class TrustGateways:
-    """Make ``worker`` (None: all) accept forwarded queries only from gateways with one of these
-    certificate fingerprints. Replaces the previous list."""
-
-    worker: int | None
-    fingerprints: tuple[bytes, ...]
-
-
-@frozen
-class Keys:
-    """Send new or changed API keys to ``worker`` (None: all). A new worker gets all, in pages."""
-
-    worker: int | None
-    keys: tuple[ApiKey, ...]
-    complete: bool
-    """Whether a worker may reject an unknown key. False while the node is syncing (P61)."""
-
-
-@frozen
 class Limits:
     """Pass these new or changed limits of applications to the gateway (R69)."""
 
     changed: tuple[AppLimit, ...]
-
-
-@frozen
-class Described:
-    """The response to :class:`protocol.inputs.DescribeDatabase`. Workers cache it, so all of them
-    get another, without a ``request``, when the tokens are revoked or the database is dropped."""
-
-    request: int | None
-    incarnation: str
-    phase: Phase | None
-    """The database's phase, or None if the database was dropped."""
-    token_generation: int = 0
 
 
 @frozen

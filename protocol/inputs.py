@@ -7,6 +7,8 @@ process. The outcome of an effect is an input too. It repeats the effect's ids (
 ``request`` is unique within a process, positive for gateways and negative for operators' commands.
 Each gets exactly one :class:`protocol.effects.Answer`, :class:`protocol.effects.Route` or
 :class:`protocol.effects.Described`.
+
+The inputs that gateway workers send are defined in :mod:`protocol.workers`.
 """
 
 from __future__ import annotations
@@ -18,6 +20,19 @@ from attrs import frozen
 from protocol import limits
 from protocol.wire.messages import Message
 from protocol.wire.records import LimitKind, LogEnd, Origin, Position, Record, Scope
+from protocol.workers import (
+    DatabaseRequest,
+    DescribeDatabase,
+    GateAck,
+    LeaderSuspected,
+    ReadSealed,
+    RevokeTokens,
+    SealedAck,
+    SealedReadServed,
+    Used,
+    WorkerJoined,
+    WorkerLeft,
+)
 
 Cause = Literal[
     "stopped",
@@ -76,25 +91,6 @@ class PeerConnected:
 
     now: int
     peer: str
-
-
-@frozen
-class DatabaseRequest:
-    """A gateway wants to query a database. The engine creates or wakes it if necessary."""
-
-    now: int
-    request: int
-    app: str
-    name: str
-    forwarded: bool = False
-    """The query came from another node's gateway, and must not be forwarded again."""
-    elsewhere: bool = False
-    """The local rqlited has stalled, so route the query to other live members, if any."""
-    creates: bool = True
-    """If false, a request for an unknown name fails with ``no-such-database`` (R23)."""
-    disk_short: bool = False
-    """The query writes, and this node's disk is below its reserve. So route it to the other
-    members, if the healthy ones are a majority (P78)."""
 
 
 @frozen
@@ -317,100 +313,6 @@ class RevokeKey:
 
 
 @frozen
-class DescribeDatabase:
-    """A gateway needs a database's incarnation and token generation. Nothing is woken or
-    created."""
-
-    now: int
-    request: int
-    app: str
-    name: str
-    incarnation: str = ""
-    """The incarnation that a token or a client names. If it was dropped, the response says so."""
-
-
-@frozen
-class RevokeTokens:
-    """Revoke all tokens that the cluster has issued for this database so far (P24)."""
-
-    now: int
-    request: int
-    incarnation: str
-
-
-@frozen
-class WorkerJoined:
-    """A gateway worker has started. The engine sends it the open gates."""
-
-    now: int
-    worker: int
-
-
-@frozen
-class WorkerLeft:
-    """A gateway worker has exited. Its queries in flight and its acknowledgements are void."""
-
-    now: int
-    worker: int
-
-
-@frozen
-class GateAck:
-    """A worker has applied the gate of ``generation``, and has ``in_flight`` unfinished queries. It
-    sends this at once, and again when its last query behind a closed gate has ended (P30)."""
-
-    now: int
-    worker: int
-    incarnation: str
-    generation: int
-    in_flight: int
-
-
-@frozen
-class Used:
-    """``count`` queries passed a worker's gate since its last report; ``in_flight`` still run."""
-
-    now: int
-    worker: int
-    incarnation: str
-    count: int
-    in_flight: int
-
-
-@frozen
-class ReadSealed:
-    """A worker requests to read the sealed copy. It always gets a
-    :class:`protocol.effects.SealedCopy`, and nothing wakes."""
-
-    now: int
-    worker: int
-    app: str
-    name: str
-    current: bool = False
-    """The client rejects stale rows, so confirm with the members that the copy is current (P35)."""
-
-
-@frozen
-class SealedReadServed:
-    """A worker has served a current read without a wake. Sent once for each sleep (R39)."""
-
-    now: int
-    incarnation: str
-
-
-@frozen
-class SealedAck:
-    """A worker has closed the sealed copy for ``generation``, and has ``in_flight`` readers left.
-    It sends this at once, and again when its last reader has ended (P34)."""
-
-    now: int
-    worker: int
-    incarnation: str
-    generation: int
-    in_flight: int
-
-
-@frozen
 class ProcessReady:
     """The first strong read on this run has succeeded. This input comes at most once for a run, and
     before the run's exit."""
@@ -437,14 +339,6 @@ class LeaderChanged:
     incarnation: str
     run: int
     leader: str
-
-
-@frozen
-class LeaderSuspected:
-    """A query of this database has been waiting for a while, or has found no leader."""
-
-    now: int
-    incarnation: str
 
 
 @frozen
