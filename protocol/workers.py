@@ -138,10 +138,11 @@ class SealedAck:
 # Effects.
 
 
-@frozen
+@frozen(cache_hash=True)
 class Hop:
     """A member's gateway: the ``host:port`` for forwarded queries, and the SHA-256 of its
-    certificate. Both come from its signed heartbeats."""
+    certificate. Both come from its signed heartbeats. The hash is cached, because a worker looks up
+    a hop for each query that it forwards."""
 
     peer: str
     gateway: str

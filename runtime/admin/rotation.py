@@ -28,8 +28,8 @@ from protocol import limits
 from protocol.cluster.known_nodes import majority
 from protocol.report.advice import Finding
 from protocol.state.node import NodeState
+from protocol.workers import TrustGateways
 from runtime import operations
-from runtime.channel import frames
 from runtime.credentials import Credentials, TokenKey
 from runtime.gateway.callers.tokens import signing_key
 from runtime.gateway.node_side.workers import GatewayHost
@@ -266,7 +266,7 @@ class Rotation:
                 own = self._report()
                 if (kept := _Report(own.secret, own.holders, own.trusted)) != self._saved:
                     self._saved, self._file.changed = kept, True
-                    self._gateway.send(None, frames.Trusted(self.trusted(self._gateways)))
+                    self._gateway.send(None, TrustGateways(None, self.trusted(self._gateways)))
                 if self._keyring.rotations:
                     await self._exchange(
                         peer

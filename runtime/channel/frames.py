@@ -3,24 +3,47 @@
 A node starts its workers from its own files, so both sides have the same release, and frames are
 positional CBOR arrays ``[kind, [field, …]]`` without versions. A malformed frame breaks the
 channel, and a worker without a channel stops serving (P30).
+
+Inputs and effects of the engine travel as they are (:mod:`protocol.workers`). An input leaves its
+worker with 0 as ``now``, and the node's driver sets the time. The classes here are the frames that
+the engine does not know, or to which the node adds something, such as the password in a gate.
 """
 
 from __future__ import annotations
 
 import struct
-from typing import Any, Final, NewType, cast
+from typing import Any, Final, cast
 
 import cbor2
 from attrs import field, frozen
 
 from protocol.wire import structure
 from protocol.wire.versions import OLDEST
+from protocol.workers import (
+    DatabaseRequest,
+    Described,
+    DescribeDatabase,
+    ExtendWake,
+    Forget,
+    GateAck,
+    Hop,
+    Keys,
+    LeaderSuspected,
+    ReadSealed,
+    RevokeTokens,
+    Route,
+    SealedAck,
+    SealedReadServed,
+    TrustGateways,
+    Used,
+    WorkerJoined,
+)
 from runtime.channel.tally import DatabaseTallies
 from runtime.channel.worker_config import WorkerConfig
 from runtime.credentials import TokenKey
 from runtime.machine.quota import AppLimits, Full
 
-Request = NewType("Request", int)
+Request = int
 """Identifies one request of a worker, within the node's process. The upper bits are the worker."""
 
 _WORKER_BITS: Final = 32
@@ -30,7 +53,7 @@ SNAPSHOT_WAIT_S: Final = 2.0
 
 def request_of(worker: int, n: int) -> Request:
     """The id of a worker's ``n``-th request."""
-    return Request(worker << _WORKER_BITS | n & (1 << _WORKER_BITS) - 1)
+    return worker << _WORKER_BITS | n & (1 << _WORKER_BITS) - 1
 
 
 def worker_of(request: Request) -> int:
@@ -43,19 +66,6 @@ class ChannelBroken(Exception):
 
 
 # From the node to a worker.
-
-
-@frozen
-class Key:
-    """An API key of the directory, identified by its SHA-256."""
-
-    sha256: bytes
-    app: str
-    scope: str
-    expires: int
-    """Unix seconds; 0 means never."""
-    revoked: bool
-    databases: str = "*"
 
 
 @frozen
@@ -146,61 +156,16 @@ class Pause:
 
 
 @frozen
-class Forget:
-    """The database has no gate here any more: it sleeps, or it was dropped."""
-
-    incarnation: str
-
-
-@frozen
 class Answer:
-    """The response to a :class:`DatabaseRequest` or :class:`DropDatabase`. An empty ``type`` means
-    success: the database is dropped, or its :class:`Gate` was sent before."""
+    """The response to a request that has failed or returns nothing. An empty ``type`` means
+    success: for example, the database is dropped, or its :class:`Gate` was sent before.
+
+    Unlike :class:`protocol.effects.Answer`, it can carry any type of :mod:`runtime.problems`,
+    because an :class:`Operate` also fails for reasons that the engine does not know."""
 
     request: Request
     type: str = ""
     detail: str = ""
-
-
-@frozen(cache_hash=True)
-class Hop:
-    """The gateway of a member."""
-
-    peer: str
-    gateway: str
-    """The address at which it accepts queries from other gateways (``host:port``)."""
-    fingerprint: bytes
-    """The SHA-256 of its certificate."""
-
-
-@frozen
-class Routed:
-    """The response to an :class:`DatabaseRequest` when other nodes serve the database: their
-    gateways, the best first."""
-
-    request: Request
-    app: str
-    name: str
-    hops: tuple[Hop, ...]
-
-
-@frozen
-class Trusted:
-    """Accept queries only from those gateways of other nodes whose certificates have these
-    fingerprints."""
-
-    fingerprints: tuple[bytes, ...]
-
-
-@frozen
-class Keys:
-    """API keys that are new or have changed. A worker that has just joined receives all keys, in
-    parts; the last part is empty."""
-
-    keys: tuple[Key, ...]
-    complete: bool
-    """The node has finished syncing (P61), so a key that the worker has not received does not exist
-    (R36). The node reports every change of this."""
 
 
 @frozen
@@ -231,17 +196,6 @@ class SealedReplica:
 
 
 @frozen
-class ExtendWake:
-    """The start of this database is making progress, so its queries go on waiting. If ``full`` is
-    not empty, the database is waiting for a slot of ``max_databases`` instead, and ``full`` gives
-    the reason."""
-
-    app: str
-    name: str
-    full: str = ""
-
-
-@frozen
 class Writes:
     """Whether this node accepts writes now. It does not when its disk is nearly full (P37)."""
 
@@ -256,18 +210,6 @@ class Names:
     names: tuple[str, ...]
     cursor: str = ""
     """The cursor for the next page, or an empty string if this is the last page."""
-
-
-@frozen
-class Described:
-    """The response to a :class:`Describe`. If ``request`` is None, this is a notice that an earlier
-    description has changed, because the tokens were revoked or the database was dropped (P24)."""
-
-    request: int | None
-    incarnation: str
-    phase: str | None
-    """The phase of the database's record, or None if the database was dropped."""
-    token_generation: int = 0
 
 
 @frozen
@@ -355,13 +297,6 @@ class Submitted:
 
 
 @frozen
-class WorkerJoined:
-    """The worker now serves. It does not know any gate yet."""
-
-    worker: int
-
-
-@frozen
 class Alive:
     """The worker's response to a :class:`Lease`: it has read this far. It is only for the host."""
 
@@ -383,42 +318,6 @@ class ReplicaDamaged:
     worker: int
     incarnation: str
     because: str
-
-
-@frozen
-class LeaderSuspected:
-    """A call of this database has been waiting for a while, or has found no leader."""
-
-    worker: int
-    incarnation: str
-
-
-@frozen
-class WorkerLeft:
-    """The worker's process has ended and was reaped, so nothing passes its gates any more. The host
-    makes this message."""
-
-    worker: int
-
-
-@frozen
-class DatabaseRequest:
-    """A query waits for this database: wake it, or create it if necessary. A worker has one such
-    request at a time for each database."""
-
-    worker: int
-    request: Request
-    app: str
-    name: str
-    forwarded: bool
-    """The query came from another node's gateway, so it is answered here and not forwarded
-    again."""
-    elsewhere: bool = False
-    """The rqlited of this node is stalled, so other members should answer if they can."""
-    creates: bool = False
-    """The database is created if there is none (R23)."""
-    disk_short: bool = False
-    """This node takes no writes, so other members should, if the healthy ones are a majority."""
 
 
 @frozen
@@ -446,83 +345,6 @@ class DropDatabase:
     incarnation: str = ""
     """If this is set, only this incarnation is dropped, which the node has described under this
     name. If it is empty, whichever incarnation has the name is dropped."""
-
-
-@frozen
-class Describe:
-    """Requests the incarnation and token generation of a database, without waking it."""
-
-    worker: int
-    request: Request
-    app: str
-    name: str
-    incarnation: str = ""
-    """If this incarnation was dropped, the response describes it instead of the database that has
-    the name now."""
-
-
-@frozen
-class RevokeTokens:
-    """A client revokes all tokens of a database that the node has described (P24)."""
-
-    worker: int
-    request: Request
-    incarnation: str
-
-
-@frozen
-class ReadSealed:
-    """Requests access to the replica of a hibernating database. With ``current``, access is granted
-    only if the replica has the newest rows. A worker has one request of each kind at a time for
-    each database."""
-
-    worker: int
-    app: str
-    name: str
-    current: bool = False
-
-
-@frozen
-class SealedReadServed:
-    """A client has read the newest rows of this hibernating database, so a write may follow. Sent
-    once for each sleep."""
-
-    worker: int
-    incarnation: str
-
-
-@frozen
-class SealedAck:
-    """The worker has closed the sealed replica of this generation. ``in_flight`` of its readers
-    have not ended yet. It is sent at once, and again when the last one has ended (P34)."""
-
-    worker: int
-    incarnation: str
-    generation: int
-    in_flight: int
-
-
-@frozen
-class GateAck:
-    """The worker has applied the :class:`Gate` of this generation. ``in_flight`` of its queries are
-    still in flight. It is sent at once, and again when the last one behind a closed gate has ended
-    (P30)."""
-
-    worker: int
-    incarnation: str
-    generation: int
-    in_flight: int
-
-
-@frozen
-class Used:
-    """``count`` queries have passed the gate since the last report, and ``in_flight`` are in flight
-    now (R41)."""
-
-    worker: int
-    incarnation: str
-    count: int
-    in_flight: int
 
 
 @frozen
@@ -560,8 +382,8 @@ ToWorker = (
     | TokenKeys
     | Forget
     | Answer
-    | Routed
-    | Trusted
+    | Route
+    | TrustGateways
     | SealedReplica
     | ExtendWake
     | Names
@@ -575,22 +397,21 @@ ToWorker = (
     | SetsLoaded
     | Submit
 )
-FromWorker = (
+WorkerInput = (
     WorkerJoined
-    | WorkerLeft
     | DatabaseRequest
-    | ListNames
-    | DropDatabase
-    | Describe
+    | DescribeDatabase
     | RevokeTokens
     | ReadSealed
     | SealedReadServed
     | SealedAck
     | GateAck
     | Used
-    | ReplicaDamaged
     | LeaderSuspected
 )
+"""The only inputs that a worker can give the engine. No other input can be decoded."""
+
+FromWorker = WorkerInput | ListNames | DropDatabase | ReplicaDamaged
 
 ToHost = Alive | Unpinned | Served | Operate | Audited | Submitted
 
@@ -612,6 +433,20 @@ def decode(payload: bytes) -> Any:
         return _decode(structure.loads(payload))
     except structure.CodecError as error:
         raise ChannelBroken(str(error)) from None
+
+
+def check_sender(frame: object, worker: int) -> None:
+    """Raise :class:`ChannelBroken` unless this worker may send the frame to its node.
+
+    A worker may name only itself and its own requests. Otherwise it could acknowledge a gate for
+    another worker (P30), or use the negative number of an operator's request."""
+    if not isinstance(frame, FromWorker | ToHost):
+        raise ChannelBroken(f"a {type(frame).__name__} was sent in the wrong direction")
+    if getattr(frame, "worker", worker) != worker:
+        raise ChannelBroken("it sent another worker's number")
+    request = getattr(frame, "request", None)
+    if request is not None and worker_of(request) != worker:
+        raise ChannelBroken("it sent the number of a request that is not its own")
 
 
 FRAME_BYTES: Final = 4 << 20

@@ -23,19 +23,16 @@ from typing import Final, cast
 
 import uvloop
 
+from protocol.workers import Described, ExtendWake, Forget, Keys, Route, TrustGateways, WorkerJoined
 from runtime.calls import Call
 from runtime.channel.frames import (
     SNAPSHOT_WAIT_S,
     Alive,
     Answer,
     ChannelBroken,
-    Described,
-    ExtendWake,
-    Forget,
     FrameReader,
     FromWorker,
     Gate,
-    Keys,
     Lease,
     Leave,
     MigrationSets,
@@ -44,7 +41,6 @@ from runtime.channel.frames import (
     NewLeader,
     Operated,
     Pause,
-    Routed,
     SealedReplica,
     SetsLoaded,
     SnapshotPending,
@@ -52,9 +48,7 @@ from runtime.channel.frames import (
     Submitted,
     ToHost,
     TokenKeys,
-    Trusted,
     Unpinned,
-    WorkerJoined,
     Writes,
     pack,
 )
@@ -280,7 +274,7 @@ class Worker:
         return listening
 
     async def _joined(self, worker: int) -> None:
-        self._channel.send(WorkerJoined(worker))
+        self._channel.send(WorkerJoined(0, worker))
         # Load in a thread what the first log line needs, so that requests do not wait for it.
         await asyncio.get_running_loop().run_in_executor(None, _import_the_rest)
 
@@ -351,13 +345,13 @@ class Worker:
                 self._set_url(frame.incarnation, None)
             case Answer():
                 parts.queues.answered(frame)
-            case Routed():
+            case Route():
                 parts.queues.routed(frame)
             case SealedReplica():
                 parts.sealed_reader.learn(frame)
             case ExtendWake():
                 parts.queues.progressed(frame.app, frame.name, frame.full)
-            case Trusted():
+            case TrustGateways():
                 parts.forwarding.keep(frame.fingerprints)
                 parts.member_port.trust(frame.fingerprints)
             case Keys():

@@ -38,6 +38,7 @@ from protocol.replica import admission
 from protocol.report import views
 from protocol.wire import codec
 from protocol.wire.records import Record
+from protocol.workers import WorkerLeft
 from runtime import __version__, logs
 from runtime.admin.control import Control
 from runtime.admin.health import Consumption, live
@@ -271,7 +272,7 @@ async def assemble(means: Prerequisites, processes: trio.Nursery) -> Parts:
     async def operate(make: Callable[[int], Input]) -> Answer:
         return await control.operate(make)
 
-    def deliver(frame: FromWorker) -> None:
+    def deliver(frame: FromWorker | WorkerLeft) -> None:
         executor.deliver(frame)
 
     def log_line(incarnation: str, line: str) -> None:

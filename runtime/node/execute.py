@@ -19,6 +19,7 @@ from typing import Any, Final, Protocol
 
 import structlog
 import trio
+from attrs import evolve
 
 from protocol import effects, inputs
 from protocol.wire.messages import Heartbeat, Message
@@ -148,7 +149,7 @@ class Executor:
             effects.Answer: self._answer,
             effects.Halt: self._halt,
             effects.Route: self._route,
-            effects.TrustGateways: self._believe,
+            effects.TrustGateways: self._trust_gateways,
             effects.Keys: self._keys,
             effects.Limits: self._set_limits,
             effects.Described: self._described,
@@ -193,24 +194,13 @@ class Executor:
     def _halt(self, action: effects.Halt) -> None:
         self._halted = Halted(action.reason)
 
-    def deliver(self, frame: frames.FromWorker) -> None:
-        """Handle a frame from a gateway worker. Most frames become inputs of the engine. The
-        others, such as a request for a list of names, are handled without a step."""
+    def deliver(self, frame: frames.FromWorker | inputs.WorkerLeft) -> None:
+        """Handle a frame from a gateway worker. Most frames are inputs of the engine. The others,
+        such as a request for a list of names, are handled without a step."""
         match frame:
-            case frames.WorkerJoined(worker):
-                self._report(inputs.WorkerJoined(0, worker))
-            case frames.WorkerLeft(worker):
-                self._report(inputs.WorkerLeft(0, worker))
-            case frames.DatabaseRequest(_, request, app, name):
-                flags = frame.forwarded, frame.elsewhere, frame.creates, frame.disk_short
-                self._report(inputs.DatabaseRequest(0, request, app, name, *flags))
             case frames.ListNames(_, request, app, prefix, cursor):
                 names = frames.Names(request, *self._names(app, prefix, cursor, NAMES_PAGE))
                 self._gateway.send(frames.worker_of(request), names)
-            case frames.Describe(_, request, app, name, incarnation):
-                self._report(inputs.DescribeDatabase(0, request, app, name, incarnation))
-            case frames.RevokeTokens(_, request, incarnation):
-                self._report(inputs.RevokeTokens(0, request, incarnation))
             case frames.DropDatabase(worker, request, app, name, sent_at, named):
                 if (incarnation := named or self._incarnation(app, name)) is None:
                     nothing = f"there is no database {name}"
@@ -219,20 +209,10 @@ class Executor:
                     self._report(
                         inputs.DropDatabase(0, request, incarnation, sent=round(sent_at * 1e6))
                     )
-            case frames.ReadSealed(worker, app, name, current):
-                self._report(inputs.ReadSealed(0, worker, app, name, current))
-            case frames.SealedReadServed(_, incarnation):
-                self._report(inputs.SealedReadServed(0, incarnation))
-            case frames.SealedAck(worker, incarnation, generation, in_flight):
-                self._report(inputs.SealedAck(0, worker, incarnation, generation, in_flight))
-            case frames.GateAck(worker, incarnation, generation, in_flight):
-                self._report(inputs.GateAck(0, worker, incarnation, generation, in_flight))
-            case frames.Used(worker, incarnation, count, in_flight):
-                self._report(inputs.Used(0, worker, incarnation, count, in_flight))
-            case frames.LeaderSuspected(_, incarnation):
-                self._report(inputs.LeaderSuspected(0, incarnation))
             case frames.ReplicaDamaged(_, incarnation, because):
                 self._damaged(incarnation, because)
+            case _:
+                self._report(frame)
 
     def _report(self, outcome: inputs.Input) -> None:
         log.debug("outcome", **_fields(outcome))
@@ -357,7 +337,7 @@ class Executor:
         )
 
     def _waking(self, action: effects.ExtendWake) -> None:
-        self._gateway.send(None, frames.ExtendWake(action.app, action.name, action.full))
+        self._gateway.send(None, action)
 
     def _probe(self, action: effects.Probe) -> None:
         self._processes.start_soon(self._probe_rqlited, action)
@@ -552,29 +532,26 @@ class Executor:
 
     def _forget(self, action: effects.Forget) -> None:
         self._urls.pop(action.incarnation, None)
-        self._gateway.send(None, frames.Forget(action.incarnation))
+        self._gateway.send(None, action)
 
     def _answer(self, action: effects.Answer) -> None:
         if action.request < 0:
             self._operator(action)
             return
-        request = frames.Request(action.request)
-        answer = frames.Answer(request, action.problem or "", action.detail)
-        self._gateway.send(frames.worker_of(request), answer)
+        answer = frames.Answer(action.request, action.problem or "", action.detail)
+        self._gateway.send(frames.worker_of(action.request), answer)
 
     def _route(self, action: effects.Route) -> None:
         # A negative number is the request of an operator, who only wanted the database awake.
         if action.request < 0:
             self._operator(effects.Answer(action.request, None, ""))
             return
-        request = frames.Request(action.request)
-        routed = frames.Routed(request, action.app, action.name, _hops(action.hops))
-        self._gateway.send(frames.worker_of(request), routed)
+        self._gateway.send(frames.worker_of(action.request), action)
 
     def _sealed_copy(self, action: effects.SealedCopy) -> None:
         known = (action.app, action.name, action.incarnation, action.generation)
         frame = frames.SealedReplica(
-            *known, hops=_hops(action.hops), proven=action.proven, retry=action.retry
+            *known, hops=action.hops, proven=action.proven, retry=action.retry
         )
         if action.open:
             assert action.seal is not None
@@ -582,8 +559,9 @@ class Executor:
             frame = self._sealed_files.describe(frame, place, action.seal, action.current_at)
         self._gateway.send(action.worker, frame)
 
-    def _believe(self, action: effects.TrustGateways) -> None:
-        self._gateway.send(action.worker, frames.Trusted(self._admitted(action.fingerprints)))
+    def _trust_gateways(self, action: effects.TrustGateways) -> None:
+        admitted = self._admitted(action.fingerprints)
+        self._gateway.send(action.worker, evolve(action, fingerprints=admitted))
 
     def _set_limits(self, action: effects.Limits) -> None:
         for limit in action.changed:
@@ -592,17 +570,11 @@ class Executor:
         self._gateway.allow(AppLimits(dict(self._limits["databases"]), dict(self._limits["rate"])))
 
     def _described(self, action: effects.Described) -> None:
-        request = action.request
-        frame = frames.Described(request, action.incarnation, action.phase, action.token_generation)
-        worker = None if request is None else frames.worker_of(frames.Request(request))
-        self._gateway.send(worker, frame)
+        worker = None if action.request is None else frames.worker_of(action.request)
+        self._gateway.send(worker, action)
 
     def _keys(self, action: effects.Keys) -> None:
-        keys = tuple(
-            frames.Key(key.sha256, key.app, key.scope, key.expires, key.revoked, key.databases)
-            for key in action.keys
-        )
-        self._gateway.send(action.worker, frames.Keys(keys, action.complete))
+        self._gateway.send(action.worker, action)
 
 
 def render(decision: effects.Decision) -> None:
@@ -621,10 +593,6 @@ async def _delete(file: Path) -> None:
     """Delete the file in a thread, since freeing gigabytes takes a while. Errors are ignored."""
     with suppress(OSError):
         await trio.to_thread.run_sync(file.unlink)
-
-
-def _hops(hops: tuple[effects.Hop, ...]) -> tuple[frames.Hop, ...]:
-    return tuple(frames.Hop(hop.peer, hop.gateway, hop.fingerprint) for hop in hops)
 
 
 def _fields(value: Any) -> dict[str, Any]:

@@ -25,7 +25,8 @@ from typing import Final
 from attrs import define, field
 
 from protocol.wire.versions import OLDEST
-from runtime.channel.frames import Gate, GateAck, Pause, Used
+from protocol.workers import GateAck, Used
+from runtime.channel.frames import Gate, Pause
 
 REPORT_S: Final = 1.0
 """Shortest time between two reports of use of one database (R41)."""
@@ -111,7 +112,7 @@ class Gates:
         if gate.open:
             self._named[gate.app, gate.name] = gate.incarnation
         counts = self._counts.setdefault(gate.incarnation, _Counts())
-        self.send(GateAck(self.worker, gate.incarnation, gate.generation, counts.in_flight))
+        self.send(GateAck(0, self.worker, gate.incarnation, gate.generation, counts.in_flight))
         return gate.open
 
     def forget(self, incarnation: str) -> None:
@@ -204,7 +205,7 @@ class Gates:
         if gate is None:
             self._drop_if_idle(permit.incarnation)
         elif not gate.open and counts.in_flight == 0:
-            self.send(GateAck(self.worker, permit.incarnation, gate.generation, 0))
+            self.send(GateAck(0, self.worker, permit.incarnation, gate.generation, 0))
 
     def report(self) -> None:
         """Report new traffic to the node. Call this about once a second; a quiet database costs no
@@ -216,7 +217,7 @@ class Gates:
                 self._report(incarnation, counts, now)
 
     def _report(self, incarnation: str, counts: _Counts, now: float) -> None:
-        self.send(Used(self.worker, incarnation, counts.unreported, counts.in_flight))
+        self.send(Used(0, self.worker, incarnation, counts.unreported, counts.in_flight))
         counts.unreported, counts.reported_in_flight, counts.reported_at = 0, counts.in_flight, now
 
     def _drop_if_idle(self, incarnation: str) -> None:

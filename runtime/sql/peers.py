@@ -9,8 +9,9 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from typing import Protocol
 
+from protocol.workers import Hop
 from runtime.calls import Call
-from runtime.channel.frames import Gate, Hop
+from runtime.channel.frames import Gate
 
 
 class Peers(Protocol):

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from runtime.channel.frames import WorkerJoined
+from protocol.workers import WorkerJoined
 from tests.client.users import users
 from tests.gateway.gateway_world import World
 from tests.ports import free_port

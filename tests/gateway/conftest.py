@@ -12,7 +12,7 @@ import pytest
 import trio
 from attrs import frozen
 
-from runtime.channel.frames import Forget
+from protocol.workers import Forget
 from tests.gateway.gateway_world import World, gateway, rqliteds
 
 

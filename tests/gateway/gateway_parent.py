@@ -13,7 +13,8 @@ import psutil
 import structlog
 import trio
 
-from runtime.channel.frames import Answer, DatabaseRequest, FromWorker, Gate, WorkerJoined
+from protocol.workers import DatabaseRequest, WorkerJoined
+from runtime.channel.frames import Answer, FromWorker, Gate
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.node_side.workers import GatewayHost
 
@@ -24,7 +25,7 @@ async def main(listen: str, lease_s: str, url: str, file: str, digest: str) -> N
             print(psutil.Process().children()[0].pid, flush=True)
         if isinstance(frame, DatabaseRequest):
             host.send(None, Gate("i", frame.app, frame.name, 1, True, url, file))
-            host.send(frame.worker, Answer(frame.request))
+            host.send(None, Answer(frame.request))
 
     config = WorkerConfig({digest: "one"}, lease_s=float(lease_s))
     host = GatewayHost(listen=listen, workers=1, config=config, deliver=deliver)

@@ -24,30 +24,34 @@ import psutil
 import trio
 from attrs import define, evolve, field, frozen
 
+from protocol.wire.records import ApiKey
+from protocol.workers import (
+    DatabaseRequest,
+    Described,
+    DescribeDatabase,
+    GateAck,
+    Hop,
+    Keys,
+    ReadSealed,
+    RevokeTokens,
+    Route,
+    Used,
+    WorkerJoined,
+    WorkerLeft,
+)
 from runtime.calls import public_path
 from runtime.channel.frames import (
     Answer,
     Audited,
-    DatabaseRequest,
-    Describe,
-    Described,
     DropDatabase,
     FromWorker,
     Gate,
-    GateAck,
-    Hop,
-    Key,
-    Keys,
     ListNames,
     Names,
     Operate,
     Operated,
-    ReadSealed,
-    RevokeTokens,
-    Routed,
     SealedReplica,
-    Used,
-    WorkerJoined,
+    worker_of,
 )
 from runtime.channel.worker_config import WorkerConfig
 from runtime.credentials import TokenKey
@@ -210,9 +214,9 @@ class FakeEngine:
     imported: list[tuple[str, str]] = field(factory=list)
     refuse: Problem | None = None
     silent: bool = False
-    directory: tuple[Key, ...] = ()
+    directory: tuple[ApiKey, ...] = ()
     """API keys that a worker receives when it joins."""
-    frames: list[FromWorker] = field(factory=list)
+    frames: list[FromWorker | WorkerLeft] = field(factory=list)
     generation: int = 0
     _changed: trio.Event = field(factory=trio.Event)
     host: GatewayHost | None = None
@@ -226,7 +230,7 @@ class FakeEngine:
             answer = self._import(frame) if imports else Answer(frame.request, "not-in-history")
             self.host.send(frame.worker, answer)
 
-    def deliver(self, frame: FromWorker) -> None:
+    def deliver(self, frame: FromWorker | WorkerLeft) -> None:
         assert self.host is not None
         self.frames.append(frame)
         self._changed.set()
@@ -234,22 +238,23 @@ class FakeEngine:
         if isinstance(frame, DatabaseRequest) and not self.silent:
             self.reply(frame)
         if isinstance(frame, WorkerJoined):
-            self.host.send(frame.worker, Keys(tuple(self.directory), True))
+            self.host.send(frame.worker, Keys(None, tuple(self.directory), True))
         if isinstance(frame, ReadSealed) and not self.silent:
             nothing = SealedReplica(frame.app, frame.name)
             self.host.send(frame.worker, self.sealed.get((frame.app, frame.name), nothing))
         if isinstance(frame, DropDatabase):
             problem = "" if (frame.app, frame.name) in self.urls else "no-such-database"
             self.host.send(frame.worker, Answer(frame.request, problem))
-        if isinstance(frame, Describe):
+        if isinstance(frame, DescribeDatabase):
             key = frame.app, frame.name
             found = Described(frame.request, self.outdated.get(key, "-".join(key)), "active")
             known = key in self.urls or key in self.outdated
             self.host.send(
-                frame.worker, found if known else Answer(frame.request, "no-such-database")
+                worker_of(frame.request),
+                found if known else Answer(frame.request, "no-such-database"),
             )
         if isinstance(frame, RevokeTokens):
-            self.host.send(frame.worker, Answer(frame.request))
+            self.host.send(worker_of(frame.request), Answer(frame.request))
         if isinstance(frame, ListNames):
             names = tuple(
                 sorted(
@@ -275,21 +280,22 @@ class FakeEngine:
 
     def reply(self, ask: DatabaseRequest) -> None:
         assert self.host is not None
+        worker, incarnation = worker_of(ask.request), f"{ask.app}-{ask.name}"
         if self.refuse is not None:
-            self.host.send(ask.worker, Answer(ask.request, self.refuse.type, self.refuse.detail))
+            self.host.send(worker, Answer(ask.request, self.refuse.type, self.refuse.detail))
         elif ask.elsewhere and (others := self.others.get((ask.app, ask.name))):
-            self.host.send(ask.worker, Routed(ask.request, ask.app, ask.name, others))
+            self.host.send(worker, Route(ask.request, incarnation, ask.app, ask.name, others))
         elif hops := self.hops.get((ask.app, ask.name)):
             way = hops.pop(0) if len(hops) > 1 else hops[0]
-            self.host.send(ask.worker, Routed(ask.request, ask.app, ask.name, way))
+            self.host.send(worker, Route(ask.request, incarnation, ask.app, ask.name, way))
         elif (ask.app, ask.name) not in self.urls and not ask.creates:
-            self.host.send(ask.worker, Answer(ask.request, "no-such-database", "there is none"))
+            self.host.send(worker, Answer(ask.request, "no-such-database", "there is none"))
         elif (ask.app, ask.name) not in self.urls:
             full = "this node hosts 0 databases already"
-            self.host.send(ask.worker, Answer(ask.request, "max-databases", full))
+            self.host.send(worker, Answer(ask.request, "max-databases", full))
         else:
-            self.gate(ask.app, ask.name, is_open=True, worker=ask.worker)
-            self.host.send(ask.worker, Answer(ask.request))
+            self.gate(ask.app, ask.name, is_open=True, worker=worker)
+            self.host.send(worker, Answer(ask.request))
 
     def gate(
         self, app: str, name: str, *, is_open: bool, worker: int | None = None, sealed: bool = False

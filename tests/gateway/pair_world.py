@@ -10,8 +10,8 @@ from pathlib import Path
 
 from attrs import frozen
 
+from protocol.workers import Hop, TrustGateways
 from runtime.calls import Call, Caller
-from runtime.channel.frames import Hop, Trusted
 from runtime.gateway.routing import link, messages
 from runtime.network.certificates import Certificate, provide
 from runtime.sql.messages import Request, Statement
@@ -62,7 +62,7 @@ async def pair(
     ):
         one.engine.hops[USERS] = [(other.hop,)]
         if trusted:
-            other.host.send(None, Trusted((outside.fingerprint,)))
+            other.host.send(None, TrustGateways(None, (outside.fingerprint,)))
         yield Pair(one, other)
 
 

@@ -40,6 +40,7 @@ def loaded(program: str) -> tuple[set[str], Any]:
     [
         ("runtime.node.command", {"rich", "pygments", "click", "jwt", "httpx", "libp2p"}),
         ("runtime.gateway.main", {"rich", "pygments", "jwt", "cryptography", "structlog"}),
+        ("runtime.gateway.main", {"protocol.inputs", "protocol.effects", "protocol.wire.messages"}),
     ],
 )
 def test_serving_processes_import_no_unused_modules(module: str, unused: set[str]) -> None:

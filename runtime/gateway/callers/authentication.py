@@ -22,11 +22,11 @@ from typing import Final
 from msgspec.structs import replace
 
 from protocol.ids import DatabaseName, InvalidName
+from protocol.workers import Described, Keys
 from runtime.calls import APPLICATION, NO_APP, ByName, Caller
-from runtime.channel.frames import Described, Key, Keys
 from runtime.channel.worker_config import WorkerConfig
 from runtime.credentials import TokenKey
-from runtime.gateway.callers.key_ring import KeyRing, digest_of, id_of
+from runtime.gateway.callers.key_ring import KeyRing, digest_of, id_of, local_key
 from runtime.gateway.callers.tokens import (
     DROPPED,
     Tokens,
@@ -62,7 +62,8 @@ class Callers:
     def __init__(self, config: WorkerConfig, wall: Callable[[], float], describe: Describe) -> None:
         self._ring = KeyRing(config.keys, config.scopes)
         self._local = bytes.fromhex(config.local_key)
-        self._ring.put([Key(self._local, "", "operator", 0, False)])
+        if config.local_key:
+            self._ring.put([local_key(config.local_key, "", "operator")])
         self.tokens = Tokens(config.issuers, wall, config.token_keys)
         self._describe = describe
         self._generations = OrderedDict[str, int | None]()

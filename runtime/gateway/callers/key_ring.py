@@ -12,9 +12,9 @@ import hmac
 import re
 import secrets
 from collections.abc import Iterable, Mapping
-from typing import Final
+from typing import Final, cast
 
-from runtime.channel.frames import Key
+from protocol.wire.records import ApiKey, Scope
 
 _KEY: Final = re.compile(r"torpor_([0-9a-f]{8})_[A-Za-z0-9_-]{22,128}")
 _INDEXED: Final = 4
@@ -43,6 +43,12 @@ def id_of(text: str) -> str | None:
     return match[1] if match else None
 
 
+def local_key(digest: str, app: str, scope: Scope) -> ApiKey:
+    """Return a key that only this node accepts, from its SHA-256 in hex. Its id is zeros, because
+    the node does not know its text. A gateway takes the id from the text that a caller presents."""
+    return ApiKey("00000000", bytes.fromhex(digest), app, scope, expires=0, name="", store="")
+
+
 class KeyRing:
     """The keys that a worker knows, including revoked and expired ones.
 
@@ -50,23 +56,23 @@ class KeyRing:
     directory, which replace a key of the settings."""
 
     def __init__(self, keys: Mapping[str, str], scopes: Mapping[str, str]) -> None:
-        self._found_by: dict[bytes, dict[bytes, Key]] = {}
+        self._found_by: dict[bytes, dict[bytes, ApiKey]] = {}
         self.put(
-            Key(bytes.fromhex(digest), app, scopes.get(digest, "admin"), 0, False)
+            local_key(digest, app, cast("Scope", scopes.get(digest, "admin")))
             for digest, app in keys.items()
         )
 
-    def put(self, keys: Iterable[Key]) -> None:
+    def put(self, keys: Iterable[ApiKey]) -> None:
         for key in keys:
             self._found_by.setdefault(key.sha256[:_INDEXED], {})[key.sha256] = key
 
-    def find(self, text: str) -> Key | None:
+    def find(self, text: str) -> ApiKey | None:
         """The key with this text, or None when it is unknown.
 
         The first bytes of the digest find the candidates. The rest is compared in constant time, so
         that the time of an error reveals nothing about a stored digest."""
         digest = hashlib.sha256(text.encode("ascii", "replace")).digest()
-        found: Key | None = None
+        found: ApiKey | None = None
         for stored, key in self._found_by.get(digest[:_INDEXED], {}).items():
             if hmac.compare_digest(stored, digest):
                 found = key

@@ -25,8 +25,8 @@ from attrs import evolve, frozen
 
 from protocol.ids import DatabaseName, InvalidName, check_pattern
 from protocol.wire.records import SCOPES
+from protocol.workers import Described
 from runtime.calls import Caller
-from runtime.channel.frames import Described
 from runtime.channel.worker_config import Issuer
 from runtime.credentials import TokenKey
 from runtime.problems import ApiError

@@ -15,7 +15,8 @@ import structlog
 import trio
 from attrs import define, field
 
-from runtime.channel.frames import ChannelBroken, FrameReader, Lease, SealedAck, SealedReplica, pack
+from protocol.workers import SealedAck
+from runtime.channel.frames import ChannelBroken, FrameReader, Lease, SealedReplica, pack
 from runtime.loading import same_release
 
 QUEUE: Final = 10_000

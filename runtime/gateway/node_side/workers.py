@@ -26,31 +26,28 @@ import trio
 from attrs import define, field
 
 from protocol.wire.versions import OLDEST
+from protocol.workers import SealedAck, WorkerJoined, WorkerLeft
 from runtime.channel.frames import (
     SNAPSHOT_WAIT_S,
     Alive,
     Audited,
-    ChannelBroken,
     FromWorker,
     Leave,
     MigrationSets,
     NewCertificate,
     Operate,
     Pause,
-    SealedAck,
     SealedReplica,
     Served,
     SetsLoaded,
     SnapshotPending,
     Submit,
     Submitted,
-    ToHost,
     TokenKeys,
     ToWorker,
     Unpinned,
-    WorkerJoined,
-    WorkerLeft,
     Writes,
+    check_sender,
     pack,
 )
 from runtime.channel.worker_config import WorkerConfig
@@ -148,7 +145,7 @@ class GatewayHost:
     """``host:port``; port 0 means any free one."""
     workers: int
     config: WorkerConfig
-    deliver: Callable[[FromWorker], None]
+    deliver: Callable[[FromWorker | WorkerLeft], None]
     """Is called with every frame, in the order in which each worker sent them. It must not block,
     and may call the methods of this object."""
     internal: socket.socket | None = None
@@ -461,7 +458,7 @@ class GatewayHost:
                 if number == worker.number:
                     response.close()
             if worker.joined:
-                self.deliver(WorkerLeft(worker.number))
+                self.deliver(WorkerLeft(0, worker.number))
         return worker.process.returncode
 
     def _sockets(self) -> dict[str, socket.socket]:
@@ -470,10 +467,7 @@ class GatewayHost:
         return {name: sock for name, sock in given.items() if sock is not None}
 
     def _on_frame(self, worker: WorkerProcess, slot: Slot, frame: Any) -> None:
-        if isinstance(frame, WorkerLeft) or not isinstance(frame, FromWorker | ToHost):
-            raise ChannelBroken(f"a {type(frame).__name__} was sent in the wrong direction")
-        if frame.worker != worker.number:
-            raise ChannelBroken("it sent another worker's number")
+        check_sender(frame, worker.number)
         worker.last_seen = trio.current_time()
         if isinstance(frame, Alive):
             return

@@ -13,8 +13,9 @@ from typing import Final
 
 from attrs import Factory, frozen
 
+from protocol.workers import Hop
 from runtime.calls import Call, Caller
-from runtime.channel.frames import Gate, Hop, ReplicaDamaged
+from runtime.channel.frames import Gate, ReplicaDamaged
 from runtime.gateway.log import Log
 from runtime.gateway.routing.forwarding import Forwarding
 from runtime.gateway.routing.messages import PositionRequest

@@ -21,8 +21,8 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from protocol.workers import Hop
 from runtime.calls import Call
-from runtime.channel.frames import Hop
 from runtime.gateway.routing.link import Abandoned, Link, interrupted
 from runtime.gateway.routing.messages import Work
 from runtime.gateway.tls import fingerprint_of

@@ -114,6 +114,9 @@ class _Frames(asyncio.Protocol):
             self._output += HEADER.pack(len(message), kind, number), message
         else:
             self._large.append(_Large(kind, number, memoryview(message), owner))
+        self._schedule_flush()
+
+    def _schedule_flush(self) -> None:
         if not self._flushing:
             self._flushing = True
             self._loop.call_soon(self._flush)
@@ -143,9 +146,7 @@ class _Frames(asyncio.Protocol):
 
     def resume_writing(self) -> None:
         self._blocked = False
-        if not self._flushing:
-            self._flushing = True
-            self._loop.call_soon(self._flush)
+        self._schedule_flush()
 
     def data_received(self, data: bytes) -> None:
         self.has_received = True

@@ -16,21 +16,16 @@ from typing import Any, Final
 
 from attrs import define, field
 
+from protocol.workers import DatabaseRequest, Described, DescribeDatabase, Hop, RevokeTokens, Route
 from runtime.calls import Call
 from runtime.channel.frames import (
     Answer,
-    DatabaseRequest,
-    Describe,
-    Described,
     DropDatabase,
-    Hop,
     ListNames,
     Names,
     Operate,
     Operated,
     Request,
-    RevokeTokens,
-    Routed,
     request_of,
 )
 from runtime.channel.worker_config import WorkerConfig
@@ -47,7 +42,7 @@ _LONGEST_PAUSE_S: Final = 0.25
 notices the exit."""
 
 
-_ToNode = DatabaseRequest | ListNames | DropDatabase | Describe | RevokeTokens | Operate
+_ToNode = DatabaseRequest | ListNames | DropDatabase | DescribeDatabase | RevokeTokens | Operate
 _Key = tuple[str, str, bool, bool]
 """The key of a queue: the application, the database's name, whether the query came from another
 gateway, and whether it may create the database."""
@@ -161,11 +156,7 @@ class Queues:
             self._pending[queue.pending] = key
             app, name, forwarded, creates = key
             elsewhere = self._gates.is_stalled(app, name)
-            self._send(
-                DatabaseRequest(
-                    config.worker, queue.pending, app, name, forwarded, elsewhere, creates
-                )
-            )
+            self._send(DatabaseRequest(0, queue.pending, app, name, forwarded, elsewhere, creates))
         loop = asyncio.get_running_loop()
         waiter, began = loop.create_future(), loop.time()
         queue.waiters.add(waiter)
@@ -216,12 +207,12 @@ class Queues:
         """Fetch the directory's description of the database with this name. If ``incarnation`` is
         given and was dropped, the response says that instead. This does not wake the database.
         Raises :class:`ApiError`."""
-        request = Describe(self._config.worker, self._next(), app, name, incarnation)
+        request = DescribeDatabase(0, self._next(), app, name, incarnation)
         return await self._answer(request, deadline)
 
     async def revoke_tokens(self, incarnation: str, deadline: float) -> None:
         """Have all tokens of a database revoked. Raises :class:`ApiError`."""
-        await self._answer(RevokeTokens(self._config.worker, self._next(), incarnation), deadline)
+        await self._answer(RevokeTokens(0, self._next(), incarnation), deadline)
 
     async def drop(self, app: str, name: str, deadline: float, incarnation: str = "") -> None:
         """Request that the node drop a database. If ``incarnation`` is given, only that incarnation
@@ -255,7 +246,7 @@ class Queues:
     async def others(self, app: str, name: str, deadline: float) -> tuple[Hop, ...]:
         """Fetch the gateways of the other members that serve this database. Raises
         :class:`ApiError`."""
-        request = DatabaseRequest(self._config.worker, self._next(), app, name, False, True)
+        request = DatabaseRequest(0, self._next(), app, name, elsewhere=True, creates=False)
         return await self._answer(request, deadline) or ()
 
     async def elsewhere(self, app: str, name: str, deadline: float) -> bool:
@@ -268,8 +259,7 @@ class Queues:
     async def others_take_writes(self, app: str, name: str, deadline: float) -> bool:
         """Whether healthy members take this database's writes, while this node's disk is below its
         reserve. They also take over its leadership then (P78)."""
-        worker = self._config.worker
-        request = DatabaseRequest(worker, self._next(), app, name, False, disk_short=True)
+        request = DatabaseRequest(0, self._next(), app, name, creates=False, disk_short=True)
         try:
             return bool(await self._answer(request, deadline))
         except ApiError:
@@ -306,7 +296,7 @@ class Queues:
             direct.set_exception(problem) if problem else direct.set_result(None)
         self._finish(self._pending.pop(answer.request, None), problem)
 
-    def routed(self, routed: Routed) -> None:
+    def routed(self, routed: Route) -> None:
         """Apply the node's response that other nodes serve the database."""
         key = self._pending.pop(routed.request, None)
         direct = self._direct.get(routed.request)
@@ -333,8 +323,9 @@ class Queues:
         self._drop_if_over(key, queue)
 
     def responded(self, frame: Names | Described | Operated) -> None:
-        """Apply the response to a :class:`ListNames`, :class:`Describe` or :class:`Operate`."""
-        answer = None if frame.request is None else self._direct.get(Request(frame.request))
+        """Apply the response to a :class:`ListNames`, :class:`DescribeDatabase` or
+        :class:`Operate`."""
+        answer = None if frame.request is None else self._direct.get(frame.request)
         if answer is not None and not answer.done():
             answer.set_result(frame)
 

@@ -27,8 +27,9 @@ from typing import Any, Final, Literal, TypeVar
 import msgspec
 from attrs import evolve, frozen
 
+from protocol.workers import Hop, LeaderSuspected
 from runtime.calls import Call
-from runtime.channel.frames import Gate, Hop, LeaderSuspected
+from runtime.channel.frames import Gate
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.callers.tokens import DROPPED, unauthorized
 from runtime.gateway.routing.forwarding import Forwarding, most_useful
@@ -280,7 +281,7 @@ class Router:
         now = self._clock()
         if now >= self._suspected.get(incarnation, -SUSPECT_EVERY_S) + SUSPECT_EVERY_S:
             self._suspected[incarnation] = now
-            self._send(LeaderSuspected(self._config.worker, incarnation))
+            self._send(LeaderSuspected(0, incarnation))
 
     async def _round(
         self, call: Call, attempt: _Try, hops: tuple[Hop, ...], detours_from: float, tries: int

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from runtime.channel.frames import Hop
+from protocol.workers import Hop
 
 ROUTE_S: Final = 5.0
 """How long a route from the node is cached."""

@@ -27,8 +27,9 @@ from typing import Any, BinaryIO, Final
 
 from attrs import define, field
 
+from protocol.workers import ReadSealed, SealedAck, SealedReadServed
 from runtime.calls import Call
-from runtime.channel.frames import ReadSealed, SealedAck, SealedReadServed, SealedReplica
+from runtime.channel.frames import SealedReplica
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.routing.routes import Routes
 from runtime.machine import clock as since_boot
@@ -137,7 +138,9 @@ class SealedReader:
         self._acknowledge(replica, len(inside))
 
     def _acknowledge(self, replica: SealedReplica, in_flight: int) -> None:
-        self.send(SealedAck(self.config.worker, replica.incarnation, replica.generation, in_flight))
+        self.send(
+            SealedAck(0, self.config.worker, replica.incarnation, replica.generation, in_flight)
+        )
 
     def _give_up(self, readings: list[_Reading]) -> None:
         for reading in readings:
@@ -232,7 +235,7 @@ class SealedReader:
                     f"{len(self._lookups)} reads wait for hibernating databases: retry shortly",
                 )
             lookup = self._lookups[key] = asyncio.get_running_loop().create_future()
-            self.send(ReadSealed(self.config.worker, *key))
+            self.send(ReadSealed(0, self.config.worker, *key))
         await asyncio.wait((lookup,), timeout=NODE_TIMEOUT_S)
         if not lookup.done() and self._lookups.get(key) is lookup:
             del self._lookups[key]
@@ -244,7 +247,7 @@ class SealedReader:
         replica = self._open.get((app, name))
         if replica is not None and replica.incarnation not in self._visited:
             self._visited.add(replica.incarnation)
-            self.send(SealedReadServed(self.config.worker, replica.incarnation))
+            self.send(SealedReadServed(0, replica.incarnation))
 
     async def _newest(self, call: Call, name: str) -> SealedReplica | None:
         """Return the replica if the node confirms that it has the newest rows (P35), or else None.
@@ -260,7 +263,7 @@ class SealedReader:
             if check is None:
                 answer = asyncio.get_running_loop().create_future()
                 check = self._checks[key] = _Check(clock(), answer)
-                self.send(ReadSealed(self.config.worker, *key, current=True))
+                self.send(ReadSealed(0, self.config.worker, *key, current=True))
             await asyncio.wait((check.answer,), timeout=NEWEST_S)
             if not check.answer.done():
                 return None

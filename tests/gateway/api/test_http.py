@@ -9,7 +9,7 @@ import httpx
 import pytest
 import trio
 
-from runtime.channel.frames import DatabaseRequest, Used
+from protocol.workers import DatabaseRequest, Used
 from runtime.gateway.callers.key_ring import new_key
 from tests.gateway.gateway_world import (
     ENDLESS,

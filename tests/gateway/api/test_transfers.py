@@ -10,7 +10,7 @@ from pathlib import Path
 import httpx
 import pytest
 
-from runtime.channel.frames import GateAck, Trusted
+from protocol.workers import GateAck, TrustGateways
 from runtime.network.certificates import Certificate, provide
 from tests.gateway.gateway_world import World, gateway, kind_of, post, rqliteds
 
@@ -140,7 +140,7 @@ async def test_export_and_the_emptiness_check_of_an_import_are_forwarded_to_a_me
         ):
             outside.engine.hops[users] = [(member.hop,)]
             outside.engine.urls[users] = ""  # it knows the name
-            member.host.send(None, Trusted((made[0].fingerprint,)))
+            member.host.send(None, TrustGateways(None, (made[0].fingerprint,)))
             file = database("CREATE TABLE t (v)", "INSERT INTO t VALUES (5)")
             await post(client, "exec", sql="CREATE TABLE t AS SELECT 5 AS v")
             out = await client.get(EXPORT)

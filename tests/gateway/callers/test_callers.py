@@ -21,8 +21,9 @@ from cryptography.hazmat.primitives.asymmetric.ec import SECP256R1, generate_pri
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
+from protocol.wire.records import ApiKey, Scope
+from protocol.workers import Described, Keys
 from runtime.calls import Call, Caller, checked
-from runtime.channel.frames import Described, Key, Keys
 from runtime.channel.worker_config import Issuer, WorkerConfig
 from runtime.credentials import TokenKey
 from runtime.gateway.callers.authentication import Callers, check_application, presented
@@ -259,25 +260,36 @@ def of(callers: Callers, text: str) -> Caller:
     return asyncio.run(callers.of({b"authorization": f"Bearer {text}".encode()}))
 
 
+def api_key(
+    sha256: bytes, app: str, scope: Scope, *, expires: int = 0, revoked: bool = False
+) -> ApiKey:
+    """Return a key as the directory has it."""
+    return ApiKey(sha256.hex()[:8], sha256, app, scope, expires, "", "store", revoked)
+
+
 def callers(
-    *keys: Key, complete: bool = True, clock: Clock | None = None, **config: Any
+    *keys: ApiKey, complete: bool = True, clock: Clock | None = None, **config: Any
 ) -> Callers:
     made = Callers(WorkerConfig({}, **config), clock or Clock(), no_directory)
-    made.learn(Keys(keys, complete))
+    made.learn(Keys(None, keys, complete))
     return made
 
 
 def test_R36_each_bad_key_has_one_clear_error() -> None:
     text, digest = new_key()
     key_id, sha256 = text[7:15], bytes.fromhex(digest)
-    good = Key(sha256, "shop", "read", 0, False)
+    good = api_key(sha256, "shop", "read")
     assert of(callers(good), text).who == (key_id, "shop", "read", "*")
-    assert of(callers(Key(sha256, "shop", "read", int(NOW) + 1, False)), text).app == "shop"
+    assert of(callers(api_key(sha256, "shop", "read", expires=int(NOW) + 1)), text).app == "shop"
     for known, presents, why in (
         ((good,), new_key()[0], "is not known"),
-        ((Key(sha256, "shop", "read", 0, True),), text, f"the API key {key_id} was revoked"),
         (
-            (Key(sha256, "shop", "read", int(NOW), False),),
+            (api_key(sha256, "shop", "read", revoked=True),),
+            text,
+            f"the API key {key_id} was revoked",
+        ),
+        (
+            (api_key(sha256, "shop", "read", expires=int(NOW)),),
             text,
             f"the API key {key_id} has expired",
         ),
@@ -322,7 +334,7 @@ def test_a_request_that_names_two_applications_is_refused() -> None:
 
 def test_R36_remembered_caller_ends_with_its_expiry_or_revocation() -> None:
     (text, digest), clock = new_key(), Clock()
-    key = Key(bytes.fromhex(digest), "shop", "read", int(NOW) + 60, False)
+    key = api_key(bytes.fromhex(digest), "shop", "read", expires=int(NOW) + 60)
     made = callers(key, clock=clock, token_keys=(TokenKey("", SECRET),))
     database = Described(None, "incarnation", "active", 0)
     made.described(database)
@@ -336,7 +348,7 @@ def test_R36_remembered_caller_ends_with_its_expiry_or_revocation() -> None:
     assert "expired" in rejection(text, lambda: setattr(clock, "now", NOW + 60))
     clock.now = NOW
     assert "revoked" in rejection(
-        text, lambda: made.learn(Keys((evolve(key, revoked=True),), True))
+        text, lambda: made.learn(Keys(None, (evolve(key, revoked=True),), True))
     )
     revoked = evolve(database, token_generation=1)
     assert "revoked" in rejection(issued, lambda: made.described(revoked))
@@ -360,7 +372,7 @@ def test_P61_readiness_check_waits_for_the_first_key_list_of_a_new_worker(
     made = Callers(WorkerConfig({}), Clock(), no_directory)
 
     async def ready() -> bool:
-        asyncio.get_running_loop().call_soon(made.learn, Keys((), complete))
+        asyncio.get_running_loop().call_soon(made.learn, Keys(None, (), complete))
         return await made.complete()
 
     assert asyncio.run(ready()) == complete
@@ -372,9 +384,9 @@ def test_R36_authentication_waits_for_the_first_key_list_of_a_new_worker() -> No
 
     async def both() -> Caller:
         asyncio.get_running_loop().call_soon(
-            made.learn, Keys((Key(bytes.fromhex(digest), "shop", "read", 0, False),), False)
+            made.learn, Keys(None, (api_key(bytes.fromhex(digest), "shop", "read"),), False)
         )
-        asyncio.get_running_loop().call_soon(made.learn, Keys((), True))
+        asyncio.get_running_loop().call_soon(made.learn, Keys(None, (), True))
         return await made.of({b"x-api-key": text.encode()})
 
     assert asyncio.run(both()).app == "shop"
@@ -431,7 +443,7 @@ def test_each_key_has_its_own_concurrency_limit_and_finished_requests_free_it() 
 async def test_R36_real_gateway_enforces_scopes_revocation_and_tokens(tmp_path: Path) -> None:
     texts = {scope: new_key() for scope in ("read", "write", "admin")}
     known = tuple(
-        Key(bytes.fromhex(digest), "one", scope, 0, False) for scope, (_, digest) in texts.items()
+        api_key(bytes.fromhex(digest), "one", scope) for scope, (_, digest) in texts.items()
     )
     with rqliteds(tmp_path, "one") as running:
         await running["one"].ready()
@@ -439,7 +451,7 @@ async def test_R36_real_gateway_enforces_scopes_revocation_and_tokens(tmp_path: 
         async with gateway(
             url, issuers=(SHARED,), requests_per_second=1000, concurrent_requests=100
         ) as world:
-            world.host.send(None, Keys(known, True))
+            world.host.send(None, Keys(None, known, True))
             held = {scope: text for scope, (text, _) in texts.items()}
             lives = jwt.encode(claims(exp=2**33, app="one", scope="write"), SECRET, "HS256")
             async with world.client("") as client:
@@ -458,8 +470,8 @@ async def test_R36_real_gateway_enforces_scopes_revocation_and_tokens(tmp_path: 
                     == "unauthorized"
                 )
 
-                revoked = Key(bytes.fromhex(texts["write"][1]), "one", "write", 0, True)
-                world.host.send(None, Keys((revoked,), True))
+                revoked = api_key(bytes.fromhex(texts["write"][1]), "one", "write", revoked=True)
+                world.host.send(None, Keys(None, (revoked,), True))
                 with trio.fail_after(20):
                     while (
                         answer := await ask(held["write"], "query", "SELECT 1")

@@ -13,7 +13,8 @@ import httpx
 import pytest
 import trio
 
-from runtime.channel.frames import DatabaseRequest, ListNames, Operate
+from protocol.workers import DatabaseRequest
+from runtime.channel.frames import ListNames, Operate
 from tests.gateway.gateway_world import (
     HISTORY,
     Rqlited,

@@ -15,8 +15,8 @@ import pytest
 import trio
 import uvloop
 
+from protocol.workers import Used
 from runtime.calls import Call, Caller
-from runtime.channel.frames import Used
 from runtime.gateway.callers import scheduler as module
 from runtime.gateway.callers.scheduler import (
     ANONYMOUS,

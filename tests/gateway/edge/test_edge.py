@@ -17,7 +17,7 @@ import trio
 from starlette.requests import Request
 from starlette.responses import Response
 
-from runtime.channel.frames import Keys
+from protocol.workers import Keys
 from runtime.gateway.edge import asgi
 from runtime.gateway.edge.connection import Connection
 from runtime.gateway.edge.exchange import HEADERS
@@ -210,7 +210,7 @@ def test_R13_invalid_cors_origin_is_rejected(wrong: str) -> None:
 async def test_P61_gateway_is_healthy_but_not_ready_while_its_node_syncs() -> None:
     async with gateway() as world, world.client() as client:
         for complete in (True, False, True):
-            world.host.send(None, Keys((), complete))
+            world.host.send(None, Keys(None, (), complete))
             with trio.fail_after(20):
                 while (answer := await client.get("/readyz")).is_success != complete:
                     pass  # until the frame has been read

@@ -7,7 +7,8 @@ import time
 import pytest
 import trio
 
-from runtime.channel.frames import GateAck, SealedAck, SealedReplica, WorkerLeft
+from protocol.workers import GateAck, SealedAck, WorkerLeft
+from runtime.channel.frames import SealedReplica
 from runtime.gateway.node_side import process
 from tests.gateway.gateway_world import gateway
 

@@ -4,19 +4,23 @@ documents."""
 from __future__ import annotations
 
 import re
+from typing import get_args
 
 import cbor2
 import hypothesis.strategies as st
 import orjson
 import pytest
+from attrs import evolve
 from hypothesis import given, settings
 
+from protocol import inputs, workers
 from runtime import problems
 from runtime.channel import frames
 from runtime.channel.frames import (
     FRAME_BYTES,
     ChannelBroken,
     FrameReader,
+    check_sender,
     decode,
     encode,
     pack,
@@ -25,12 +29,14 @@ from runtime.channel.frames import (
 )
 from runtime.channel.worker_config import Issuer
 from runtime.credentials import TokenKey
-from runtime.gateway.callers.key_ring import KeyRing, digest_of, id_of, new_key
+from runtime.gateway.callers.key_ring import KeyRing, digest_of, id_of, local_key, new_key
 
 NUMBERS = st.integers(0, 2**31)
 TEXTS = st.text(max_size=20)
 REQUESTS = st.builds(request_of, NUMBERS, NUMBERS)
-HOPS = st.lists(st.builds(frames.Hop, TEXTS, TEXTS, st.binary(max_size=32)), max_size=3).map(tuple)
+HOPS = st.lists(st.builds(workers.Hop, TEXTS, TEXTS, st.binary(max_size=32)), max_size=3).map(tuple)
+DIGESTS = st.binary(min_size=32, max_size=32).map(bytes.hex)
+KEYS = st.builds(local_key, DIGESTS, st.just("app"), st.sampled_from(["read", "admin"]))
 ANY_FRAME = st.one_of(
     st.just(frames.Lease()),
     st.builds(
@@ -45,24 +51,11 @@ ANY_FRAME = st.one_of(
         ),
         NUMBERS,
     ),
-    st.builds(
-        frames.Keys,
-        st.lists(
-            st.builds(frames.Key, st.binary(max_size=32), TEXTS, TEXTS, NUMBERS, st.booleans()),
-            max_size=3,
-        ).map(tuple),
-        st.booleans(),
-    ),
+    st.builds(workers.Keys, st.none(), st.lists(KEYS, max_size=3).map(tuple), st.booleans()),
     st.builds(frames.Gate, TEXTS, TEXTS, TEXTS, NUMBERS, st.booleans(), TEXTS),
-    st.builds(frames.Forget, TEXTS),
+    st.builds(workers.Forget, TEXTS),
     st.builds(frames.Answer, REQUESTS, TEXTS, TEXTS),
-    st.builds(
-        frames.Routed,
-        REQUESTS,
-        TEXTS,
-        TEXTS,
-        HOPS,
-    ),
+    st.builds(workers.Route, REQUESTS, TEXTS, TEXTS, TEXTS, HOPS),
     st.builds(
         frames.SealedReplica,
         TEXTS,
@@ -75,17 +68,19 @@ ANY_FRAME = st.one_of(
         NUMBERS,
         HOPS,
     ),
-    st.builds(frames.ReadSealed, NUMBERS, TEXTS, TEXTS),
-    st.builds(frames.SealedAck, NUMBERS, TEXTS, NUMBERS, NUMBERS),
-    st.builds(frames.Trusted, st.lists(st.binary(max_size=32), max_size=3).map(tuple)),
+    st.builds(workers.ReadSealed, NUMBERS, NUMBERS, TEXTS, TEXTS),
+    st.builds(workers.SealedAck, NUMBERS, NUMBERS, TEXTS, NUMBERS, NUMBERS),
+    st.builds(
+        workers.TrustGateways, st.none(), st.lists(st.binary(max_size=32), max_size=3).map(tuple)
+    ),
     st.builds(frames.Names, REQUESTS, st.lists(TEXTS, max_size=4).map(tuple), TEXTS),
-    st.builds(frames.WorkerJoined, NUMBERS),
+    st.builds(workers.WorkerJoined, NUMBERS, NUMBERS),
     st.builds(frames.Alive, NUMBERS),
-    st.builds(frames.DatabaseRequest, NUMBERS, REQUESTS, TEXTS, TEXTS, st.booleans()),
+    st.builds(workers.DatabaseRequest, NUMBERS, REQUESTS, TEXTS, TEXTS, st.booleans()),
     st.builds(frames.ListNames, NUMBERS, REQUESTS, TEXTS, TEXTS, TEXTS),
     st.builds(frames.DropDatabase, NUMBERS, REQUESTS, TEXTS, TEXTS, st.floats(0, 1e9)),
-    st.builds(frames.GateAck, NUMBERS, TEXTS, NUMBERS, NUMBERS),
-    st.builds(frames.Used, NUMBERS, TEXTS, NUMBERS, NUMBERS),
+    st.builds(workers.GateAck, NUMBERS, NUMBERS, TEXTS, NUMBERS, NUMBERS),
+    st.builds(workers.Used, NUMBERS, NUMBERS, TEXTS, NUMBERS, NUMBERS),
 )
 
 
@@ -100,7 +95,7 @@ def test_frames_are_decoded_however_their_bytes_are_split(
     assert got == sent
 
 
-ROUTED = frames.Routed(request_of(1, 1), "a", "b", ())
+ROUTED = workers.Route(request_of(1, 1), "i", "a", "b", ())
 PARTS = cbor2.loads(encode(ROUTED))[1]
 
 
@@ -121,7 +116,7 @@ def changed(frame: frames.Frame, *fields: object) -> bytes:
         cbor2.dumps([-1]),
         cbor2.dumps(["Lease"]),
         changed(frames.Lease(), 1, 1),
-        changed(frames.Forget("i"), 5),
+        changed(workers.Forget("i"), 5),
         changed(ROUTED, *PARTS[:-1], [["p", "g"]]),
         changed(ROUTED, *PARTS[:-1], [["p", "g", "text"]]),
     ],
@@ -129,6 +124,42 @@ def changed(frame: frames.Frame, *fields: object) -> bytes:
 def test_malformed_frame_breaks_the_channel(payload: bytes) -> None:
     with pytest.raises(ChannelBroken):
         decode(payload)
+
+
+def test_channel_carries_only_the_inputs_that_a_worker_may_give() -> None:
+    """A worker must not be able to create a key, retire a node or report that a worker has left."""
+    carried = set(get_args(frames.Frame)) & set(get_args(inputs.Input))
+    assert {kind.__name__ for kind in carried} == {
+        "WorkerJoined",
+        "DatabaseRequest",
+        "DescribeDatabase",
+        "RevokeTokens",
+        "ReadSealed",
+        "SealedReadServed",
+        "SealedAck",
+        "GateAck",
+        "Used",
+        "LeaderSuspected",
+    }
+
+
+@pytest.mark.parametrize(
+    "frame",
+    [
+        workers.Forget("i"),
+        workers.WorkerLeft(0, 1),
+        workers.GateAck(0, 2, "i", 1, 0),
+        workers.DatabaseRequest(0, request_of(2, 1), "app", "name"),
+        workers.RevokeTokens(0, -1, "i"),
+        frames.ListNames(1, request_of(2, 1), "app"),
+    ],
+    ids=lambda frame: type(frame).__name__,
+)
+def test_worker_cannot_speak_for_the_node_an_operator_or_another_worker(frame: object) -> None:
+    check_sender(workers.GateAck(0, 1, "i", 1, 0), 1)
+    check_sender(workers.DatabaseRequest(0, request_of(1, 1), "app", "name"), 1)
+    with pytest.raises(ChannelBroken):
+        check_sender(frame, 1)
 
 
 def test_integer_is_accepted_for_a_float_field_of_a_frame() -> None:
@@ -172,14 +203,14 @@ def test_R36_key_does_not_match_another_digest_with_the_same_prefix() -> None:
     neighbour = digest[:8] + "0" * 56
     assert KeyRing({neighbour: "theirs"}, {}).find(key) is None
     ring = KeyRing({neighbour: "theirs", digest: "ours"}, {digest: "read"})
-    assert ring.find(key) == frames.Key(bytes.fromhex(digest), "ours", "read", 0, False)
+    assert ring.find(key) == local_key(digest, "ours", "read")
 
 
 def test_later_key_update_from_the_directory_replaces_the_earlier_one() -> None:
     key, digest = new_key()
     ring = KeyRing({}, {})
-    ring.put([frames.Key(bytes.fromhex(digest), "app", "write", 0, False)])
-    ring.put([frames.Key(bytes.fromhex(digest), "app", "write", 0, True)])
+    ring.put([local_key(digest, "app", "write")])
+    ring.put([evolve(local_key(digest, "app", "write"), revoked=True)])
     found = ring.find(key)
     assert found is not None
     assert found.revoked
@@ -199,8 +230,6 @@ def test_every_problem_is_an_rfc_9457_document(kind: str) -> None:
 
 
 def test_every_problem_of_the_engine_is_in_the_table() -> None:
-    from typing import get_args
-
     from protocol.effects import Problem
 
     assert set(get_args(Problem)) <= problems.TYPES

@@ -16,7 +16,7 @@ import pytest
 import trio
 from attrs import define, field
 
-from runtime.channel.frames import Used, WorkerJoined, WorkerLeft
+from protocol.workers import Used, WorkerJoined, WorkerLeft
 from runtime.gateway.node_side import workers as host_module
 from runtime.gateway.node_side.process import WorkerProcess
 from runtime.gateway.node_side.public_tls import PublicTls

@@ -15,8 +15,8 @@ import pytest
 import trio
 from attrs import evolve
 
+from protocol.workers import DatabaseRequest, TrustGateways, Used, WorkerLeft
 from runtime.calls import Call
-from runtime.channel.frames import DatabaseRequest, Trusted, Used, WorkerLeft
 from runtime.gateway import tls
 from runtime.gateway.edge.member_port import MemberConnection, MemberPort
 from runtime.gateway.routing.messages import Work
@@ -113,13 +113,13 @@ async def test_member_rejects_queries_from_an_untrusted_gateway(
         pair(certificates, rqlited.url, trusted=False) as two,
         two.outside.client() as client,
     ):
-        two.member.host.send(None, Trusted((certificates[2].fingerprint,)))
+        two.member.host.send(None, TrustGateways(None, (certificates[2].fingerprint,)))
         refused = await post(client, "exec", sql="CREATE TABLE t (v)")
         assert kind_of(refused) == "unavailable"
         assert "does not take our queries" in refused.json()["detail"]
         assert "may_have_committed" not in refused.json()
         assert two.node_requests()[1] == 0
-        two.member.host.send(None, Trusted((certificates[0].fingerprint,)))
+        two.member.host.send(None, TrustGateways(None, (certificates[0].fingerprint,)))
         await until_served(client)
 
 
@@ -128,7 +128,7 @@ async def test_gateway_that_is_no_longer_trusted_loses_its_connections(
 ) -> None:
     async with pair(certificates, rqlited.url) as two, two.outside.client() as client:
         assert (await post(client, "query", sql="SELECT 1 AS x")).status_code == 200
-        two.member.host.send(None, Trusted(()))
+        two.member.host.send(None, TrustGateways(None, ()))
         await two.member.engine.until(lambda: two.member.engine.of(Used))
         with trio.fail_after(20):
             while (refused := await post(client, "query", sql="SELECT 1 AS x")).status_code == 200:
@@ -257,7 +257,7 @@ async def test_query_is_forwarded_only_one_hop_and_a_stale_route_is_refreshed_on
         pair(certificates, rqlited.url) as two,
         gateway(certificate=certificates[2]) as third,
     ):
-        third.host.send(None, Trusted((certificates[0].fingerprint,)))
+        third.host.send(None, TrustGateways(None, (certificates[0].fingerprint,)))
         third.engine.hops[USERS] = [(two.member.hop,)]
         stale, right = (third.hop,), (two.member.hop,)
         async with two.outside.client() as client:
@@ -303,7 +303,7 @@ async def test_query_goes_to_the_next_member_if_one_has_lost_its_replica(
         pair(certificates, rqlited.url) as two,
         gateway(certificate=certificates[2]) as third,
     ):
-        third.host.send(None, Trusted((certificates[0].fingerprint,)))
+        third.host.send(None, TrustGateways(None, (certificates[0].fingerprint,)))
         third.engine.refuse = Problem("not-a-member", "its disk was lost")
         async with two.outside.client() as client:
             two.outside.engine.hops[USERS] = [(third.hop, two.member.hop)]
@@ -322,7 +322,7 @@ async def test_member_that_cannot_serve_is_tried_last_afterwards(
         pair(certificates, rqlited.url) as two,
         gateway(certificate=certificates[2]) as third,
     ):
-        third.host.send(None, Trusted((certificates[0].fingerprint,)))
+        third.host.send(None, TrustGateways(None, (certificates[0].fingerprint,)))
         third.engine.refuse = Problem("instance-failed", "disk")
         two.outside.engine.hops[USERS] = [(third.hop, two.member.hop)]
         async with two.outside.client() as client:
@@ -358,7 +358,7 @@ async def test_a_write_whose_member_dies_may_have_committed_and_is_sent_nowhere_
         gateway({USERS: rqlited.url}, certificate=certificates[2]) as third,
         two.outside.client() as client,
     ):
-        third.host.send(None, Trusted((certificates[0].fingerprint,)))
+        third.host.send(None, TrustGateways(None, (certificates[0].fingerprint,)))
         two.outside.engine.hops[USERS] = [(two.member.hop, third.hop)]
         await post(client, "exec", sql="CREATE TABLE big (n)")
         batch = proxy.inject(hold="response")
@@ -388,7 +388,7 @@ async def test_write_with_an_idempotency_key_whose_member_dies_is_resent_and_app
         gateway({USERS: rqlited.url}, certificate=certificates[2]) as third,
         two.outside.client() as client,
     ):
-        third.host.send(None, Trusted((certificates[0].fingerprint,)))
+        third.host.send(None, TrustGateways(None, (certificates[0].fingerprint,)))
         two.outside.engine.hops[USERS] = [(two.member.hop, third.hop)]
         await post(client, "exec", sql="CREATE TABLE big (n)")
         batch = proxy.inject(hold="response")
@@ -418,7 +418,7 @@ async def test_a_read_whose_member_dies_is_answered_by_the_next_one(
         gateway({USERS: rqlited.url}, certificate=certificates[2]) as third,
         two.outside.client() as client,
     ):
-        third.host.send(None, Trusted((certificates[0].fingerprint,)))
+        third.host.send(None, TrustGateways(None, (certificates[0].fingerprint,)))
         two.outside.engine.hops[USERS] = [(two.member.hop, third.hop)]
         answers: list[httpx.Response] = []
 
@@ -465,7 +465,7 @@ async def test_a_read_whose_member_stalls_is_answered_by_the_next_one(
         gateway({USERS: rqlited.url}, certificate=certificates[2]) as third,
         two.outside.client() as client,
     ):
-        third.host.send(None, Trusted((certificates[0].fingerprint,)))
+        third.host.send(None, TrustGateways(None, (certificates[0].fingerprint,)))
         two.outside.engine.hops[USERS] = [(two.member.hop, third.hop)]
         assert (await post(client, "query", sql="SELECT 1 AS x")).status_code == 200
         stopped = workers_of(two.member, third, two.outside)

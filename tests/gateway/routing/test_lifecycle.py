@@ -17,15 +17,8 @@ import psutil
 import pytest
 import trio
 
-from runtime.channel.frames import (
-    Answer,
-    DatabaseRequest,
-    ExtendWake,
-    GateAck,
-    MigrationSets,
-    WorkerJoined,
-    WorkerLeft,
-)
+from protocol.workers import DatabaseRequest, ExtendWake, GateAck, WorkerJoined, WorkerLeft
+from runtime.channel.frames import Answer, MigrationSets
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.callers.key_ring import new_key
 from runtime.gateway.node_side import bind as bind_module

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from runtime.channel.frames import Hop
+from protocol.workers import Hop
 from runtime.gateway.routing import routes as routes_module
 from runtime.gateway.routing.routes import ROUTE_S, Routes
 from runtime.network.certificates import FILE, Certificate, provide

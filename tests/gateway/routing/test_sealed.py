@@ -15,7 +15,8 @@ import pytest
 import trio
 from attrs import astuple, evolve
 
-from runtime.channel.frames import DatabaseRequest, ReadSealed, SealedAck, SealedReplica, WorkerLeft
+from protocol.workers import DatabaseRequest, ReadSealed, SealedAck, WorkerLeft
+from runtime.channel.frames import SealedReplica
 from runtime.gateway.routing.sealed import OLDEST_S, READERS
 from runtime.machine.file_stat import FileStat
 from tests.gateway.gateway_world import ENDLESS, World, gateway, kind_of, post
@@ -210,7 +211,7 @@ async def test_P34_worker_that_does_not_release_a_sealed_replica_is_killed(
         os.kill(worker.pid, signal.SIGSTOP)
         asleep.host.send(1, closed(copy))
         left = await asleep.engine.until(lambda: asleep.engine.of(WorkerLeft))
-    assert left == [WorkerLeft(1)]
+    assert left == [WorkerLeft(0, 1)]
 
 
 async def test_one_application_does_not_take_all_readers(

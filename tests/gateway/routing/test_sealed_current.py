@@ -8,8 +8,9 @@ from typing import Any
 import pytest
 from attrs import define, evolve, field
 
+from protocol.workers import ReadSealed
 from runtime.calls import Call, Caller
-from runtime.channel.frames import ReadSealed, SealedReplica
+from runtime.channel.frames import SealedReplica
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.routing import sealed
 from runtime.gateway.routing.routes import Routes

@@ -10,7 +10,8 @@ from typing import Any
 import httpx
 import pytest
 
-from runtime.channel.frames import DatabaseRequest, Hop, ReadSealed, SealedReplica, Trusted
+from protocol.workers import DatabaseRequest, Hop, ReadSealed, TrustGateways
+from runtime.channel.frames import SealedReplica
 from tests.gateway.gateway_world import World, gateway, kind_of, post
 from tests.gateway.pair_world import USERS, Pair, certificate, nobody, pair
 from tests.gateway.sealed_world import ASLEEP, sealed_copy
@@ -96,7 +97,7 @@ async def test_forwarded_stale_read_is_not_forwarded_again(two: Pair, tmp_path: 
     third = certificate(tmp_path, "fourth")
     async with gateway(certificate=third) as other:
         other.engine.sealed[USERS] = sealed_copy(tmp_path, "other.sqlite")
-        other.host.send(None, Trusted((two.member.hop.fingerprint,)))
+        other.host.send(None, TrustGateways(None, (two.member.hop.fingerprint,)))
         named(two.member, other.hop)
         two.member.engine.refuse = None
         two.member.engine.hops[USERS] = [(other.hop,)]

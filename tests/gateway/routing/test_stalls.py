@@ -14,7 +14,7 @@ import pytest
 import trio
 from attrs import frozen
 
-from runtime.channel.frames import DatabaseRequest, Trusted, Used
+from protocol.workers import DatabaseRequest, TrustGateways, Used
 from runtime.gateway.routing.stalls import STALL_S
 from runtime.sql.replica import LEASE_S
 from tests.gateway.gateway_world import (
@@ -74,7 +74,7 @@ async def members(directory: Path, **config: Any) -> AsyncIterator[Members]:
                 await post(client, "exec", sql="INSERT INTO t VALUES (?)", args=[name])
         own, other = worlds
         assert own.certificate is not None
-        other.host.send(None, Trusted((own.certificate.fingerprint,)))
+        other.host.send(None, TrustGateways(None, (own.certificate.fingerprint,)))
         own.engine.others[USERS] = (other.hop,)
         yield Members(own, other, running["own"])
 
@@ -191,7 +191,7 @@ async def test_forwarded_query_moves_to_the_next_member_when_rqlited_stalls(tmp_
     async with members(tmp_path) as two:
         outside = certificate(tmp_path, "outside")
         for member in (two.own, two.other):
-            member.host.send(None, Trusted((outside.fingerprint,)))
+            member.host.send(None, TrustGateways(None, (outside.fingerprint,)))
         async with gateway(certificate=outside) as third, third.client() as client:
             third.engine.hops[USERS] = [(two.own.hop, two.other.hop)]
             assert await values(client) == ["own"]

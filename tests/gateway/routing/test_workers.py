@@ -11,7 +11,7 @@ import psutil
 import pytest
 import trio
 
-from runtime.channel.frames import WorkerLeft
+from protocol.workers import WorkerLeft
 from tests.gateway.gateway_world import World, keyed, kind_of, one_database, post, rows
 from tests.gateway.transaction import Transaction
 

@@ -7,7 +7,8 @@ import hypothesis.strategies as st
 from hypothesis import given, settings
 from hypothesis.stateful import Bundle, RuleBasedStateMachine, consumes, invariant, rule
 
-from runtime.channel.frames import Gate, GateAck, Pause, Used
+from protocol.workers import GateAck, Used
+from runtime.channel.frames import Gate, Pause
 from runtime.sql.gates import REPORT_S, Gates, Permit
 
 LEASE_S = 5.0

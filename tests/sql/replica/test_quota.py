@@ -13,7 +13,7 @@ import httpx
 import pytest
 import trio
 
-from runtime.channel.frames import DatabaseRequest
+from protocol.workers import DatabaseRequest
 from runtime.machine.quota import KEYED, NOTHING, Full
 from tests.gateway.gateway_world import World, gateway, kind_of, post, rows, rqliteds
 from tests.gateway.pair_world import USERS, certificate, pair
