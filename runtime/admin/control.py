@@ -61,13 +61,13 @@ from runtime.audit import AuditLog
 from runtime.channel import frames
 from runtime.gateway.callers.key_ring import id_of, new_key
 from runtime.gateway.node_side.workers import GatewayHost, NotRestarted
-from runtime.history.operations.backups import Backups
-from runtime.history.operations.dropped import Dropped
-from runtime.history.operations.erasure import Erasures
-from runtime.history.operations.imports import Imports
-from runtime.history.operations.past import Past
-from runtime.history.operations.reconfiguration import Operate
-from runtime.history.operations.recovery import Recovery
+from runtime.history.handlers.backups import Backups
+from runtime.history.handlers.dropped import Dropped
+from runtime.history.handlers.erasure import Erasures
+from runtime.history.handlers.imports import Imports
+from runtime.history.handlers.past import Past
+from runtime.history.handlers.reconfiguration import Operate
+from runtime.history.handlers.recovery import Recovery
 from runtime.migrations.commands import Migrations
 from runtime.network.join.server import JoinServer
 from runtime.node_names import with_names

@@ -25,7 +25,7 @@ from protocol.wire.records import Record
 from runtime.admin import health, status
 from runtime.admin.health import Consumption
 from runtime.admin.pace import Pace
-from runtime.history.operations import backups
+from runtime.history.handlers import backups
 from runtime.machine import state_files
 from runtime.machine.directories import Directories
 from runtime.network.network import Network

@@ -1,6 +1,6 @@
 """The history of databases: each member's Raft log, archived, with checkpoints (decision 0059).
 
-To follow a restore or a fork, start with ``operations/past.py``. To learn how history is stored,
+To follow a restore or a fork, start with ``handlers/past.py``. To learn how history is stored,
 read from the ground up:
 
 - ``segment`` is the file format, and ``timeline`` plans over the names of those files.
@@ -11,5 +11,5 @@ read from the ground up:
   finds writes in them.
 - ``service`` is the node's interface to all of these.
 - ``bucket/`` keeps an encrypted copy outside the cluster.
-- ``operations/`` has what users do with history: restore, fork, import, undrop, erase and recover.
+- ``handlers/`` has what users do with history: restore, fork, import, undrop, erase and recover.
 """

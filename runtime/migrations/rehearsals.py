@@ -39,7 +39,7 @@ from protocol.state.node import NodeState
 from protocol.wire.records import Record, Version, initial_record
 from runtime.channel.sql_limits import Limits
 from runtime.history.errors import HistoryError
-from runtime.history.operations import past
+from runtime.history.handlers import past
 from runtime.history.service import Histories
 from runtime.machine import priority
 from runtime.machine.directories import Directories

@@ -26,7 +26,7 @@ from protocol.wire.records import Record
 from runtime.gateway.node_side.workers import GatewayHost
 from runtime.gateway.routing.messages import Migrate, Migrated
 from runtime.gateway.routing.schema_gate import ENDPOINT
-from runtime.history.operations.reconfiguration import Operate
+from runtime.history.handlers.reconfiguration import Operate
 from runtime.history.service import Histories
 from runtime.migrations import changes, undo
 from runtime.migrations.rehearsals import Rehearsals

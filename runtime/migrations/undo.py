@@ -7,7 +7,7 @@ from typing import Final
 from protocol.state.node import NodeState
 from protocol.wire.records import Origin, Position
 from runtime.history.errors import HistoryError
-from runtime.history.operations.reconfiguration import Operate, restore
+from runtime.history.handlers.reconfiguration import Operate, restore
 from runtime.history.service import Histories
 from runtime.operations import Fault, Rejected
 from runtime.sql.plans import Migration, title

@@ -57,14 +57,14 @@ from runtime.history.bucket.encryption import Secret
 from runtime.history.bucket.objects import Objects
 from runtime.history.bucket.service import DIRECTORY as BUCKET
 from runtime.history.bucket.service import Bucket, Schedule, place
-from runtime.history.operations.backups import Backups
-from runtime.history.operations.dropped import Dropped
-from runtime.history.operations.erasure import Erasures
-from runtime.history.operations.imports import Imports
-from runtime.history.operations.origins import Origins
-from runtime.history.operations.past import Past
-from runtime.history.operations.rebuild import Successors
-from runtime.history.operations.recovery import Recovery
+from runtime.history.handlers.backups import Backups
+from runtime.history.handlers.dropped import Dropped
+from runtime.history.handlers.erasure import Erasures
+from runtime.history.handlers.imports import Imports
+from runtime.history.handlers.origins import Origins
+from runtime.history.handlers.past import Past
+from runtime.history.handlers.rebuild import Successors
+from runtime.history.handlers.recovery import Recovery
 from runtime.history.segment import Segment
 from runtime.history.service import Histories
 from runtime.machine import uploads

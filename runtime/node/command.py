@@ -26,7 +26,7 @@ from runtime import logs
 from runtime.gateway.node_side import bind
 from runtime.gateway.node_side.bind import GatewayFailed
 from runtime.history.bucket.encryption import BucketError, Secret
-from runtime.history.operations.backups import WAIVER
+from runtime.history.handlers.backups import WAIVER
 from runtime.machine.directories import Directories, DirectoryUnusable
 from runtime.network import identity
 from runtime.network.addresses import CannotListen, advertised_host, check_listen, check_own

@@ -27,7 +27,7 @@ from protocol.ids import DatabaseName, InvalidName
 from protocol.report import views
 from protocol.state.node import NodeState
 from runtime.history.errors import HistoryError
-from runtime.history.operations.dropped import Dropped
+from runtime.history.handlers.dropped import Dropped
 from runtime.history.service import Histories
 from runtime.machine.directories import Aside, Directories
 from runtime.machine.reserve import DiskReserve

@@ -26,7 +26,7 @@ import trio
 
 from protocol.inputs import Stopping
 from runtime.gateway.node_side.workers import NotRestarted
-from runtime.history.operations.rebuild import place_all
+from runtime.history.handlers.rebuild import place_all
 from runtime.machine.directories import write_atomic
 from runtime.network.join.server import instructions
 from runtime.node import housekeeping

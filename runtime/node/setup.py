@@ -23,9 +23,9 @@ from runtime.history.bucket.encryption import Secret
 from runtime.history.bucket.objects import Objects
 from runtime.history.bucket.prefix import Prefix
 from runtime.history.errors import HistoryError
-from runtime.history.operations import rebuild
-from runtime.history.operations.backups import WAIVER
-from runtime.history.operations.past import moment
+from runtime.history.handlers import rebuild
+from runtime.history.handlers.backups import WAIVER
+from runtime.history.handlers.past import moment
 from runtime.machine.directories import write_atomic
 from runtime.network import identity
 from runtime.network.addresses import advertised_host, parse

@@ -16,7 +16,7 @@ from runtime.admin.rpc import Rejected, request
 from runtime.audit import AuditLog
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.node_side.workers import GatewayHost
-from runtime.history.operations.past import Past
+from runtime.history.handlers.past import Past
 from runtime.network.rpc import Rpc
 from tests.protocol.solo import Solo
 

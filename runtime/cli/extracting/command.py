@@ -90,7 +90,7 @@ def _moment(at: str | None) -> int | None:
     if at is None:
         return None
     # This module is imported only here, because it takes long to load.
-    from runtime.history.operations.past import moment
+    from runtime.history.handlers.past import moment
 
     try:
         return moment(at, time.time_ns())

@@ -1,7 +1,7 @@
 """Endpoints for a database's history: its log, bookmarks, forks, restores and reads with ``at``.
 
 The gateway authorizes a request, and its own node does the work
-(:mod:`runtime.history.operations.past`). So no request is forwarded, and none needs a database that
+(:mod:`runtime.history.handlers.past`). So no request is forwarded, and none needs a database that
 is awake.
 
 All that shows the past needs the scope ``admin``, because it shows deleted rows. A fork of the

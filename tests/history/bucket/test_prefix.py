@@ -28,7 +28,7 @@ from runtime.history.bucket.objects import Objects
 from runtime.history.bucket.prefix import Entry, Prefix, Range, Serial, lacking
 from runtime.history.directory import History
 from runtime.history.errors import Damaged
-from runtime.history.operations import rebuild
+from runtime.history.handlers import rebuild
 from runtime.history.segment import Segment, Write, read_entries, write_entries
 from runtime.history.timeline import Timeline
 

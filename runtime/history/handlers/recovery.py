@@ -21,9 +21,9 @@ from runtime import operations
 from runtime.history.bucket.catalog import Catalog
 from runtime.history.bucket.service import Bucket
 from runtime.history.errors import HistoryError
-from runtime.history.operations import reconfiguration
-from runtime.history.operations.origins import internal_of
-from runtime.history.operations.reconfiguration import Operate
+from runtime.history.handlers import reconfiguration
+from runtime.history.handlers.origins import internal_of
+from runtime.history.handlers.reconfiguration import Operate
 from runtime.network.network import Network
 from runtime.network.peer_query import PeerQuery
 from runtime.node_names import with_names

@@ -31,7 +31,7 @@ from protocol.wire.records import Origin, Position, Record
 from runtime import durations, operations
 from runtime.audit import AuditLog
 from runtime.history import errors
-from runtime.history.operations.reconfiguration import Operate, restore
+from runtime.history.handlers.reconfiguration import Operate, restore
 from runtime.history.service import Histories
 from runtime.network.network import Network
 from runtime.network.peer_query import WITHIN, PeerQuery

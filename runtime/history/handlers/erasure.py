@@ -19,8 +19,8 @@ from protocol.report.advice import Finding
 from protocol.state.node import NodeState
 from runtime import operations
 from runtime.history.errors import HistoryError
-from runtime.history.operations.dropped import STAGED_FOR, Dropped, latest, origins_of
-from runtime.history.operations.origins import internal_of
+from runtime.history.handlers.dropped import STAGED_FOR, Dropped, latest, origins_of
+from runtime.history.handlers.origins import internal_of
 from runtime.history.service import Histories
 from runtime.machine import state_files, uploads
 from runtime.machine.directories import Directories

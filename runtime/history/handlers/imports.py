@@ -10,8 +10,8 @@ from attrs import frozen
 from protocol.ids import DatabaseName
 from protocol.wire.records import Origin, Position
 from runtime import operations
-from runtime.history.operations.dropped import STAGED_FOR
-from runtime.history.operations.origins import Contents, Origins, explained, internal_of
+from runtime.history.handlers.dropped import STAGED_FOR
+from runtime.history.handlers.origins import Contents, Origins, explained, internal_of
 from runtime.history.service import Histories
 from runtime.machine import uploads
 

@@ -15,7 +15,7 @@ from protocol.reconfigure.successor import overtaken
 from protocol.state.node import NodeState
 from protocol.wire.records import EMPTY, Origin, Position
 from runtime.history.errors import HistoryError
-from runtime.history.operations.reconfiguration import Operate, restore
+from runtime.history.handlers.reconfiguration import Operate, restore
 from runtime.operations import OneDatabase, Rejected
 
 _BUSY_S: Final = 5.0

@@ -28,7 +28,7 @@ from protocol.wire.records import Generation, LogEnd, Origin, Record, Stamp
 from runtime import operations
 from runtime.history import segment
 from runtime.history.errors import HistoryError
-from runtime.history.operations.origins import Contents, Origins, internal_of
+from runtime.history.handlers.origins import Contents, Origins, internal_of
 from runtime.history.service import Histories
 from runtime.machine.directories import Directories, ReplicaFiles, write_atomic
 from runtime.network.network import Network

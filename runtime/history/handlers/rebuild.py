@@ -34,9 +34,9 @@ from runtime.history.bucket.encryption import BucketError
 from runtime.history.bucket.objects import Objects
 from runtime.history.bucket.prefix import Prefix
 from runtime.history.bucket.source import thread
-from runtime.history.operations import reconfiguration
-from runtime.history.operations.backups import SUPERSEDED, WAIVER
-from runtime.history.operations.reconfiguration import Operate
+from runtime.history.handlers import reconfiguration
+from runtime.history.handlers.backups import SUPERSEDED, WAIVER
+from runtime.history.handlers.reconfiguration import Operate
 from runtime.machine.directories import Directories
 from runtime.operations import Rejected
 from runtime.sql.sets import SYSTEM_APP
