@@ -17,9 +17,12 @@ listed from the top down. Each imports only those below it, which ``make lint`` 
 - ``pages/`` stores a tenant's database in the file that rqlited replicates.
 - ``settings/`` declares and loads the settings, and ``machine/`` wraps the operating system.
 
-The files beside this one are shared by several features. The most important are ``operations``,
-which declares the management operations, ``problems``, which lists the ways in which a request can
-fail, and ``calls``, which describes a request while it is served.
+The files beside this one are shared by several features:
+
+- ``operations`` says how a feature declares an operation, and ``registry`` collects them all.
+- ``service`` is what a feature gives to the node, and ``local_node`` is what it gets.
+- ``problems`` lists the ways in which a request can fail, and ``calls`` describes a request while
+  it is served.
 
 ``console/`` has the files of the web console. ``client/`` is a distribution of its own, with the
 package ``torpor``.

@@ -17,18 +17,19 @@ import re
 import sqlite3
 import time
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from contextlib import closing
-from pathlib import Path
 from typing import Any, Final, cast
 
 import msgspec
 import structlog
 import trio
 
-from runtime.network.network import Network
+from runtime.admin.operations import AUDIT, AuditEntry, AuditPage, ReadAudit
+from runtime.local_node import LocalNode
 from runtime.network.peer_query import PeerQuery
-from runtime.operations import PAGE, AuditEntry, AuditPage, Identity, ReadAudit
+from runtime.operations import PAGE, Identity
+from runtime.service import Service, handles
 
 FILE: Final = "audit.db"
 KEPT: Final = 100_000
@@ -55,29 +56,19 @@ _Rows = list[tuple[int, AuditEntry]]
 """Pairs of a time in microseconds and an entry. The time is unique within a node."""
 
 
-class AuditLog:
-    """This node's audit log, which can also read those of the other nodes. ``names`` returns the
-    name of each known node by its peer id, and ``live`` returns the peers that are up."""
+class AuditLog(Service):
+    """This node's audit log, which can also read those of the other nodes."""
 
-    def __init__(
-        self,
-        data_dir: Path,
-        network: Network,
-        me: str,
-        names: Callable[[], Mapping[str, str]],
-        live: Callable[[], set[str]],
-    ) -> None:
-        self._path = data_dir / FILE
-        self._me = me
-        self._names = names
-        self._live = live
+    def __init__(self, node: LocalNode) -> None:
+        self._node, self._me = node, node.peer
+        self._path = node.data_dir / FILE
         self._pending: deque[tuple[str, AuditEntry]] = deque(maxlen=PENDING)
         self._arrived = trio.Event()
         self._tried = trio.Event()
         """Is set when the entries that are pending now have been written, or that has failed."""
         self._disk = trio.Lock()
         rows = cast("type[_Rows | None]", _Rows | None)
-        self._query = PeerQuery[_Rows | None](network, me, "audit", rows, self._own)
+        self._query = PeerQuery[_Rows | None](node.network, node.peer, "audit", rows, self._own)
 
     def record(
         self,
@@ -95,7 +86,7 @@ class AuditLog:
         app = shown.get("app", "") if caller.scope == "operator" else caller.app
         if shown.get("app") == app:
             del shown["app"]
-        node = self._names().get(self._me, self._me)
+        node = self._node.names.shown().get(self._me, self._me)
         entry = AuditEntry(
             time.time(), node, caller.key, caller.scope, app, operation, shown, outcome, request_id
         )
@@ -110,17 +101,17 @@ class AuditLog:
                 with trio.move_on_after(RETRY_S if self._pending else math.inf):
                     await self._arrived.wait()
                 self._arrived = trio.Event()
-                await self.flush()
+                await self.store()
         finally:
             with trio.move_on_after(0.5, shield=True):
-                await self.flush()
+                await self.store()
 
     async def stored(self) -> None:
         """Call this right after :meth:`record`, to wait until its entry is written. Unlike
-        :meth:`flush`, this can be cancelled while the disk hangs."""
+        :meth:`store`, this can be cancelled while the disk hangs."""
         await self._tried.wait()
 
-    async def flush(self) -> bool:
+    async def store(self) -> bool:
         """Store the pending entries in one transaction. Returns whether that has succeeded."""
         async with self._disk:
             batch = list(self._pending)
@@ -155,22 +146,25 @@ class AuditLog:
                 file.execute("INSERT INTO entries VALUES (?, ?, ?, ?, ?, ?)", row)
                 file.execute("DELETE FROM entries WHERE caller = ? AND n <= ?", [caller, n - KEPT])
 
+    @handles(AUDIT)
     async def read(self, wanted: ReadAudit) -> AuditPage:
         """A page of the entries of all nodes, newest first."""
         limit = min(wanted.limit, PAGE)
         subject = msgspec.json.encode(msgspec.structs.replace(wanted, limit=limit + 1)).decode()
-        answers = await self._query.send(self._live() | {self._me}, subject)
+        answers = await self._query.send(self._node.live() | {self._me}, subject)
         found = [(at, peer, entry) for peer, rows in answers.items() for at, entry in rows or ()]
         found.sort(key=lambda row: row[:2], reverse=True)
         cursor = "{}-{}".format(*found[limit - 1]) if len(found) > limit else None
-        missing = sorted(name for peer, name in self._names().items() if answers.get(peer) is None)
+        missing = sorted(
+            name for peer, name in self._node.names.shown().items() if answers.get(peer) is None
+        )
         return AuditPage([entry for _, _, entry in found[:limit]], missing, cursor)
 
     async def _own(self, subject: str) -> _Rows | None:
         """Return this node's entries that match the query. Returns None if they cannot be read, or
         if some are not stored yet, so that the reader lists this node as missing."""
         wanted = msgspec.json.decode(subject, type=ReadAudit)
-        if not await self.flush():
+        if not await self.store():
             return None
         try:
             return await trio.to_thread.run_sync(self._read, wanted, abandon_on_cancel=True)

@@ -15,8 +15,8 @@ import pytest
 
 from protocol.wire import messages
 from runtime import __version__
-from runtime.operations import OPERATIONS
 from runtime.problems import TYPES, status_and_title
+from runtime.registry import OPERATIONS
 from runtime.settings.load import fields_of
 from runtime.settings.sections import GatewaySettings
 from specs import commands, shown
@@ -321,5 +321,13 @@ def test_http_reference_lists_every_management_operation() -> None:
     assert set(re.findall(r"^\| `(\w+) /v1/admin/(\S+)` \| (\w+)", page, re.MULTILINE)) == {
         (operation.method, operation.path, operation.access)
         for operation in OPERATIONS.values()
-        if operation.path
+        if operation.path and operation.access != "database"
     }
+
+
+def test_code_in_the_guide_for_contributors_is_quoted_from_the_files_that_it_names() -> None:
+    page = (ROOT / "CONTRIBUTING.md").read_text("utf-8")
+    excerpts = re.findall(r"^```python\n# (\S+)\n(.*?)^```$", page, re.MULTILINE | re.DOTALL)
+    assert excerpts
+    for file, excerpt in excerpts:
+        assert " ".join(excerpt.split()) in " ".join((ROOT / file).read_text("utf-8").split())

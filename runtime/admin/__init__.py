@@ -1,9 +1,10 @@
 """What operators use to manage and to observe a cluster.
 
-Start with ``control``, which runs the operations of :mod:`runtime.operations` for the control
-socket and for the gateway, and notes each change in :mod:`runtime.audit`.
+Start with ``operations``, which declares what they can do. ``feature`` adds the handlers to a node.
 
-- ``rpc`` is the client of the control socket.
+- ``control`` receives the operations of all features, from the control socket and from the
+  gateway, and notes each change in :mod:`runtime.audit`. ``rpc`` is the client of that socket.
+- ``databases``, ``applications`` and ``nodes`` have the handlers for those subjects.
 - ``rotation`` replaces the cluster secret while the cluster serves.
 - ``monitor`` collects the view of the whole cluster, and ``status`` turns it into the JSON of
   ``torpor status``. ``health``, ``pace`` and ``raft_ports`` each contribute one kind of finding.

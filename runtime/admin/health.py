@@ -16,23 +16,17 @@ from typing import Any, Literal, get_args
 from attrs import Factory, define
 
 from protocol.cluster import maintenance
-from protocol.cluster.liveness import is_live
 from protocol.report import advice, views
 from protocol.state.catalog import size_of
 from protocol.state.node import NodeState
 from protocol.turn import Turn
 from protocol.wire.records import Phase, Record
+from runtime.local_node import live
 from runtime.machine.processes import Resources
 
 Health = Literal["healthy", "degraded", "unavailable"]
 """A database is healthy if it has all its replicas, degraded if it lacks some, and unavailable if
 it has no quorum."""
-
-
-def live(state: NodeState, now: int) -> set[str]:
-    """The live nodes, this one included."""
-    turn = Turn(state, now)
-    return {peer for peer in state.known if is_live(turn, peer)}
 
 
 def cut_off(state: NodeState, now: int) -> set[str]:

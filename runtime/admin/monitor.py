@@ -6,9 +6,8 @@ cluster that nobody observes sends nothing for monitoring, except each node's na
 
 from __future__ import annotations
 
-import time
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -17,31 +16,28 @@ import msgspec
 import trio
 
 from protocol.drop.newest import newest
-from protocol.node import Node
 from protocol.report import advice, views
 from protocol.report.advice import Finding
 from protocol.state.catalog import size_of
 from protocol.wire.records import Record
-from runtime.admin import health, status
+from runtime.admin import health
 from runtime.admin.health import Consumption
 from runtime.admin.pace import Pace
 from runtime.history.handlers import backups
+from runtime.local_node import LocalNode
 from runtime.machine import state_files
 from runtime.machine.directories import Directories
-from runtime.network.network import Network
 from runtime.network.peer_query import PeerQuery
-from runtime.node_names import NAME, Names, with_names
+from runtime.node_names import NAME, with_names
 from runtime.rqlited import raft_log
-from runtime.statistics.top import Top
+from runtime.service import Service
 from runtime.statistics.usage import HOURS, STEP, STEPS, Usage, Use
 
 NAMES: Final = "names.json"
-USAGE: Final = "usage.json"
 POLL_S: Final = 1.0
 """Seconds between two checks for nodes whose name is not known."""
-SAVE_S: Final = 60.0
-"""Seconds between two saves of the usage counts. A node that is killed loses the counts since the
-last save."""
+FORGET_S: Final = 60.0
+"""Seconds after which the counts of retired nodes and dropped databases are forgotten."""
 CATCH_UP_S: Final = 2.0
 """Seconds within which a follower of an awake database has the leader's last entries."""
 PROBLEMS: Final = 10
@@ -78,32 +74,24 @@ class ReplicaReport(msgspec.Struct):
     """The replica's last decisions, each as its age in seconds, its event and its reason."""
 
 
-class Monitor:
-    """Keeps this node's counts, and queries those of other nodes. ``engine`` is only read, and
-    ``clock`` is its clock. ``sizes`` has the bytes of each local replica, by incarnation. ``about``
-    returns what the process adds to the status."""
+class Monitor(Service):
+    """Keeps this node's counts, and queries those of other nodes. ``name`` is this node's name.
+    ``sizes`` has the bytes of each local replica, by incarnation."""
 
     def __init__(
         self,
+        node: LocalNode,
         name: str,
-        engine: Node,
-        clock: Callable[[], int],
-        network: Network,
+        usage: Usage,
         sizes: Mapping[str, int],
         consumption: Consumption,
-        about: Callable[[], Mapping[str, Any]],
     ) -> None:
-        self._state = state = engine.state
-        self._clock = clock
-        self._about = about
-        self._consumption = consumption
-        self._directory = directory = consumption.data_dir
-        me = state.config.peer
+        self._node, self._state, self._clock, self._names = node, node.state, node.clock, node.names
+        self._usage, self._consumption = usage, consumption
+        self._directory = node.data_dir
+        network, me = node.network, node.peer
         self.sizes = sizes
-        given = state_files.read(directory / NAMES, dict[str, str]) | {me: name}
-        self.names = Names(lambda: state.known, given)
-        self.usage = Usage(engine, state_files.read(directory / USAGE, dict[str, Use]), time.time)
-        self.top = Top(state, self.usage, network, self.live, self.names.shown)
+        self._names.given |= state_files.read(node.data_dir / NAMES, dict[str, str]) | {me: name}
         self._name = PeerQuery(network, me, "name", str, lambda _: name)
         self._report = PeerQuery(network, me, "report", Report, self._own_report)
         self._count = PeerQuery(network, me, "counts", Counts, self._own_counts)
@@ -119,24 +107,15 @@ class Monitor:
         """Nodes that did not answer for an earlier page of the current listing."""
         self._awake = deque([0] * STEPS, STEPS)
         self._pace = Pace()
-        self.gauges: dict[str, Callable[[], int]] = {}
-        self.findings: list[Callable[[], list[Finding]]] = []
-        """Each returns problems of this node that the status of any node shows."""
 
     async def run(self) -> None:
-        """Sample and save the counts until cancelled, and then save them once more."""
-        try:
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._learn_names)
-                nursery.start_soon(self._sample)
-                while True:
-                    await trio.sleep(SAVE_S)
-                    self.usage.forget()
-                    self._forget_counts()
-                    await self._save()
-        finally:
-            with trio.move_on_after(0.5, shield=True):
-                await self._save()
+        """Learn the names of other nodes, and sample the cluster's load, until cancelled."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._learn_names)
+            nursery.start_soon(self._sample)
+            while True:
+                await trio.sleep(FORGET_S)
+                self._forget_counts()
 
     def _forget_counts(self) -> None:
         known = self._state.known
@@ -144,9 +123,6 @@ class Monitor:
         for counts in self._counts.values():
             for incarnation in counts.keys() - self._state.records.keys():
                 del counts[incarnation]
-
-    async def _save(self) -> None:
-        await state_files.write(self._directory / USAGE, self.usage.databases)
 
     async def _sample(self) -> None:
         while True:
@@ -168,7 +144,7 @@ class Monitor:
         queried: dict[str, str] = {}
         while True:
             await trio.sleep(POLL_S)
-            live = self.live()
+            live = self._node.live()
             new = {
                 peer: view.process
                 for peer, view in self._state.peers.items()
@@ -176,27 +152,21 @@ class Monitor:
             }
             for peer, name in (await self._name.send(new)).items():
                 queried[peer] = new[peer]
-                if NAME.fullmatch(name) and self.names.given.get(peer) != name:
-                    self.names.given[peer] = name
-                    await state_files.write(self._directory / NAMES, self.names.given)
-
-    def live(self) -> set[str]:
-        return health.live(self._state, self._clock())
+                if NAME.fullmatch(name) and self._names.given.get(peer) != name:
+                    self._names.given[peer] = name
+                    await state_files.write(self._directory / NAMES, self._names.given)
 
     async def answers(self, peer: str) -> bool:
         """Return whether ``peer`` responds right now. Being live is not enough, because a node
         counts as live for some time after it has stopped."""
-        return peer in await self._name.send(self.live() & {peer})
+        return peer in await self._name.send(self._node.live() & {peer})
 
-    def figures(self) -> dict[str, Any]:
-        """The values of the metrics. No other node is queried."""
+    def metrics(self) -> dict[str, Any]:
         return {
             **health.of_cluster(self._state, self._clock()),
-            **self.usage.totals(),
             **self._consumption.sample(),
-            **{name: read() for name, read in self.gauges.items()},
             "peers_unhealthy": [
-                (self.names.shown().get(view.peer, view.peer), view.unhealthy, 1)
+                (self._names.shown().get(view.peer, view.peer), view.unhealthy, 1)
                 for view in views.peers(self._state, self._clock())
                 if view.unhealthy
             ],
@@ -206,11 +176,11 @@ class Monitor:
     async def overview(self) -> dict[str, Any]:
         """Return the resources of each node that responds, and the cluster's recent requests and
         awake databases."""
-        live = self.live()
+        live = self._node.live()
         fresh = await self._report.send(live)
         reports = self._reports | fresh
         self._reports = {peer: reports[peer] for peer in self._state.known if peer in reports}
-        steps = range(self.usage.step - STEPS, self.usage.step)
+        steps = range(self._usage.step - STEPS, self._usage.step)
         return {
             "machines": {
                 peer: {"awake": report.awake, "most_awake": report.most_awake, **report.machine}
@@ -226,7 +196,7 @@ class Monitor:
     async def uses(self, records: Sequence[Record], *, first: bool) -> list[dict[str, Any]]:
         """One page of databases, with the counts of all nodes. A node that does not answer delays
         a listing only once: it is not queried again before the ``first`` page of the next one."""
-        live = self.live()
+        live = self._node.live()
         queried = live if first else live - self._unresponsive
         answers = await self._count.send(
             queried, " ".join(record.incarnation for record in records)
@@ -240,20 +210,19 @@ class Monitor:
         cut_off = health.cut_off(self._state, self._clock())
         return [self._row(record, live, cut_off) for record in records]
 
-    def problems(self) -> list[Finding]:
-        """What the runtime of this node finds, beside the engine's findings."""
-        found = [*status.of_monitors(self._about())]
-        return found + [finding for part in self.findings for finding in part()]
+    def problems_here(self) -> list[Finding]:
+        """Return what the services of this node find, beside the engine's findings."""
+        return [finding for service in self._node.services for finding in service.problems()]
 
     async def problems_elsewhere(self) -> list[Finding]:
         """What only other nodes know to be wrong. A node stays live for some time after its last
         heartbeat, so it counts as healthy only if it responds now."""
-        others = self.live() - {self._state.config.peer}
+        others = self._node.live() - {self._state.config.peer}
         reported = await self._problems.send(others)
         unresponsive = [Finding("warning", "unresponsive", "does not respond just now")]
         # For these kinds of problems, one line is enough for the whole cluster.
         alike = backups.MISSING, backups.SUPERSEDED
-        shared = [finding for finding in self.problems() if finding.kind in alike]
+        shared = [finding for finding in self.problems_here() if finding.kind in alike]
         return [
             attrs.evolve(finding, summary=f"{peer}: {finding.summary}", node=peer)
             for peer in sorted(others)
@@ -288,9 +257,9 @@ class Monitor:
     async def replicas(self, record: Record) -> dict[str, Any]:
         """The seal of a database, and what each member reports of its replica, if it responds."""
         responses = await self._replica.send(
-            self.live().intersection(record.peers), record.incarnation
+            self._node.live().intersection(record.peers), record.incarnation
         )
-        names = self.names.shown()
+        names = self._names.shown()
         return {
             "phase": record.phase,
             "sealed_at": None if record.seal is None else record.seal.applied,
@@ -307,7 +276,7 @@ class Monitor:
 
     async def log_ends(self, internal: str, incarnation: str) -> dict[str, tuple[int, int]]:
         """The (term, index) at which each responding node's log ends."""
-        return await self._log_end.send(self.live(), f"{internal}/{incarnation}")
+        return await self._log_end.send(self._node.live(), f"{internal}/{incarnation}")
 
     async def lacking(self, record: Record) -> tuple[str, ...]:
         """The members that report that they have no complete replica, or have lost their store."""
@@ -350,7 +319,7 @@ class Monitor:
         lacking |= health.failing(self._state)
         counts: Counts = {}
         for key in incarnations.split():
-            use, size = self.usage.databases.get(key, Use()), self.sizes.get(key, 0)
+            use, size = self._usage.databases.get(key, Use()), self.sizes.get(key, 0)
             replacing = key in self._state.awake and self._state.replicas[key].state == "replacing"
             if any(
                 figures := (use.queries, use.last_used, use.wakes, size, key in lacking, replacing)
@@ -360,22 +329,22 @@ class Monitor:
 
     def _own_report(self, _subject: str) -> Report:
         return Report(
-            dict(self.usage.recent),
+            dict(self._usage.recent),
             self._state.load(),
             self._state.config.max_databases,
             self._consumption.sample(),
         )
 
     def _own_problems(self, _subject: str) -> list[Finding]:
-        found = (*self.problems(), *advice.local(self._state, self._clock()))
+        found = (*self.problems_here(), *advice.local(self._state, self._clock()))
         return advice.worst_first(found)[:PROBLEMS]
 
     def _own_replica(self, incarnation: str) -> ReplicaReport:
         replica, now = self._state.replicas.get(incarnation), self._clock()
         if replica is None:
             return ReplicaReport(lacking=not self._state.syncing)
-        hourly, hour = self.usage.databases.get(incarnation, Use()).hourly, self.usage.hour
-        names = self.names.shown()
+        hourly, hour = self._usage.databases.get(incarnation, Use()).hourly, self._usage.hour
+        names = self._names.shown()
         return ReplicaReport(
             replica.state,
             replica.needs_copy

@@ -17,7 +17,6 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from pathlib import Path
 from typing import Final
 
 import msgspec
@@ -27,22 +26,23 @@ import trio
 from protocol import limits
 from protocol.cluster.known_nodes import majority
 from protocol.report.advice import Finding
-from protocol.state.node import NodeState
 from protocol.workers import TrustGateways
-from runtime import operations
+from runtime.admin import operations
 from runtime.credentials import Credentials, TokenKey
 from runtime.gateway.callers.tokens import signing_key
 from runtime.gateway.node_side.workers import GatewayHost
+from runtime.local_node import LocalNode
 from runtime.machine import state_files
 from runtime.network import identity
 from runtime.network.cluster_ca import ca_key
 from runtime.network.keyring import Keyring, Secret
-from runtime.network.network import Network, PeerRejected, PeerUnreachable
+from runtime.network.network import PeerRejected, PeerUnreachable
 from runtime.network.peer_query import PeerQuery
 from runtime.node_names import with_names
-from runtime.operations import Rejected
+from runtime.operations import Arguments, Rejected
 from runtime.rqlited.running import Run
 from runtime.rqlited.supervisor import Supervisor
+from runtime.service import Service, handles
 
 FILE: Final = "rotation.json"
 DRAIN_S: Final = 1.5
@@ -107,28 +107,23 @@ def credentials(keyring: Keyring) -> Credentials:
     return Credentials(first.ca_cluster, first.ca_key, keys)
 
 
-class Rotation:
-    """This node's part in a rotation of the cluster secret. ``state`` is only read. ``shown``
-    returns the names of the nodes."""
+class Rotation(Service):
+    """This node's part in a rotation of the cluster secret. ``halt`` ends the node."""
 
     def __init__(
         self,
-        state: NodeState,
-        data_dir: Path,
+        node: LocalNode,
         keyring: Keyring,
-        network: Network,
         supervisor: Supervisor,
         gateway: GatewayHost,
-        live: Callable[[], set[str]],
-        shown: Callable[[], dict[str, str]],
+        halt: Callable[[str], None],
     ) -> None:
-        self._state, self._me, self._data_dir = state, state.config.peer, data_dir
+        state, network, data_dir = node.state, node.network, node.data_dir
+        self._node, self._state, self._me, self._data_dir = node, state, node.peer, data_dir
         self._keyring, self._network = keyring, network
         self.credentials = credentials(keyring)
         self._supervisor, self._gateway = supervisor, gateway
-        self._live, self._shown = live, shown
-        self.halt: Callable[[str], None] = lambda _because: None
-        """Ends the node."""
+        self._halt = halt
         self._file = state_files.Durable(data_dir / FILE)
         self._saved = state_files.read(self._file.path, _Report)
         self._trusted = {self._me, *keyring.current.members}
@@ -150,11 +145,12 @@ class Rotation:
 
     # The operator's commands.
 
-    async def rotate(self, given: operations.RotateSecret, trust: set[str]) -> operations.Rotation:
-        """Make a new secret, and pass it to the live nodes. ``trust``: the peer ids of
-        ``given.trust``. Raises :class:`Rejected`, with nothing changed."""
-        state = self._state
-        reports = [*(await self._exchange(self._live())).values(), self._report()]
+    @handles(operations.ROTATE_SECRET)
+    async def rotate(self, given: operations.RotateSecret) -> operations.Rotation:
+        """Make a new secret, and pass it to the live nodes. Raises :class:`Rejected`, with nothing
+        changed."""
+        state, trust = self._state, {*map(self._node.peer_named, given.trust)}
+        reports = [*(await self._exchange(self._node.live())).values(), self._report()]
         if state.syncing or len(reports) < majority(len(state.known)):
             raise Rejected(
                 f"the secret is not rotated: {len(reports)} of {len(state.known)} nodes respond, "
@@ -180,11 +176,12 @@ class Rotation:
         except OSError as error:
             detail = f"the secret cannot be stored on this node: {error.strerror}"
             raise Rejected(detail, "storage-failed") from None
-        return await self.status()
+        return await self.status(Arguments())
 
-    async def status(self) -> operations.Rotation:
+    @handles(operations.SECRET_STATUS)
+    async def status(self, _given: Arguments) -> operations.Rotation:
         """How far the last rotation is, by the reports of the live nodes."""
-        await self._exchange(self._live())
+        await self._exchange(self._node.live())
         keyring, known = self._keyring, set(self._state.known)
         ends = [key.until for key in self.credentials.token_keys]
         until = max((at for at in ends if at > time.time()), default=None)
@@ -203,16 +200,16 @@ class Rotation:
         return operations.Rotation(
             detail if number else "the secret was never rotated",
             number,
-            sorted(self._shown().get(peer, peer) for peer in self._lacking()),
+            sorted(self._node.names.shown().get(peer, peer) for peer in self._lacking()),
             len(self._awake()),
             until,
-            [with_names(text, self._shown()) for text in opens],
+            [with_names(text, self._node.names.shown()) for text in opens],
         )
 
     def problems(self) -> list[Finding]:
-        """Return the findings about the secret. They concern the whole cluster, so only the live
-        node with the lowest peer id reports them."""
-        return self._findings() if self._me == min(self._live()) else []
+        """Return the findings about the secret. They concern the whole cluster, so only its
+        coordinator reports them."""
+        return self._findings() if self._node.coordinates() else []
 
     def _findings(self) -> list[Finding]:
         found: list[Finding] = []
@@ -249,10 +246,12 @@ class Rotation:
     def _awake(self) -> Counter[str]:
         """For each database with an older secret, on how many live nodes it runs with one."""
         every = self._stale | {self._me: self._report().stale}
-        return Counter(fingerprint for peer in self._live() for fingerprint in every.get(peer, ()))
+        return Counter(
+            fingerprint for peer in self._node.live() for fingerprint in every.get(peer, ())
+        )
 
     def _names(self, peers: Iterable[str]) -> str:
-        return ", ".join(sorted(self._shown().get(peer, peer) for peer in peers))
+        return ", ".join(sorted(self._node.names.shown().get(peer, peer) for peer in peers))
 
     # Passing the secret on.
 
@@ -378,10 +377,10 @@ class Rotation:
 
     def _on_excluded(self, by: str, retired: bool) -> None:
         if retired:
-            self.halt("an operator retired this node: its peer id cannot rejoin the cluster (P64)")
+            self._halt("an operator retired this node: its peer id cannot rejoin the cluster (P64)")
             return
         own = self._data_dir / identity.DIRECTORY / identity.SECRET
-        self.halt(
+        self._halt(
             f"the cluster secret was rotated, and {by} does not admit the one in {own}: "
             "run `torpor join` with a new token, or replace that file by a copy from a node"
         )
@@ -390,7 +389,7 @@ class Rotation:
 
     async def _restart_all(self) -> None:
         """Restart the databases that run with an older secret. Of the nodes on which a database has
-        one, the node with the lowest peer id does this. Databases that run with two secrets come
+        one, the coordinator does this. Databases that run with two secrets come
         first, since their members cannot reach each other."""
         while True:
             await trio.sleep(_POLL_S / 4)
@@ -398,9 +397,12 @@ class Rotation:
                 self._tried.clear()
                 await trio.sleep(_POLL_S)
                 continue
-            await self._exchange(self._live())
-            lower = [peer for peer in self._live() if peer < self._me]
-            own = self._report().stale.difference(*(self._stale.get(peer, ()) for peer in lower))
+            await self._exchange(self._node.live())
+            own = [
+                incarnation
+                for incarnation in self._report().stale
+                if self._node.coordinates(self._outdated_on(incarnation))
+            ]
             counts, until = self._awake(), trio.current_time() + RETRY_S
             queue = sorted(
                 own, key=lambda incarnation: (incarnation not in self._tried, -counts[incarnation])
@@ -408,6 +410,10 @@ class Rotation:
             async with trio.open_nursery() as nursery:
                 for _ in range(_AT_ONCE):
                     nursery.start_soon(self._restart_some, queue, until)
+
+    def _outdated_on(self, incarnation: str) -> list[str]:
+        """Return this node, and the others on which the database runs with an older secret."""
+        return [self._me, *(peer for peer, stale in self._stale.items() if incarnation in stale)]
 
     async def _restart_some(self, queue: list[str], until: float) -> None:
         while queue and trio.current_time() < until:
@@ -418,7 +424,7 @@ class Rotation:
         first, last = self._tried.get(incarnation, (now, now - 2 * RETRY_S))
         if record is None or self._outdated(incarnation) is None or now < last + RETRY_S:
             return
-        members, secret = self._live() & {*record.peers, self._me}, self._keyring.current.id
+        members, secret = self._node.live() & {*record.peers, self._me}, self._keyring.current.id
         subject, forced = f"{secret} {incarnation}", now > first + FORCE_AFTER_S
         # Wait until every live member has the new secret. Otherwise those without it would stay
         # behind, and they may be the only quorum.

@@ -14,7 +14,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from runtime.operations import Rejected, timeout_of
+from runtime.operations import Rejected
+from runtime.registry import OPERATIONS
 
 __all__ = ["SOCKET", "Rejected", "Unreachable", "all_pages", "request", "short"]
 
@@ -30,7 +31,7 @@ def request(data_dir: Path, do: str, **arguments: object) -> Any:
 
     Args:
         data_dir: The node's ``node.data_dir``.
-        do: The name of one of :data:`runtime.operations.OPERATIONS`.
+        do: The name of one of :data:`runtime.registry.OPERATIONS`.
         arguments: Its arguments; None is left out. A listing is fetched page by page, up to
             ``limit`` rows.
 
@@ -59,7 +60,7 @@ def _exchange(data_dir: Path, do: str, arguments: dict[str, object]) -> tuple[An
     received = b""
     try:
         with socket.socket(socket.AF_UNIX) as connection, short(data_dir) as directory:
-            connection.settimeout(timeout_of(do))
+            connection.settimeout(OPERATIONS[do].timeout_s)
             connection.connect(f"{directory}/{SOCKET}")
             connection.sendall(
                 json.dumps({"do": do, "sent_at": time.monotonic(), **arguments}).encode() + b"\n"

@@ -1,4 +1,5 @@
-"""Turns the engine's views and findings into the JSON of ``torpor status`` and the console (R61).
+"""Answers ``torpor status``, the console and the metrics, from the engine's views and from what the
+node's services report (R61).
 
 The engine only knows a monotonic clock, so times of day are added here. Both programs show the
 same ``text``, and neither words a problem itself.
@@ -7,14 +8,83 @@ same ``text``, and neither words a problem itself.
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 import attrs
 
 from protocol.report import views
 from protocol.report.advice import Finding, worst_first
+from runtime.admin import operations
+from runtime.admin.monitor import Monitor
+from runtime.local_node import LocalNode
 from runtime.node_names import with_names
+from runtime.operations import Arguments, Identity
+from runtime.service import Request, Service, handles
+
+
+class Status(Service):
+    def __init__(self, node: LocalNode, monitor: Monitor) -> None:
+        self._node, self._monitor = node, monitor
+
+    @handles(operations.WHOAMI)
+    def whoami(self, _given: Arguments, request: Request) -> Identity:
+        return request.caller
+
+    @handles(operations.NODE_STATUS)
+    def of_node(self, _given: Arguments) -> dict[str, Any]:
+        """Return this node's status. Its ``problems`` are only those that this node knows without
+        querying another one."""
+        view = self._view()
+        status = self._described(view) | {"metrics": ""}  # It stays empty without a listener.
+        for service in self._node.services:
+            status.update(service.status_fields())
+        return status | {"problems": self._shown(view.advice)}
+
+    @handles(operations.CLUSTER_STATUS)
+    async def of_cluster(self, given: Arguments) -> dict[str, Any]:
+        found = await self.all_problems(given)
+        return self.of_node(given) | {"problems": found}
+
+    @handles(operations.PROBLEMS)
+    async def all_problems(self, _given: Arguments) -> list[dict[str, Any]]:
+        """Return the problems of the whole cluster."""
+        elsewhere = await self._monitor.problems_elsewhere()
+        return self._shown((*self._view().advice, *elsewhere))
+
+    @handles(operations.LIST_NODES)
+    def nodes(self, _given: Arguments) -> list[dict[str, Any]]:
+        return self._described(self._view())["peers"]
+
+    @handles(operations.NAMES)
+    def names(self, _given: Arguments) -> dict[str, str]:
+        return self._node.names.shown()
+
+    @handles(operations.OVERVIEW)
+    async def overview(self, _given: Arguments) -> dict[str, Any]:
+        return await self._monitor.overview()
+
+    @handles(operations.FIGURES)
+    def figures(self, _given: Arguments) -> dict[str, Any]:
+        """Return the values of the metrics. No other node is queried."""
+        figures: dict[str, Any] = {"name": self._node.names.shown()[self._node.peer]}
+        for service in self._node.services:
+            figures.update(service.metrics())
+        return figures
+
+    def _view(self) -> views.NodeView:
+        return views.node(self._node.state, self._node.clock())
+
+    def _described(self, view: views.NodeView) -> dict[str, Any]:
+        node, names = of(view), self._node.names.shown()
+        del node["advice"]
+        for described in (node, *node["peers"]):
+            described["name"] = names[described["peer"]]
+        return node
+
+    def _shown(self, findings: Iterable[Finding]) -> list[dict[str, Any]]:
+        own = (*self._monitor.problems_here(), *self._monitor.forecast())
+        return problems((*findings, *own), self._node.names.shown(), time.time())
 
 
 def database(view: views.DatabaseView, now: int) -> dict[str, Any]:
@@ -82,24 +152,3 @@ def problems(
             }
         )
     return rows
-
-
-def of_monitors(about: Mapping[str, Any]) -> Iterator[Finding]:
-    """What the monitors of the rqlited processes, the disk and the certificate report now,
-    and what the kernel lacks."""
-    for stall in about["stalled"]:
-        process = f"The rqlited of {stall['database']} (pid {stall['pid']})"
-        then = "It survives SIGKILL: check the disk." if stall["killed"] else "Check the disk."
-        yield Finding(
-            "warning", "stalled", f"{process} is stalled for {stall['seconds']:.0f} s", then
-        )
-    if about["shortage"]:
-        yield Finding("critical", "disk-full", about["shortage"])
-    if about["tls"] and about["tls"]["problem"]:
-        yield Finding("warning", "certificate", about["tls"]["problem"])
-    if about["unconfined"]:
-        summary = "This kernel cannot fully confine the sandboxes"
-        detail = f"If a tenant exploits a bug in SQLite, then {about['unconfined']}."
-        yield Finding("warning", "unconfined", summary, detail)
-    for text in about["full"]:
-        yield Finding("warning", "quota-reached", text)

@@ -258,7 +258,7 @@ Who = tuple[str, str, str, str]
 
 @frozen
 class Operate:
-    """A client calls one of :data:`runtime.operations.OPERATIONS`. It is only for the host."""
+    """A client calls one of :data:`runtime.registry.OPERATIONS`. It is only for the host."""
 
     worker: int
     request: Request

@@ -10,7 +10,7 @@ import click
 
 from runtime.admin.rpc import all_pages
 from runtime.cli.profiles import Profile, Unusable
-from runtime.operations import OPERATIONS, timeout_of
+from runtime.registry import OPERATIONS
 from torpor import Client, Forbidden, TorporError, Unauthorized, Unreachable, calls
 
 
@@ -35,7 +35,7 @@ def request(profile: Profile, do: str, arguments: dict[str, object]) -> Any:
 
     def send(given: dict[str, Any]) -> tuple[Any, str]:
         call = calls.manage(operation.method, operation.path, given, json.loads)
-        answer = client.request(call, timeout_of(do) + 5)
+        answer = client.request(call, operation.timeout_s + 5)
         return (answer["items"], answer["next_cursor"] or "") if operation.many else (answer, "")
 
     try:

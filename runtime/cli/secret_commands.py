@@ -7,9 +7,9 @@ from typing import Final
 
 import click
 
+from runtime.admin.operations import LONGEST_GRACE
 from runtime.cli.admin import Admin, Answered, json_too, pass_admin, seconds_of
 from runtime.cli.progress import progress
-from runtime.operations import LONGEST_GRACE
 
 _POLL_S: Final = 0.25
 _STALLED_S: Final = 90.0

@@ -56,6 +56,7 @@ from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway import tls
 from runtime.gateway.api.app import Gateway
 from runtime.gateway.api.handlers import Handlers
+from runtime.gateway.api.management import Management
 from runtime.gateway.api.metrics import RequestMetrics
 from runtime.gateway.api.past import Past
 from runtime.gateway.api.transfers import Exports
@@ -138,7 +139,7 @@ class Components:
             time.monotonic,
             lambda app: storage.limits.rates.get(app, 0),
         )
-        past = Past(queues, storage, Slots(config.transfers * 4))
+        past = Past(Management(config, queues, storage))
         self.exports = Exports(Slots(config.transfers), router, sealed, past)
         sql = Handlers(config, executor, queues, storage, self.exports, scheduler, past)
         self.gateway = Gateway(

@@ -1,5 +1,6 @@
 """The history of databases: each member's Raft log, archived, with checkpoints (decision 0059).
 
+``operations`` declares what users can do with history, and ``feature`` adds its services to a node.
 To follow a restore or a fork, start with ``handlers/past.py``. To learn how history is stored,
 read from the ground up:
 
@@ -10,6 +11,7 @@ read from the ground up:
 - ``peers`` reads the histories of other nodes, ``transfer`` copies their segments, and ``search``
   finds writes in them.
 - ``service`` is the node's interface to all of these.
+- ``leftovers`` deletes dropped databases, and replicas that were set aside, after the retention.
 - ``bucket/`` keeps an encrypted copy outside the cluster.
 - ``handlers/`` has what users do with history: restore, fork, import, undrop, erase and recover.
 """

@@ -25,11 +25,12 @@ from runtime.history.archiver import Archiver
 from runtime.history.directory import History
 from runtime.history.errors import HistoryError
 from runtime.machine.directories import Directories, ReplicaFiles, matching, sync_directory
+from runtime.service import Erased, Service
 
 log = structlog.get_logger()
 
 
-class CutOff:
+class CutOff(Service):
     """Runs :class:`~protocol.effects.KeepTail` and :class:`~protocol.effects.KeepAside`, in their
     order for each incarnation. ``state`` is only read. ``tasks`` outlives the callers."""
 
@@ -112,7 +113,11 @@ class CutOff:
         else:
             self._directories.set_aside(files)
 
-    async def erase(self, incarnation: str) -> str:
+    def metrics(self) -> dict[str, int]:
+        return {"cut_off_files": len(self.files())}
+
+    async def erase(self, erased: Erased) -> str:
+        incarnation = erased.incarnation
         await self.settled(incarnation)
         with suppress(FileNotFoundError):
             await trio.to_thread.run_sync(shutil.rmtree, self._directories.cut_off / incarnation)

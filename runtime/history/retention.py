@@ -27,6 +27,7 @@ from runtime.history.errors import Damaged, HistoryError
 from runtime.history.segment import HISTORY_ID, Segment
 from runtime.machine.directories import Directories
 from runtime.machine.reserve import DiskReserve
+from runtime.service import Service
 
 STAGED: Final = "staged-"
 """The prefix of the id of an imported file's history."""
@@ -42,7 +43,7 @@ _SMALL: Final = 256 << 10
 log = structlog.stdlib.get_logger("history")
 
 
-class Retention:
+class Retention(Service):
     """Applies the retention to this node's histories. ``limit(app)`` returns the bytes that the
     histories of an application may hold, or 0 for no limit."""
 

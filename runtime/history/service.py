@@ -35,6 +35,7 @@ from runtime.history.transfer import Transfer, run_for_each
 from runtime.machine.directories import Directories
 from runtime.machine.reserve import DiskReserve
 from runtime.rqlited.running import Run
+from runtime.service import Service
 
 __all__ = ["Entry", "Histories", "Page", "Source"]
 
@@ -52,7 +53,7 @@ present."""
 log = structlog.stdlib.get_logger("history")
 
 
-class Histories:
+class Histories(Service):
     """All histories of this node, and access to those of others. It belongs to one trio thread.
 
     Args:
@@ -99,10 +100,8 @@ class Histories:
         shutil.rmtree(directories.histories / _SCRATCH, ignore_errors=True)
 
     async def run(self) -> None:
-        """Until cancelled, apply the retention and fill gaps."""
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(self.retention.run)
-            nursery.start_soon(self._fill_gaps)
+        """Fill the gaps in histories until cancelled."""
+        await self._fill_gaps()
 
     def history(self, history: str) -> History:
         """This node's directory, which may not exist."""
@@ -476,7 +475,7 @@ class Histories:
             raise
         return Origin(history.id, position)
 
-    async def erase(self, history: str) -> None:
+    async def delete(self, history: str) -> None:
         """Durably delete this node's directory."""
         self._incomplete.pop(history, None)
         self._givers.pop(history, None)

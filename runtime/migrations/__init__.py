@@ -1,6 +1,7 @@
 """Fleet migrations: one change of schema for many databases.
 
-Start with ``commands``, which has the operations behind ``torpor migrate``.
+``operations`` declares the operations behind ``torpor migrate``, and ``feature`` adds the services
+to a node. Start with ``commands``, which has the handlers.
 
 - ``store`` keeps the migration sets, and lets all nodes learn of a change. ``changes`` computes
   what each command makes of a set.

@@ -18,7 +18,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from runtime.operations import Fault, Rejected, Wave
+from runtime.migrations.operations import Fault, Wave
+from runtime.operations import Rejected
 from runtime.sql.plans import NO_MIGRATION, Migration, Plan, Squash, numbered, repetition
 from runtime.sql.sets import MigrationSet
 

@@ -16,12 +16,13 @@ from msgspec.structs import replace
 from protocol.ids import DatabaseName, InvalidName, check_pattern
 from protocol.state.node import NodeState
 from protocol.wire.records import Record
-from runtime import operations
-from runtime.migrations import changes, undo
+from runtime.migrations import changes, operations, undo
+from runtime.migrations.operations import DatabaseError, Rehearsal
 from runtime.migrations.rehearsals import Rehearsals
 from runtime.migrations.rollouts import databases
 from runtime.migrations.store import Sets, SetStore
-from runtime.operations import Changed, DatabaseError, Rehearsal, Rejected
+from runtime.operations import Changed, OfApp, Rejected
+from runtime.service import Service, handles
 from runtime.sql import sets
 from runtime.sql.plans import TOO_LARGE, Finding, Folder, Migration, Plan, Squash, Task
 from runtime.sql.sets import SYSTEM_APP, MigrationSet
@@ -38,9 +39,8 @@ _WAVES: Final = {
 }
 
 
-class Migrations:
-    """The operations of ``torpor migrate``. Every public method raises
-    :class:`~runtime.operations.Rejected`. ``state`` is only read, and ``timeout_s`` is how long the
+class Migrations(Service):
+    """The handlers of ``torpor migrate``. ``state`` is only read, and ``timeout_s`` is how long the
     migration of one database may take."""
 
     def __init__(
@@ -49,11 +49,13 @@ class Migrations:
         self._timeout_s = timeout_s
         self._state, self._store, self._rehearsals = state, store, rehearsals
 
+    @handles(operations.CHECK)
     async def check(self, given: operations.CheckMigrations) -> Rehearsal:
         folder = await self._parsed(given)
         pushed = await self._pushing(given, folder)
         return await self._rehearse(given, pushed(self._stored(given)).plan, folder)
 
+    @handles(operations.PUSH)
     async def push(self, given: operations.PushMigrations) -> operations.Pushed:
         """Rehearse a folder's migrations, and store them in their set. A deployment pushes its
         folder every time, so the rehearsal is skipped if nothing is new and no rollout is under
@@ -95,7 +97,7 @@ class Migrations:
             raise Rejected(parsed.error, "bad-request")
         return parsed.migrations
 
-    def _stored(self, given: operations.OfApp) -> Sets:
+    def _stored(self, given: OfApp) -> Sets:
         return self._store.of_app.get(given.app, ())
 
     async def _pushing(
@@ -151,11 +153,13 @@ class Migrations:
             seconds=report.seconds,
         )
 
-    async def check_import(self, database: DatabaseName, file: Path) -> None:
+    @handles(operations.CHECK_IMPORT)
+    async def check_import(self, given: operations.CheckImport) -> None:
         """Rehearse what the next statement would do to this file, once it is the database.
 
         The set's baseline describes the databases that the set had when it was given. It says
         nothing about this file, which therefore has to pass without it too."""
+        database, file = DatabaseName(given.app, given.name), Path(given.file)
         await self._store.load()
         migration_set = sets.set_of(self._store.of_app.get(database.app, ()), database.name)
         if migration_set is None or not migration_set.plan.migrations:
@@ -173,6 +177,7 @@ class Migrations:
                     "migration-failed",
                 )
 
+    @handles(operations.BASELINE)
     async def baseline(self, given: operations.SetBaseline) -> Changed:
         """Set the baseline of one database. If the database exists already, the baseline is first
         checked against it."""
@@ -217,21 +222,25 @@ class Migrations:
         _check(given)
         return changes.find(await self._store.change(given.app, of_all), given.match)
 
+    @handles(operations.PAUSE)
     async def pause(self, given: operations.OfSet) -> Changed:
         migration_set = await self._change(given, changes.paused)
         return Changed(
             f"{_label(given)} is paused: no database goes beyond schema {migration_set.allowed}"
         )
 
+    @handles(operations.RESUME)
     async def resume(self, given: operations.ResumeMigrations) -> Changed:
         migration_set = await self._change(given, partial(changes.resumed, force=given.force))
         what = "is being rolled out" if migration_set.state == "rolling" else "was not paused"
         return Changed(f"schema {migration_set.plan.last} of {_label(given)} {what}")
 
+    @handles(operations.UNDO)
     async def undo(self, given: operations.UndoMigrations) -> Changed:
         migration_set = await self._change(given, partial(changes.withdrawn, force=given.force))
         return Changed(f"withdrawn from {_label(given)}: {_withdrawn(migration_set)}")
 
+    @handles(operations.FORGET)
     async def forget(self, given: operations.OfSet) -> Changed:
         def without(now: Sets) -> Sets:
             forgotten = changes.find(now, given.match)
@@ -241,6 +250,7 @@ class Migrations:
         await self._store.change(given.app, without)
         return Changed(f"{_label(given)} is no set any more; its databases keep their schemas")
 
+    @handles(operations.FAILED)
     async def failed(self, given: operations.MigrationFailed) -> Changed:
         """Record a worker's report of a database that it could not migrate for a client."""
 
@@ -264,6 +274,7 @@ class Migrations:
             await self._store.change(given.app, noted)
         return Changed("it is noted")
 
+    @handles(operations.STATUS)
     async def status(self, given: operations.ListMigrations) -> list[operations.MigrationStatus]:
         """Return the status of each matching set. It first waits for the live nodes to confirm that
         they have these sets."""

@@ -1,4 +1,4 @@
-"""Executes rollouts and undos, on the live node with the lowest peer id (decision 0065).
+"""Executes rollouts and undos, on the coordinator of the cluster (decision 0065).
 
 All progress is in the stored set and in the databases themselves, so another node continues where a
 dead one has stopped. Two nodes that both do it only waste time: a migration is applied once, and a
@@ -26,13 +26,15 @@ from protocol.wire.records import Record
 from runtime.gateway.node_side.workers import GatewayHost
 from runtime.gateway.routing.messages import Migrate, Migrated
 from runtime.gateway.routing.schema_gate import ENDPOINT
-from runtime.history.handlers.reconfiguration import Operate
 from runtime.history.service import Histories
+from runtime.local_node import LocalNode
 from runtime.migrations import changes, undo
+from runtime.migrations.operations import Fault
 from runtime.migrations.rehearsals import Rehearsals
 from runtime.migrations.store import Sets, SetStore
-from runtime.operations import Fault, Rejected
+from runtime.operations import Rejected
 from runtime.problems import ApiError
+from runtime.service import Service
 from runtime.sql.plans import Task
 from runtime.sql.sets import MigrationSet
 
@@ -71,28 +73,24 @@ def _stage(migration_set: MigrationSet) -> object:
     )
 
 
-class Rollouts:
-    """Runs the waves of rollouts and the restores of undos. ``state`` is only read."""
+class Rollouts(Service):
+    """Runs the waves of rollouts and the restores of undos."""
 
     def __init__(
         self,
-        state: NodeState,
+        node: LocalNode,
         store: SetStore,
         gateway: GatewayHost,
         rehearsals: Rehearsals,
         histories: Histories,
-        operate: Operate,
-        live: Callable[[], set[str]],
     ) -> None:
-        self._state, self._store, self._gateway = state, store, gateway
+        self._node, self._state, self._store, self._gateway = node, node.state, store, gateway
         self._rehearsals, self._histories = rehearsals, histories
-        self._operate, self._live = operate, live
         self._running: set[tuple[str, str]] = set()
 
     async def run(self) -> None:
         """Start the next step of each set that this node coordinates, until cancelled."""
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._store.run)
             while True:
                 await trio.sleep(_POLL_S)
                 for app, migration_set in self._ours("rolling", "undoing"):
@@ -119,10 +117,7 @@ class Rollouts:
             for migration_set in sets
             if migration_set.state in states
         ]
-        return found if found and self._coordinates() else []
-
-    def _coordinates(self) -> bool:
-        return not self._state.syncing and min(self._live()) == self._state.config.peer
+        return found if found and self._node.coordinates() else []
 
     async def _step(self, app: str, migration_set: MigrationSet) -> None:
         """Run one wave, or the restores of an undo. After an error, :meth:`run` starts the step
@@ -133,7 +128,9 @@ class Rollouts:
             the answer must stay False or the step could count as done."""
             nonlocal given_up
             stages = map(_stage, self._store.of_app.get(app, ()))
-            given_up = given_up or _stage(migration_set) not in stages or not self._coordinates()
+            given_up = (
+                given_up or _stage(migration_set) not in stages or not self._node.coordinates()
+            )
             return not given_up
 
         async def change(changed: Callable[[MigrationSet], MigrationSet]) -> None:
@@ -237,7 +234,7 @@ class Rollouts:
             raise Rejected(problem.detail, problem.type) from None
         result = msgspec.json.decode(response, type=Migrated)
         if woken:
-            await self._operate(lambda number: PutToSleep(0, number, record.incarnation))
+            await self._node.operate(lambda number: PutToSleep(0, number, record.incarnation))
         if result.number < last and result.fault is None:
             raise Rejected("its leader's node does not know the migration yet", "unavailable")
         return result.fault
@@ -256,9 +253,8 @@ class Rollouts:
         if found.recorded <= migration_set.previous:
             return None
         return await undo.restore_before(
-            self._state,
+            self._node,
             self._histories,
-            self._operate,
             record.incarnation,
             migration_set.withdrawn,
             force=migration_set.force,

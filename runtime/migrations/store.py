@@ -24,13 +24,13 @@ import trio
 from protocol.cluster import directory
 from protocol.ids import DatabaseName
 from protocol.report.advice import Finding
-from protocol.state.node import NodeState
 from runtime.channel.frames import MigrationSets, SetsLoaded
 from runtime.gateway.node_side.workers import GatewayHost
-from runtime.network.network import Network
+from runtime.local_node import LocalNode
 from runtime.network.peer_query import PeerQuery
 from runtime.operations import Rejected
 from runtime.problems import ApiError
+from runtime.service import Service
 from runtime.sql import sets
 from runtime.sql.plans import LARGEST, TOO_LARGE
 from runtime.sql.sets import SYSTEM_APP, MigrationSet
@@ -54,14 +54,12 @@ Sets = tuple[MigrationSet, ...]
 log = structlog.stdlib.get_logger("migrations")
 
 
-class SetStore:
-    """Reads and changes the stored migration sets. ``state`` is only read. ``of_app`` is this
-    node's copy of the sets, which its workers have too."""
+class SetStore(Service):
+    """Reads and changes the stored migration sets. ``of_app`` is this node's copy of the sets,
+    which its workers have too."""
 
-    def __init__(
-        self, state: NodeState, gateway: GatewayHost, network: Network, live: Callable[[], set[str]]
-    ) -> None:
-        self._state, self._gateway, self._live = state, gateway, live
+    def __init__(self, node: LocalNode, gateway: GatewayHost) -> None:
+        self._node, self._state, self._gateway = node, node.state, gateway
         self.of_app: dict[str, Sets] = {}
         self._revisions: dict[str, str] = {}
         self._source: str | None = None
@@ -71,9 +69,7 @@ class SetStore:
         """The nodes that are known to have this node's copy."""
         self._error = ""
         self._lock = trio.Lock()
-        self._compare = PeerQuery(
-            network, state.config.peer, "migration sets", bool, self._on_digest
-        )
+        self._compare = PeerQuery(node.network, node.peer, "migration sets", bool, self._on_digest)
 
     async def run(self) -> None:
         """Keep this node's copy current and gossip its digest, until cancelled."""
@@ -82,7 +78,7 @@ class SetStore:
             if self._state.store and self._source != self._incarnation():
                 with suppress(Rejected):
                     await self.load()
-            others = [*self._live() - {self._state.config.peer}] if self._source else []
+            others = [*self._node.live() - {self._state.config.peer}] if self._source else []
             if others and trio.current_time() >= gossip_at:
                 gossip_at = trio.current_time() + GOSSIP_S
                 await self._compare.send([random.choice(others)], self._digest())
@@ -192,7 +188,7 @@ class SetStore:
             await self.load()
         of_app, digest, confirmed = dict(self.of_app), self._digest(), self._confirmed
         with trio.move_on_after(ANNOUNCE_S):
-            while self._source and (missing := self._live() - confirmed):
+            while self._source and (missing := self._node.live() - confirmed):
                 answers = await self._compare.send(missing, digest)
                 confirmed.update(peer for peer, has in answers.items() if has)
                 await trio.sleep(_POLL_S if missing - confirmed else 0)

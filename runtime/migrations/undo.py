@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from typing import Final
 
-from protocol.state.node import NodeState
 from protocol.wire.records import Origin, Position
 from runtime.history.errors import HistoryError
-from runtime.history.handlers.reconfiguration import Operate, restore
+from runtime.history.handlers.reconfiguration import restore
 from runtime.history.service import Histories
-from runtime.operations import Fault, Rejected
+from runtime.local_node import LocalNode
+from runtime.migrations.operations import Fault
+from runtime.operations import Rejected
 from runtime.sql.plans import Migration, title
 
 _TRIES: Final = 3
@@ -28,9 +29,8 @@ REASONS: Final = {
 
 
 async def restore_before(
-    state: NodeState,
+    node: LocalNode,
     histories: Histories,
-    operate: Operate,
     incarnation: str,
     migrations: tuple[Migration, ...],
     *,
@@ -60,7 +60,7 @@ async def restore_before(
         except (HistoryError, OSError) as error:
             raise Rejected(f"its history cannot be used: {error}", "unavailable") from None
         unless_after = None if force else end
-        receipt = await restore(state, operate, incarnation, origin, unless_after=unless_after)
+        receipt = await restore(node, incarnation, origin, unless_after=unless_after)
         if force or receipt.undo <= end:
             return None
     return _WRITTEN

@@ -1,36 +1,46 @@
 """Reports to the engine which databases have data in the data directory, every hour. The engine
-decides what is set aside (R51), and :mod:`runtime.node.leftovers` deletes that later."""
+decides what is set aside (R51), and :mod:`runtime.history.leftovers` deletes that later."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Final
 
 import structlog
 import trio
+from attrs import frozen
 
-from protocol.inputs import DataFound, Input
-from protocol.node import Node
+from protocol.inputs import DataFound
+from runtime.local_node import LocalNode
 from runtime.machine import uploads
 from runtime.machine.directories import Directories
+from runtime.service import Service
 
 _HOUR: Final = 3600.0
 
 log = structlog.stdlib.get_logger("node")
 
 
-async def run(directories: Directories, engine: Node, feed: Callable[[Input], None]) -> None:
-    """Scan the data directory every hour, until cancelled. ``engine`` is only read, and the result
-    goes to ``feed`` as an input."""
-    while True:
-        try:
-            # Name the databases of which this node is a member, because their data no longer counts
-            # as a replica if the Raft log is missing.
-            members = frozenset(engine.state.replicas)
-            feed(DataFound(0, tuple(await trio.to_thread.run_sync(directories.marked, members))))
-            await trio.to_thread.run_sync(uploads.sweep, directories.data_dir / uploads.DIRECTORY)
-        # A failure is only logged, because the next scan may succeed and nothing depends on this
-        # one.
-        except OSError as error:
-            log.warning("data directory not scanned", because=str(error))
-        await trio.sleep(_HOUR)
+@frozen
+class Housekeeping(Service):
+    node: LocalNode
+    directories: Directories
+
+    async def run(self) -> None:
+        """Scan the data directory every hour, until cancelled."""
+        directories = self.directories
+        while True:
+            try:
+                # Name the databases of which this node is a member, because their data no longer
+                # counts as a replica if the Raft log is missing.
+                members = frozenset(self.node.state.replicas)
+                self.node.feed(
+                    DataFound(0, tuple(await trio.to_thread.run_sync(directories.marked, members)))
+                )
+                await trio.to_thread.run_sync(
+                    uploads.sweep, directories.data_dir / uploads.DIRECTORY
+                )
+            # A failure is only logged, because the next scan may succeed and nothing depends on
+            # this one.
+            except OSError as error:
+                log.warning("data directory not scanned", because=str(error))
+            await trio.sleep(_HOUR)

@@ -5,7 +5,7 @@ ended first. The end is in order and bounded: the node takes no new request, tho
 end, then every rqlited is stopped, and nothing is left behind.
 
     processes (nursery: rqlited tasks, which outlive everything else)
-      control (nursery: driver, gateway, network, the operator's socket)
+      control (nursery: driver, gateway, network, the operator's socket, the features' services)
 
 When control ends, by a signal or by a fault, no input is stepped any more. So the engine does not
 take the exits of the last children for crashes: their databases stay *active* on the disk, and the
@@ -26,10 +26,8 @@ import trio
 
 from protocol.inputs import Stopping
 from runtime.gateway.node_side.workers import NotRestarted
-from runtime.history.handlers.rebuild import place_all
 from runtime.machine.directories import write_atomic
 from runtime.network.join.server import instructions
-from runtime.node import housekeeping
 from runtime.node.assembly import Parts, Prerequisites, assemble
 from runtime.node.collector import short_pauses
 from runtime.node.execute import Halted
@@ -43,7 +41,7 @@ STOP: Final = 1.5
 """Seconds from SIGTERM to SIGKILL for each rqlited when the node stops. With the drain before it,
 the end takes less than 5 s. The Raft logs survive a SIGKILL; only a seal does not."""
 FLUSH: Final = 1.0
-"""Seconds for the last writes to reach the bucket."""
+"""Seconds for the services to finish, for example for the last writes to reach the bucket."""
 
 log = structlog.stdlib.get_logger("node")
 
@@ -95,9 +93,9 @@ async def live(means: Prerequisites) -> None:
     :class:`runtime.node.execute.Halted` when the engine ended the node, after an ordered end; and
     any error after which a node must not go on (:meth:`runtime.node.driver.Driver.run`)."""
     async with Stop().receiving() as stop, trio.open_nursery() as processes:
-        parts = await assemble(means, processes)
+        parts = await assemble(means, processes, lambda because: stop.halt(Halted(because)))
         await _sweep(parts.supervisor)
-        with short_pauses(lambda: len(parts.engine.state.records)):
+        with short_pauses(lambda: len(parts.node.state.records)):
             await _serve(means, parts, stop)
         with trio.CancelScope() as scope:
             processes.start_soon(_hurry, stop, scope)
@@ -128,31 +126,14 @@ async def _serve(means: Prerequisites, parts: Parts, stop: Stop) -> None:
         # libp2p takes a second to load. It does so in a thread while the gateway's workers start,
         # so no query waits for it.
         serving = trio.Event()
-        parts.rotation.halt = lambda because: stop.halt(Halted(because))
         control.start_soon(_open_network, control, means, parts, serving)
         # Start the gateway first, so that a taken port ends the node before any rqlited is started.
         await control.start(parts.gateway.run)
         _log_start(means, parts)
         control.start_soon(_drive, parts, stop)
-        await control.start(parts.control.run, means.directories.data_dir)
-        control.start_soon(housekeeping.run, means.directories, parts.engine, parts.driver.feed)
-        control.start_soon(parts.monitors.run)
-        control.start_soon(parts.monitor.run)
-        control.start_soon(parts.dropped.run)
-        control.start_soon(parts.leftovers.run)
-        control.start_soon(parts.erasures.run)
-        control.start_soon(parts.rotation.run)
-        control.start_soon(parts.histories.run)
-        control.start_soon(parts.control.past.run)
-        control.start_soon(place_all, parts.engine.state, parts.control.operate, parts.monitor.live)
-        control.start_soon(parts.rollouts.run)
-        control.start_soon(parts.backups.run)
-        if parts.bucket is not None:
-            control.start_soon(parts.bucket.run)
-        if parts.successors is not None:
-            control.start_soon(parts.successors.run)
-        if parts.metrics is not None:
-            control.start_soon(parts.metrics.run)
+        await control.start(parts.control.run)
+        for service in parts.node.services:
+            control.start_soon(service.run)
         _publish(means, parts)
         # Print this line on standard output, because the program that started the node waits for
         # it, and the logs may go anywhere.
@@ -169,9 +150,9 @@ async def _serve(means: Prerequisites, parts: Parts, stop: Stop) -> None:
             # reaches the other nodes before the workers have ended.
             parts.driver.feed(Stopping(0))
             await parts.gateway.stop_accepting()
-            if parts.bucket is not None:
-                with trio.move_on_after(FLUSH):
-                    await parts.bucket.flush()
+            with trio.move_on_after(FLUSH):
+                for service in parts.node.services:
+                    await service.flush()
         control.cancel_scope.cancel()
     status.unlink(missing_ok=True)
 
@@ -194,12 +175,12 @@ def _log_start(means: Prerequisites, parts: Parts) -> None:
     log.info(
         "node starts",
         cluster=means.cluster,
-        advertised=parts.config.host,
+        advertised=parts.node.state.config.host,
         rqlited=str(means.binary.path),
         rqlite_version=means.binary.version,
         confinement=means.walls.description,
     )
-    wanted = parts.config.replication_factor
+    wanted = parts.node.state.config.replication_factor
     # A node that has just joined has yet to learn how many nodes there are.
     joining = means.joined and parts.known == 1
     if parts.known < wanted and not joining:
@@ -213,23 +194,23 @@ def _log_start(means: Prerequisites, parts: Parts) -> None:
 async def _open_network(
     control: trio.Nursery, means: Prerequisites, parts: Parts, serving: trio.Event
 ) -> None:
-    await control.start(parts.network.run)
+    await control.start(parts.node.network.run)
     # If a taken port keeps the node from serving, it reports only that.
     await serving.wait()
     if parts.joins is not None:
         control.start_soon(parts.joins.run)
-    log.info("listening for other nodes", addresses=parts.config.addresses)
+    log.info("listening for other nodes", addresses=parts.node.state.config.addresses)
     _print(
         "other nodes reach this one by discovery.bootstrap_peers: "
-        f"{json.dumps(parts.config.addresses)}"
+        f"{json.dumps(parts.node.state.config.addresses)}"
     )
-    while parts.engine.state.syncing:  # noqa: ASYNC110 (the engine has no callback)
+    while parts.node.state.syncing:  # noqa: ASYNC110 (the engine has no callback)
         await trio.sleep(0.1)
     _print("this node is ready" + (f"\n{_instructions(means, parts)}" if means.invites else ""))
 
 
 def _instructions(means: Prerequisites, parts: Parts) -> str:
-    gateway = Address(parts.config.host, int(parts.gateway.url.rpartition(":")[2]))
+    gateway = Address(parts.node.state.config.host, int(parts.gateway.url.rpartition(":")[2]))
     made = parts.joins.invitation() if parts.joins else None
     return instructions(means.settings, parts.ca, made, gateway)
 
@@ -245,7 +226,7 @@ def _publish(means: Prerequisites, parts: Parts) -> None:
         "node_id": means.identity.peer,
         "cluster": means.cluster,
         "gateway": parts.gateway.url,
-        "addresses": parts.config.addresses,
+        "addresses": parts.node.state.config.addresses,
     }
     write_atomic(means.directories.data_dir / STATUS, json.dumps(facts).encode())
 

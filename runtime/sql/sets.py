@@ -12,7 +12,7 @@ from typing import Final
 
 import msgspec
 
-from runtime.operations import Fault, RolloutState, Wave
+from runtime.migrations.operations import Fault, RolloutState, Wave
 from runtime.sql.plans import Migration, Plan
 
 SYSTEM_APP: Final = "torpor-system"

@@ -5,5 +5,7 @@ Read the files in the order in which a count passes through them:
 - ``normalization`` removes the values from a statement. A worker imports it, so it loads nothing
   that is slow to import. The worker then reports a :mod:`runtime.channel.tally` to its node.
 - ``usage`` receives those reports in the node, and ``store`` keeps them within a bound.
-- ``top`` sums up the stores of all nodes.
+- ``top`` sums up the stores of all nodes, for the operation that ``operations`` declares.
+
+``feature`` adds these to a node, and saves the counts.
 """

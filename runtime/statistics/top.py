@@ -9,16 +9,16 @@ ranks lower.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from typing import Any, Final
 
 import msgspec
 
-from protocol.state.node import NodeState
-from runtime import operations
 from runtime.channel.tally import NO_STATEMENT, Tally
-from runtime.network.network import Network
+from runtime.local_node import LocalNode
 from runtime.network.peer_query import PeerQuery
+from runtime.service import Service, handles
+from runtime.statistics import operations
 from runtime.statistics.store import Key, highest
 from runtime.statistics.usage import Usage
 
@@ -34,25 +34,18 @@ class _Question(msgspec.Struct):
     """The rows to return, or None for the node's highest rows."""
 
 
-class Top:
-    """Sums up the statistics of all live nodes. ``state`` is only read, and ``shown`` returns the
-    names of the nodes."""
+class Top(Service):
+    """Sums up the statistics of all live nodes."""
 
-    def __init__(
-        self,
-        state: NodeState,
-        usage: Usage,
-        network: Network,
-        live: Callable[[], set[str]],
-        shown: Callable[[], dict[str, str]],
-    ) -> None:
-        self._state, self._usage, self._live, self._shown = state, usage, live, shown
-        self._query = PeerQuery(network, state.config.peer, "top", Rows, self._own_rows)
+    def __init__(self, node: LocalNode, usage: Usage) -> None:
+        self._node, self._state, self._usage = node, node.state, usage
+        self._query = PeerQuery(node.network, node.peer, "top", Rows, self._own_rows)
 
+    @handles(operations.TOP)
     async def read(self, given: operations.ReadTop) -> dict[str, Any]:
         """Query the live nodes, and return their sums in the shape of
-        :class:`runtime.operations.Top`."""
-        responses = await self._send(self._live(), _Question(given))
+        :class:`runtime.statistics.operations.Top`."""
+        responses = await self._send(self._node.live(), _Question(given))
         candidates = highest(_sums(responses.values()), given.sort, CANDIDATES)
         responses = await self._send(responses, _Question(given, candidates))
         sums = _sums(responses.values())
@@ -66,7 +59,9 @@ class Top:
             else:
                 result["statements"].append(row | {"id": statement_id, "statement": tally.text})
         missing = set(self._state.known) - self._state.retired - responses.keys()
-        return result | {"missing": sorted(self._shown().get(peer, peer) for peer in missing)}
+        return result | {
+            "missing": sorted(self._node.names.shown().get(peer, peer) for peer in missing)
+        }
 
     async def _send(self, peers: Iterable[str], question: _Question) -> dict[str, Rows]:
         return await self._query.send(peers, msgspec.json.encode(question).decode())

@@ -7,12 +7,13 @@ from pathlib import Path
 import pytest
 
 from runtime import audit
-from runtime.network.rpc import Rpc
-from runtime.operations import OPERATOR, Identity, ReadAudit
+from runtime.admin.operations import ReadAudit
+from runtime.operations import OPERATOR, Identity
+from tests.local_node import lone_node
 
 
 def log_in(directory: Path) -> audit.AuditLog:
-    return audit.AuditLog(directory, Rpc(), "p", lambda: {"p": "one"}, set)
+    return audit.AuditLog(lone_node(directory))
 
 
 async def test_R70_flood_of_audit_entries_evicts_only_those_of_its_own_application_and_scope(
@@ -24,7 +25,7 @@ async def test_R70_flood_of_audit_entries_evicts_only_those_of_its_own_applicati
         log.record(caller, "drop", {"app": "app"}, "ok")
     for number in range(10):
         log.record(Identity("3", "app", "write"), "create", {"name": number}, "ok")
-    await log.flush()
+    await log.store()
     entries = (await log_in(tmp_path).read(ReadAudit())).entries
     assert [entry.key for entry in entries] == ["3", "3", "3", "2", "1", "local"]
     assert [entry.arguments["name"] for entry in entries[:3]] == [9, 8, 7]

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from runtime.admin import control
 from runtime.node import execute
+from runtime.operations import PAGE
 from tests.cli.command import answer, torpor
 from tests.console.console_world import add_sleepers
 from tests.launcher import Node, single_node
@@ -16,7 +16,7 @@ from torpor import AsyncClient, Client
 
 NAMES = sorted(f"d{number}" for number in range(execute.NAMES_PAGE + 10))
 D10 = [name for name in NAMES if name.startswith("d10")]
-assert len(NAMES) > 2 * control.PAGE
+assert len(NAMES) > 2 * PAGE
 
 
 async def over_http(w: Node) -> None:

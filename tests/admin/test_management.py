@@ -23,10 +23,10 @@ from click.testing import CliRunner, Result
 from hypothesis import HealthCheck, given, seed, settings
 from schemathesis.specs.openapi import checks
 
-from runtime import operations
-from runtime.admin.control import KEYS_OF_APP
+from runtime.admin import operations
+from runtime.admin.applications import KEYS_OF_APP
 from runtime.cli.torpor import main
-from runtime.operations import OPERATIONS
+from runtime.registry import OPERATIONS
 from runtime.spawned_cluster import node_rpc
 from tests.cluster.actions import die
 from tests.gateway.tls_world import Authority
@@ -45,7 +45,11 @@ from torpor import (
 
 pytestmark = pytest.mark.real
 
-PUBLIC = [operation for operation in OPERATIONS.values() if operation.path]
+PUBLIC = [
+    operation
+    for operation in OPERATIONS.values()
+    if operation.path and operation.access != "database"
+]
 AUTHORITY = Authority()
 TLS = AUTHORITY.trusting()
 

@@ -16,9 +16,10 @@ import trio
 
 from runtime.admin.metrics.__main__ import CONNECTIONS
 from runtime.admin.metrics.cache import Shared
-from runtime.admin.monitor import NAMES, USAGE
+from runtime.admin.monitor import NAMES
 from runtime.spawned import children
 from runtime.spawned_cluster import node_rpc
+from runtime.statistics.feature import FILE as USAGE
 from tests.cli.command import answer, torpor
 from tests.cluster.actions import die
 from tests.console.console_world import CONFIGS, TABLE, promtool, until_metrics

@@ -85,7 +85,9 @@ async def test_attacker_gets_nothing_from_any_open_port(tmp_path: Path) -> None:
             value = os.urandom(16).hex()
             await nodes[0].execute("other", "CREATE TABLE t (n)")
             await nodes[0].execute("users", f"CREATE TABLE t AS SELECT '{value}' AS n")
-            await node_rpc(nodes[0], "restore", app=APP, name="users")  # begins generation 2
+            # A restore begins generation 2.
+            now = await node_rpc(nodes[0], "resolve", app=APP, database="users")
+            await node_rpc(nodes[0], "restore", app=APP, database="users", at=now["position"])
             for member_node in nodes:
                 assert await member_node.rows("users", "SELECT n FROM t") == [{"n": value}]
             await until_all(nodes, lambda view: view["open"])

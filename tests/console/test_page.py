@@ -488,7 +488,7 @@ def test_console_reads_through_any_node_without_a_wake_and_lists_a_dead_node_fir
     with blocking_cluster(tmp_path, **options) as shared:
         site, key = Site(shared), shared[0].key
         site.execute("users", "CREATE TABLE t (n)")
-        site.rpc("fork", app=APP, name="users", fork="copy")
+        site.rpc("fork", app=APP, database="users", name="copy")
         site.hibernate("users")
         blocking(until_asleep, shared, "copy")
         before = site.state("users"), site.state("copy")

@@ -32,13 +32,13 @@ LOCAL: Final = (
     "runtime.demo",
     "runtime.gateway",
     "runtime.migrations.sandbox",
-    "runtime.operations",
     "runtime.problems",
     "runtime.rqlited",
     "runtime.settings",
     "runtime.sql",
 )
-"""The structs of these modules stay within the processes of one node, or belong to other programs."""
+"""The structs of these modules stay within the processes of one node, or belong to other programs.
+So do the declarations of operations, unless another format contains one."""
 SHARED: Final = (
     "runtime.gateway.routing.messages",
     "runtime.sql.sets",
@@ -104,7 +104,7 @@ def _options(kind: Any) -> list[str]:
 def _modules() -> Iterator[tuple[types.ModuleType, str]]:
     for path in sorted((ROOT / "runtime").rglob("*.py")):
         name, text = ".".join(path.relative_to(ROOT).with_suffix("").parts), path.read_text("utf-8")
-        local = name.startswith(LOCAL) and name not in SHARED
+        local = name.endswith(".operations") or (name.startswith(LOCAL) and name not in SHARED)
         if not local and ("Struct" in text or "PeerQuery(" in text):
             yield importlib.import_module(name), text
 

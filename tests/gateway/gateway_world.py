@@ -55,10 +55,12 @@ from runtime.channel.frames import (
 )
 from runtime.channel.worker_config import WorkerConfig
 from runtime.credentials import TokenKey
+from runtime.gateway.api.endpoint import Endpoint
 from runtime.gateway.api.handlers import Handlers
+from runtime.gateway.api.management import Management
 from runtime.gateway.api.openapi import KEYED
 from runtime.gateway.api.past import Past
-from runtime.gateway.api.routes import endpoints_of, history_endpoints
+from runtime.gateway.api.routes import endpoints_of
 from runtime.gateway.api.tokens import TokenEndpoints
 from runtime.gateway.callers.key_ring import new_key
 from runtime.gateway.node_side.bind import bound, reached_at
@@ -505,12 +507,17 @@ def kind_of(answer: httpx.Response) -> str:
 
 
 @functools.cache
+def endpoints() -> tuple[Endpoint, ...]:
+    """The table of a gateway's endpoints, which cannot be run."""
+    nothing: Any = SimpleNamespace(run=None, slots=None)
+    config = WorkerConfig({})
+    sql = Handlers(config, *[nothing] * 5, Past(Management(config, nothing, nothing)))
+    return endpoints_of(sql, TokenEndpoints(config, nothing, nothing))
+
+
+@functools.cache
 def _described() -> dict[tuple[str, str], tuple[str, ...]]:
     """Method and path → what the OpenAPI document says that it can come to, beside what any
     endpoint can."""
-    nothing: Any = SimpleNamespace(run=None, slots=None)
-    config = WorkerConfig({})
-    sql = Handlers(config, *[nothing] * 5, Past(nothing, nothing, nothing))
-    table = endpoints_of(sql) + history_endpoints(sql)
-    table += TokenEndpoints(config, nothing, nothing).table()
+    table = endpoints()
     return {(m, public_path(e.path)): (*e.problems, *KEYED) for e in table for m in e.methods}

@@ -215,7 +215,7 @@ async def test_H6_a_fork_needs_nothing_of_its_source_once_it_is_fetched(cluster:
         await place.histories.fetch(FORK, generation, ("a", "b"))
         place.histories.begin("shop_fork", FORK, generation)
     assert a.own.file(first).samefile(a.histories.history(FORK).file(first))
-    await a.histories.erase(ID)
+    await a.histories.delete(ID)
     await b.histories.fetch(FORK, generation, ("c",))  # a member that comes late
     b.histories.begin("shop_fork", FORK, generation)
     cluster.down.update(PEERS)
@@ -380,7 +380,7 @@ async def test_retention_keeps_the_window_and_bookmarks_and_finally_one_full_che
     with pytest.raises(Expired, match=r"history begins at 1\.15"):
         await a.histories.resolve(ID, time=START + 3 * HOUR)
 
-    await a.histories.erase(ID)
+    await a.histories.delete(ID)
     a.archive(1, 5, 10)
     await a.histories.retention.sweep()
     (base,) = [segment for segment in a.own.segments() if not segment.empty]

@@ -9,7 +9,8 @@ from itertools import product
 import pytest
 
 from runtime.migrations import changes
-from runtime.operations import Fault, Rejected
+from runtime.migrations.operations import Fault
+from runtime.operations import Rejected
 from runtime.sql.plans import Migration
 from runtime.sql.sets import MigrationSet
 

@@ -13,6 +13,7 @@ import trio
 from protocol.ids import DatabaseName
 from runtime.migrations import changes
 from runtime.migrations.commands import Migrations
+from runtime.migrations.operations import CheckImport
 from runtime.migrations.sandbox.folders import FolderError, parse
 from runtime.migrations.sandbox.rehearsal import Rehearsal
 from runtime.operations import Rejected
@@ -122,7 +123,7 @@ async def test_baseline_of_a_set_does_not_count_for_an_import(baseline: str, fil
         store: Any = SimpleNamespace(load=trio.lowlevel.checkpoint, of_app={"shop": (of_set,)})
         rehearsals: Any = SimpleNamespace(of_file=in_this_process)
         migrations = Migrations(cast("Any", None), store, rehearsals, 60)
-        await migrations.check_import(DatabaseName("shop", "t-1"), file)
+        await migrations.check_import(CheckImport(app="shop", name="t-1", file=str(file)))
 
     async def in_this_process(_: DatabaseName, path: Path, task: Task) -> Finding:
         return rehearsed(path, task.plan, runs=task.runs)

@@ -23,7 +23,6 @@ import zstandard
 
 from protocol.wire import codec
 from protocol.wire.structure import CodecError
-from runtime import operations
 from runtime.credentials import TokenKey
 from runtime.gateway.api import bodies, endpoint, rqlite_interface, statements
 from runtime.gateway.api.hrana import http, messages, stream
@@ -40,6 +39,7 @@ from runtime.network.cluster_ca import ClusterCa, ca_key
 from runtime.network.join.server import JoinServer
 from runtime.pages.layout import PAGE, AppliedMigration
 from runtime.problems import ApiError
+from runtime.registry import OPERATIONS
 from runtime.sql import batch, write_lock
 from runtime.sql.messages import (
     ChangeSet,
@@ -147,7 +147,7 @@ HRANA = Parser(
 _ENDPOINTS = ("sql", "transaction", "table/create", "table/drop", "session")
 _BODIES = {
     *bodies.Named.__subclasses__(),
-    *(operation.takes for operation in operations.OPERATIONS.values() if operation.path),
+    *(operation.takes for operation in OPERATIONS.values() if operation.path),
 }
 
 

@@ -21,6 +21,7 @@ from runtime.gateway.node_side.bind import reached_at
 from runtime.gateway.node_side.process import reap
 from runtime.loading import same_release
 from runtime.machine import priority
+from runtime.service import Service
 
 PAUSE_S: Final = 1.0
 """Seconds between the end of the process and its next start."""
@@ -30,13 +31,12 @@ log = structlog.stdlib.get_logger("metrics")
 
 
 @frozen
-class MetricsHost:
+class MetricsHost(Service):
     listener: socket.socket
     data_dir: Path
 
-    @property
-    def url(self) -> str:
-        return f"http://{reached_at(self.listener, '127.0.0.1')}/metrics"
+    def status_fields(self) -> dict[str, str]:
+        return {"metrics": f"http://{reached_at(self.listener, '127.0.0.1')}/metrics"}
 
     async def run(self) -> None:
         """Start the process whenever a connection waits and none runs, until cancelled."""

@@ -1,11 +1,14 @@
-"""The HTTP API, in Torpor's format and in rqlite's.
+"""The HTTP API, in Torpor's format, and in those of libSQL and rqlite.
 
-- ``app``: admits each request. ``endpoint``: from a request to a call. ``routes``: the table.
-- ``handlers``: SQL and databases. ``sessions``: the endpoint of sessions.
-- ``hrana``: libSQL's protocol. ``past``: restores and forks. ``console``: the web console.
-- ``transfers``, ``imports``: export and import. ``rqlite_interface``: rqlite's own API.
-- ``management``: the endpoints of :mod:`runtime.operations`, which the node runs.
-- ``tokens``: issuing and revoking tokens. ``platform``: Turso's Platform API, on top of the others.
-- ``bodies``: JSON types. ``statements``: from SQL text to statements, and from results to JSON.
-- ``openapi``, ``examples``: the page at ``/docs``. ``metrics``: request counters.
+Start with ``routes``, which is the table of endpoints.
+
+- ``app`` admits each request, and ``endpoint`` turns it into a call.
+- ``handlers`` answers the endpoints for SQL and databases, and ``sessions`` that for sessions.
+  ``bodies`` has their JSON types. ``statements`` converts SQL text and results.
+- ``management`` makes an endpoint of each operation that a feature declares, which the node runs.
+- ``transfers`` exports a database, and ``imports`` imports one. ``past`` reads earlier states.
+- ``tokens`` issues and revokes tokens.
+- ``hrana/`` is libSQL's protocol, ``platform`` is Turso's Platform API, and ``rqlite_interface`` is
+  rqlite's API.
+- ``openapi`` serves ``/docs``, ``console`` serves the web console, and ``metrics`` counts requests.
 """

@@ -31,10 +31,9 @@ from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.api.hrana import http as hrana
 from runtime.gateway.api.hrana.runs import Runs
 from runtime.gateway.api.hrana.socket import Sockets
-from runtime.gateway.api.management import Management
 from runtime.gateway.api.metrics import RequestMetrics
 from runtime.gateway.api.openapi import Description
-from runtime.gateway.api.routes import endpoints_of, history_endpoints
+from runtime.gateway.api.routes import endpoints_of
 from runtime.gateway.api.rqlite_interface import RqliteInterface
 from runtime.gateway.api.tokens import TokenEndpoints
 from runtime.gateway.callers.authentication import Callers, check_application
@@ -86,17 +85,20 @@ class Gateway:
             bounds,
             gives=bodies.Health,
             problems=("stopping",),
+            summary="Whether this worker serves",
         )
         unready = ("stopping", "listening")
         readyz = Endpoint(
-            "/readyz", ("GET",), "", self._readyz, bounds, gives=bodies.Health, problems=unready
+            "/readyz",
+            ("GET",),
+            "",
+            self._readyz,
+            bounds,
+            gives=bodies.Health,
+            problems=unready,
+            summary="Whether requests should be sent to it",
         )
-        public = (
-            *endpoints_of(sql),
-            *TokenEndpoints(config, sql.queues, callers).table(),
-            *history_endpoints(sql),
-            *Management(sql.queues).table(),
-        )
+        public = endpoints_of(sql, TokenEndpoints(config, sql.queues, callers))
         pages = [healthz, readyz, *Description((*public, healthz, readyz)).pages(bounds)]
         self._open = {page.path: _router([page], str) for page in pages} | console.pages()
         by_path = {endpoint.path: endpoint for endpoint in public}

@@ -15,6 +15,8 @@ from typing import Annotated, Any, Final, Literal, TypeVar
 import msgspec
 from msgspec import Meta, Struct
 
+from runtime.history.operations import Point
+from runtime.operations import Name, Named
 from runtime.problems import ApiError
 from runtime.sql.messages import Failure, State
 
@@ -37,40 +39,11 @@ Format = Literal["items", "rows"]
 BigIntegers = Literal["number", "text"]
 
 
-Name = Annotated[
-    str,
-    Meta(
-        extra_json_schema={
-            "description": "A database: lower-case letters, digits, - and _, a letter or digit at "
-            "both ends.",
-            "pattern": "^[a-z0-9]([a-z0-9_-]*[a-z0-9])?$",
-            "examples": ["users"],
-        }
-    ),
-]
-"""This only describes a name. :mod:`runtime.calls` checks it."""
 Reading = Annotated[str, Meta(extra_json_schema={"minLength": 1, "examples": ["SELECT 1 AS x"]})]
 Writing = Annotated[
     str, Meta(extra_json_schema={"minLength": 1, "examples": ["CREATE TABLE IF NOT EXISTS t (x)"]})
 ]
 Table = Annotated[str, Meta(min_length=1, extra_json_schema={"examples": ["t"]})]
-
-
-Point = Annotated[
-    str,
-    Meta(
-        max_length=128,
-        description="A point in the database's history: a position (3.1042), a duration ago (10m), "
-        "a time with its zone (2026-01-31T12:00:00Z), a bookmark, or now.",
-    ),
-]
-Short = Annotated[str, Meta(max_length=128)]
-
-
-class Named(Struct, frozen=True, forbid_unknown_fields=True):
-    """The name of a database."""
-
-    database: Name
 
 
 class Drop(Named, frozen=True):
@@ -87,54 +60,6 @@ class Export(Named, frozen=True):
     """``at``: an earlier state instead of the newest, which needs the scope admin."""
 
     at: Point | msgspec.UnsetType = msgspec.UNSET
-
-
-class Search(Named, frozen=True):
-    """Which writes to list."""
-
-    grep: Annotated[
-        str, Meta(max_length=1000, description="Only those whose SQL has this text, in any case.")
-    ] = ""
-    cursor: Annotated[
-        str, Meta(max_length=128, description="Only those before this position: `next_cursor`.")
-    ] = ""
-    limit: Annotated[int, Meta(ge=1, le=2**31 - 1, description="A page has at most 250.")] = 100
-
-
-class Resolve(Named, frozen=True):
-    """Either a point in a database's history, or the state just ``before`` the write at a
-    position."""
-
-    at: Point = "now"
-    before: Short = ""
-
-
-class DeleteBookmark(Named, frozen=True):
-    """``name``: that of a bookmark."""
-
-    name: Short
-
-
-class SetBookmark(DeleteBookmark, frozen=True):
-    """Give a ``name`` to a point. A bookmark of that name is moved."""
-
-    at: Point = "now"
-
-
-class Fork(Named, frozen=True):
-    """Create the database ``name`` as a copy of ``database``. An ``at`` in the past needs the scope
-    admin. ``ttl``: seconds, or a duration such as ``1h``, after which the fork is dropped."""
-
-    name: Name
-    at: Point = "now"
-    ttl: float | str | None = None
-
-
-class Restore(Named, frozen=True):
-    """Either the state ``at`` a point, or the one just ``before`` the write at a position."""
-
-    at: Point = ""
-    before: Short = ""
 
 
 class CreateToken(Named, frozen=True):

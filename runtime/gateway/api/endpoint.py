@@ -9,25 +9,46 @@ from __future__ import annotations
 import asyncio
 import re
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from enum import Enum
 from typing import Any, Final, TypeVar, cast
 
 import orjson
-from attrs import frozen
+from attrs import field, frozen
 from msgspec.structs import replace
 from starlette.datastructures import QueryParams
 
 from runtime.calls import IDEMPOTENCY_KEY, ByName, Call, Caller
 from runtime.gateway.callers.scheduler import Slots
 from runtime.gateway.edge.exchange import ClientRequest, Exchange, Headers
-from runtime.problems import RETRY_AFTER, ApiError
+from runtime.problems import NODE, RETRY_AFTER, ApiError
 
 R = TypeVar("R", bound=ClientRequest)
 Identify = Callable[[R], Awaitable[tuple[Caller, Callable[[R], Awaitable[None]]]]]
 """Finds the caller of a request and the handler that answers it. Raises :class:`ApiError`."""
 SendError = Callable[[R, ApiError], Awaitable[None]]
 """Sends an error response in the dialect of the request."""
+
+DATABASE: Final = (
+    "bad-request",
+    "body-too-large",
+    "invalid-name",
+    "result-too-large",
+    "storage-failed",
+    "storage-low",
+    "quota-reached",
+    "unavailable",
+    "busy",
+    "stopping",
+    "query-timeout",
+    *sorted(NODE),
+)
+"""The problems that any call about a database can end with."""
+DIRECTORY: Final = (
+    *("bad-request", "body-too-large", "invalid-name", "busy", "stopping", "query-timeout"),
+    *("no-such-database", "members-unheard", "instance-failed"),
+)
+"""The problems of a call that needs only the directory's record of a database."""
 
 _PARAMETERS: Final = 32
 _KEY: Final = re.compile(rb"[!-~]{1,128}")
@@ -89,6 +110,11 @@ class Endpoint:
     """Its problem types, besides those common to all endpoints."""
     creates: bool | None = None
     """See :attr:`Call.creates`."""
+    summary: str = ""
+    example: Mapping[str, Any] = field(factory=dict[str, Any])
+    """A body or parameters for ``/docs``. The examples work in the order of the endpoints."""
+    access: str = ""
+    """For a management endpoint, its :attr:`runtime.operations.Operation.access`."""
 
     def answer(self, exchange: Exchange) -> Awaitable[None]:
         """Read the request, run it, and send its response. Raises :class:`ApiError`."""

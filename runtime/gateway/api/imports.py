@@ -24,11 +24,12 @@ import msgspec
 import orjson
 from attrs import evolve, frozen
 
-from runtime import operations
 from runtime.calls import Call, Caller, checked
 from runtime.gateway.api import bodies
 from runtime.gateway.api.handlers import Handlers
+from runtime.history import operations
 from runtime.machine import uploads
+from runtime.operations import LOCAL, Operation
 from runtime.problems import ApiError
 from runtime.sql.messages import BEHIND
 from runtime.sql.sandbox import files
@@ -43,7 +44,7 @@ _ROOM: Final = 4
 """A file may take the free disk space divided by this number, because the history and the replica
 each copy it."""
 _PIECE: Final = 1 << 20
-NODE_ITSELF: Final = Caller("", key_id=operations.LOCAL, operator=True)
+NODE_ITSELF: Final = Caller("", key_id=LOCAL, operator=True)
 """The caller for the node's own operations. The gateway may use it because it has already
 authorized and audited the client's request."""
 
@@ -66,7 +67,7 @@ class Imports:
                 call = msgspec.structs.replace(call, deadline=now + call.timeout_s)
                 foreign_keys = await self._target(call, given)
                 await self._build(call, place, foreign_keys=foreign_keys)
-                staged = await self._operate(call, "import stage", name, upload=place.name)
+                staged = await self._operate(call, operations.STAGE_IMPORT, name, upload=place.name)
         except OSError as error:
             raise ApiError("storage-low", f"the file cannot be stored: {error.strerror}") from None
         return await self._finish(call, given, orjson.loads(staged), foreign_keys)
@@ -127,7 +128,7 @@ class Imports:
             how = {"replace": given.replace, "incarnation": call.caller.incarnation}
             try:
                 if call.caller.may("admin"):
-                    return await self._operate(call, "import", name, **how, **staged)
+                    return await self._operate(call, operations.IMPORT, name, **how, **staged)
             except ApiError as problem:
                 if problem.type != "not-empty":
                     raise
@@ -140,7 +141,7 @@ class Imports:
             # expire.
             if not in_doubt:
                 with suppress(ApiError):
-                    await self._operate(call, "import end", name, **staged)
+                    await self._operate(call, operations.END_IMPORT, name, **staged)
 
     async def _fill(
         self, call: Call, name: str, staged: dict[str, Any], foreign_keys: bool
@@ -151,15 +152,15 @@ class Imports:
             call, caller=msgspec.structs.replace(call.caller, scope="admin")
         )
         for _ in range(_TRIES):
-            now = orjson.loads(
-                await self.sql.past.resolve(_derived(call, "resolve", database=name))
-            )
-            await self._check_empty(admin, name, at=now["position"])
+            now = await self.sql.past.resolve(call, name, operations.NOW)
+            await self._check_empty(admin, name, at=now.position)
             if not call.caller.may("admin"):
                 await self._check_metadata(call, name, foreign_keys)
-            which = {"incarnation": now["id"], "unless_after": now["position"]}
+            which = {"incarnation": now.id, "unless_after": now.position}
             try:
-                return await self._operate(call, "import", name, replace=True, **which, **staged)
+                return await self._operate(
+                    call, operations.IMPORT, name, replace=True, **which, **staged
+                )
             except ApiError as problem:
                 if problem.type != "not-empty":
                     raise
@@ -184,15 +185,13 @@ class Imports:
         else:
             raise _not_empty("it has a record of migrations")
 
-    async def _operate(self, call: Call, operation: str, /, name: str, **given: object) -> bytes:
-        """Run one of the node's import operations, as the node itself. Of these, only ``import``
-        changes a database."""
+    async def _operate(
+        self, call: Call, operation: Operation[Any], /, name: str, **given: object
+    ) -> bytes:
+        """Run one of the node's import operations, as the node itself."""
         as_node = msgspec.structs.replace(call, caller=NODE_ITSELF)
         arguments = orjson.dumps({"app": call.app, "name": name} | given)
-        what = operations.OPERATIONS[operation]
-        return await self.sql.queues.operate(
-            what, as_node, arguments, changes=operation == "import"
-        )
+        return await self.sql.queues.operate(operation, as_node, arguments)
 
 
 def _derived(call: Call, endpoint: str, **body: object) -> Call:

@@ -1,28 +1,32 @@
-"""The endpoints below ``/v1/admin/``, one for each public operation of :mod:`runtime.operations`.
+"""The endpoints of the operations that features declare (:mod:`runtime.operations`).
 
 The gateway validates a request and passes it to its node with the caller's identity. The node
-authorizes, runs and audits it, as it does a request on its control socket.
+authorizes, runs and audits it, as it does a request on its control socket. So no request is
+forwarded to another node, and none needs a database that is awake.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
+from contextlib import nullcontext
 from functools import cache, partial
-from typing import Final
+from typing import Any, Final, TypeVar
 
 import msgspec
+import orjson
 
-from runtime import operations
-from runtime.calls import Call
+from runtime.calls import Call, checked
+from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.api import bodies
-from runtime.gateway.api.endpoint import Bounds, Endpoint
-from runtime.gateway.api.routes import DATABASE
+from runtime.gateway.api.endpoint import DATABASE, Bounds, Endpoint
+from runtime.gateway.callers.scheduler import Slots
 from runtime.gateway.routing.queues import Queues
-from runtime.operations import OPERATIONS, Operation
+from runtime.operations import A, Named, Operation, Target
 from runtime.problems import ApiError
+from runtime.registry import OPERATIONS
+from runtime.sql.storage import Storage
 
-BODY_BYTES: Final = 16 << 10
 LONGEST_REST_S: Final = 0.25
 _PROBLEMS: Final = (
     *DATABASE,
@@ -32,35 +36,43 @@ _PROBLEMS: Final = (
     "not-drained",
     "not-finalized",
 )
-_OF_SETS: Final = ("conflict", "not-found", "migration-failed")
+
+N = TypeVar("N", bound=Named)
 
 
 class Management:
-    def __init__(self, queues: Queues) -> None:
-        self._queues = queues
+    """Passes the operations of one worker to its node."""
+
+    def __init__(self, config: WorkerConfig, queues: Queues, storage: Storage) -> None:
+        self._config, self._queues, self._storage = config, queues, storage
+        self._heavy = Slots(config.transfers * 4)
         self._locks: defaultdict[tuple[str, str], asyncio.Lock] = defaultdict(asyncio.Lock)
 
-    def table(self) -> list[Endpoint]:
+    # Below /v1/admin/.
+
+    def admin_endpoints(self) -> list[Endpoint]:
         return [
             Endpoint(
                 f"admin/{operation.path}",
                 (operation.method,),
                 "read" if operation.access == "any" else "admin",
                 partial(self._run, operation),
-                Bounds(operations.timeout_of(operation.name), _body_bytes(operation)),
+                Bounds(operation.timeout_s, operation.body_bytes),
                 operation.takes,
                 _list_of(operation.gives) if operation.many else operation.gives,
                 writes=operation.changes,
                 keyed=None,
-                problems=_PROBLEMS + _OF_SETS * operation.name.startswith("migrate"),
+                problems=(*_PROBLEMS, *operation.problems),
+                summary=operation.summary,
+                example=operation.example,
+                access=operation.access,
             )
             for operation in OPERATIONS.values()
-            if operation.path
+            if operation.path and operation.access != "database"
         ]
 
-    async def _run(self, operation: Operation, call: Call) -> bytes:
-        decode = bodies.decode if operation.changes else bodies.parameters
-        arguments = msgspec.json.encode(decode(call.body or b"{}", operation.takes))
+    async def _run(self, operation: Operation[Any], call: Call) -> bytes:
+        arguments = msgspec.json.encode(_decoded(operation, call.body or b"{}"))
         if call.caller.operator:
             return await self._queues.operate(operation, call, arguments)
         # The node has one event loop for all applications. So an application runs each operation
@@ -77,10 +89,67 @@ class Management:
         finally:
             loop.call_later(min(loop.time() - began, LONGEST_REST_S), lock.release)
 
+    # Below /v1/database/.
 
-def _body_bytes(operation: Operation) -> int:
-    has_files = issubclass(operation.takes, operations.CheckMigrations)
-    return operations.FILES_BYTES if has_files else BODY_BYTES
+    def database_endpoints(self) -> list[Endpoint]:
+        return [
+            self._database_endpoint(operation)
+            for operation in OPERATIONS.values()
+            if operation.path and operation.access == "database"
+        ]
+
+    def _database_endpoint(self, operation: Operation[Any]) -> Endpoint:
+        async def run(call: Call) -> bytes:
+            return await self.on_database(operation, call, _decoded(operation, call.body))
+
+        rejects_key = operation.changes and not operation.keyed
+        return Endpoint(
+            operation.path,
+            (operation.method,),
+            "write" if operation.creates and self._config.writes_create else "admin",
+            run,
+            Bounds(self._config.transfer_timeout_s, operation.body_bytes),
+            operation.takes,
+            operation.gives,
+            writes=operation.changes,
+            keyed=None if rejects_key else operation.keyed,
+            problems=(*DATABASE, *operation.problems),
+            summary=operation.summary,
+            example=operation.example,
+        )
+
+    async def on_database(
+        self, operation: Operation[N], call: Call, given: N, incarnation: str = ""
+    ) -> bytes:
+        """Have the node run an operation on a database, and return the body of the response. This
+        checks that the key opens the database, but not its scope.
+
+        Args:
+            incarnation: Fail unless the database is still this one.
+
+        Raises:
+            ApiError: The request is rejected, here or by the node.
+        """
+        name = checked(call, given.database)
+        if operation.creates is not None:
+            self._check_creation(call, operation.creates(given))
+        with self._heavy.held(call.app, "history request") if operation.heavy else nullcontext():
+            # Query the directory first, because this node may not know a new database yet.
+            found = await self._queues.describe(call.app, name, call.deadline)
+            target = Target(call.app, incarnation or found.incarnation, call.idempotency_key)
+            arguments = msgspec.to_builtins(given) | msgspec.to_builtins(target)
+            return await self._queues.operate(operation, call, orjson.dumps(arguments))
+
+    def _check_creation(self, call: Call, name: str) -> None:
+        checked(call, name)
+        if call.caller.incarnation:
+            raise ApiError("forbidden", "a token of one database creates no other: use an API key")
+        self._storage.check_quota(call.app)
+
+
+def _decoded(operation: Operation[A], body: bytes) -> A:
+    decode = bodies.decode if operation.changes else bodies.parameters
+    return decode(body, operation.takes)
 
 
 @cache

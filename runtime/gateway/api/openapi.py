@@ -14,10 +14,8 @@ from typing import Any, Final
 import orjson
 
 from runtime.calls import Call, public_path
-from runtime.gateway.api.bodies import Export, Import, Listing, Problem, Resolve, Search
+from runtime.gateway.api.bodies import Named, Problem
 from runtime.gateway.api.endpoint import Bounds, Endpoint, File, Page
-from runtime.gateway.api.examples import EXAMPLES
-from runtime.operations import OPERATIONS
 from runtime.problems import PREFIX, status_and_title
 
 _REF: Final = "#/components/schemas/{name}"
@@ -27,9 +25,6 @@ OF_CONNECTIONS: Final = ("head-too-large", "request-timeout")
 KEYED: Final = ("unauthorized", "forbidden", "rate-limited", "unavailable", "internal-error")
 """Problem types of every endpoint that needs a key."""
 
-_MANAGED: Final = {
-    f"admin/{operation.path}": operation for operation in OPERATIONS.values() if operation.path
-}
 _ACCESS: Final = {
     "any": "any key or token",
     "admin": "an operator key, or the application's API key of scope admin for all its databases",
@@ -150,7 +145,6 @@ def describe(endpoints: Sequence[Endpoint]) -> dict[str, Any]:
         if endpoint.takes and "POST" in endpoint.methods and not endpoint.file
     }
     ordered = sorted(types, key=lambda kind: kind.__name__)
-    in_order = sorted(endpoints, key=lambda endpoint: list(EXAMPLES).index(endpoint.path))
     _refs, components = schema_components(ordered, ref_template=_REF)
     return {
         "openapi": "3.1.0",
@@ -165,7 +159,7 @@ def describe(endpoints: Sequence[Endpoint]) -> dict[str, Any]:
             "the header X-Torpor-Application is refused. An operator key names it there.",
             "license": {"name": "MIT", "identifier": "MIT"},
         },
-        "paths": {_path(endpoint): _operations(endpoint) for endpoint in in_order},
+        "paths": {_path(endpoint): _operations(endpoint) for endpoint in endpoints},
         "components": {
             "schemas": components,
             "securitySchemes": {
@@ -187,14 +181,14 @@ def _operations(endpoint: Endpoint) -> dict[str, Any]:
 def _operation(endpoint: Endpoint, method: str) -> dict[str, Any]:
     operation: dict[str, Any] = {
         "operationId": f"{method.lower()}-{endpoint.path.strip('/')}",
-        "summary": EXAMPLES[endpoint.path][0],
+        "summary": endpoint.summary,
     }
     if endpoint.scope:
         operation["description"] = f"Needs a key of scope {endpoint.scope}."
         operation["tags"] = ["Databases"]
-        if managed := _MANAGED.get(endpoint.path):
-            about = inspect.getdoc(managed.takes) if _has_parameters(endpoint) else ""
-            operation["description"] = f"Needs {_ACCESS[managed.access]}. {about}".strip()
+        if endpoint.access:
+            about = inspect.getdoc(endpoint.takes) if _has_parameters(endpoint) else ""
+            operation["description"] = f"Needs {_ACCESS[endpoint.access]}. {about}".strip()
             operation["tags"] = ["Management"]
         operation["security"] = [{"bearer": []}, {"key": []}]
     if parameters := _parameters(endpoint, method):
@@ -206,10 +200,10 @@ def _operation(endpoint: Endpoint, method: str) -> dict[str, Any]:
 
 
 def _has_parameters(endpoint: Endpoint) -> bool:
-    """Whether the members of its type are described as query parameters."""
-    return endpoint.takes in (Listing, Export, Import, Search, Resolve) or (
-        endpoint.path in _MANAGED and "GET" in endpoint.methods
-    )
+    """Return whether the members of its type are described as query parameters. That is not needed
+    if there is only the name of a database."""
+    has_body = "POST" in endpoint.methods and endpoint.file is not File.IN
+    return not has_body and endpoint.takes not in (None, Named)
 
 
 def _parameters(endpoint: Endpoint, method: str) -> list[dict[str, Any]]:
@@ -221,12 +215,12 @@ def _parameters(endpoint: Endpoint, method: str) -> list[dict[str, Any]]:
         for name, described in whole["properties"].items():
             parameter = {"name": name, "in": "query", "schema": described}
             if name in whole["required"]:
-                parameter |= {"required": True, "example": EXAMPLES[endpoint.path][1][name]}
+                parameter |= {"required": True, "example": endpoint.example[name]}
             parameters.append(parameter)
     elif method == "GET" and endpoint.takes is not None:
         described = {
             "schema": {"type": "string"},
-            "example": EXAMPLES[endpoint.path][1]["database"],
+            "example": endpoint.example["database"],
         }
         parameters.append({"name": "database", "in": "query", "required": True} | described)
     if endpoint.keyed:
@@ -245,9 +239,7 @@ def _content(endpoint: Endpoint) -> dict[str, Any]:
     if endpoint.file is File.IN:
         return {_SQLITE: {"schema": {"type": "string", "format": "binary"}}}
     assert endpoint.takes is not None
-    return {
-        "application/json": {"schema": _ref(endpoint.takes), "example": EXAMPLES[endpoint.path][1]}
-    }
+    return {"application/json": {"schema": _ref(endpoint.takes), "example": endpoint.example}}
 
 
 def _answer(endpoint: Endpoint) -> dict[str, Any]:

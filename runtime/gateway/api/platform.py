@@ -29,7 +29,7 @@ from runtime.gateway.callers.authentication import Callers, presented
 from runtime.gateway.edge import asgi
 from runtime.gateway.edge.exchange import Exchange, Handler
 from runtime.gateway.routing.queues import Queues
-from runtime.operations import NOW, OPERATIONS
+from runtime.history.operations import CREATE_NEW, NOW
 from runtime.problems import ApiError
 
 PREFIX: Final = "/v1/organizations/"
@@ -219,9 +219,7 @@ class Platform:
         request.call.audit("create", name=name)
         call = msgspec.structs.replace(self._call(request, "create", b""), caller=NODE_ITSELF)
         arguments = orjson.dumps({"app": request.call.app, "name": name})
-        created = await self._queues.operate(
-            OPERATIONS["create new"], call, arguments, changes=True
-        )
+        created = await self._queues.operate(CREATE_NEW, call, arguments)
         return {"database": self._shown(request, name, orjson.loads(created)["id"], False)}
 
     async def _delete(self, request: _Request) -> object:

@@ -5,36 +5,13 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
-from attrs import evolve
-
-from runtime import operations
 from runtime.gateway.api import bodies, sessions
-from runtime.gateway.api.endpoint import Bounds, Endpoint, File, Run
+from runtime.gateway.api.endpoint import DATABASE, DIRECTORY, Bounds, Endpoint, File
 from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.api.imports import Imports
+from runtime.gateway.api.tokens import TokenEndpoints
 from runtime.gateway.callers.scheduler import Slots
-from runtime.problems import NODE
 
-DATABASE: Final = (
-    "bad-request",
-    "body-too-large",
-    "invalid-name",
-    "result-too-large",
-    "storage-failed",
-    "storage-low",
-    "quota-reached",
-    "unavailable",
-    "busy",
-    "stopping",
-    "query-timeout",
-    *sorted(NODE),
-)
-"""The problems that any call about a database can end with."""
-DIRECTORY: Final = (
-    *("bad-request", "body-too-large", "invalid-name", "busy", "stopping", "query-timeout"),
-    *("no-such-database", "members-unheard", "instance-failed"),
-)
-"""The problems of a call that needs only the directory's record of a database."""
 PAST: Final = (*DATABASE, "not-in-history")
 SQL: Final = (
     *("sql-error", "sql-refused", "sql-too-long", "sql-too-deep"),
@@ -42,10 +19,17 @@ SQL: Final = (
 )
 ROWS: Final = ("too-many-rows", "value-not-exact")
 
+_EXAMPLE: Final = {"database": "docs-example"}
+_CREATE: Final = "CREATE TABLE IF NOT EXISTS notes (id INTEGER PRIMARY KEY, text TEXT)"
+_INSERT: Final = {"sql": "INSERT INTO notes (text) VALUES (?)", "args": ["Hello"]}
+_SELECT: Final = "SELECT * FROM notes"
 
-def endpoints_of(sql: Handlers) -> tuple[Endpoint, ...]:
-    """Return the endpoints that need the database itself, or its entry in the directory."""
-    config = sql.config
+
+def endpoints_of(sql: Handlers, tokens: TokenEndpoints) -> tuple[Endpoint, ...]:
+    """Return all endpoints that need a key, in the order of ``/docs`` (R25). Sent from top to
+    bottom, the examples before the management API leave only the imported database and, for a
+    while, the fork behind."""
+    config, management = sql.config, sql.past.management
     json = Bounds(config.query_timeout_s, config.body_bytes)
     several = Bounds(config.transaction_timeout_s, config.body_bytes)
     out = Bounds(config.transfer_timeout_s, config.body_bytes, sql.exports.slots)
@@ -55,71 +39,17 @@ def endpoints_of(sql: Handlers) -> tuple[Endpoint, ...]:
     definition = (*DATABASE, *SQL, "wrong-endpoint", "may-have-committed", key)
     return (
         Endpoint(
-            "query",
+            "create",
             ("POST",),
-            "read",
-            sql.query,
-            json,
-            bodies.Query,
-            bodies.Rows,
-            problems=(*PAST, *SQL, *ROWS, "wrong-endpoint", "hibernating"),
-        ),
-        Endpoint(
-            "exec",
-            ("POST",),
-            "write",
-            sql.exec,
-            json,
-            bodies.Exec,
-            bodies.Executed,
-            writes=True,
-            keyed=True,
-            problems=(*write, *ROWS, "wrong-endpoint", key),
-        ),
-        Endpoint(
-            "sql",
-            ("POST",),
-            "read",
-            sql.sql,
-            json,
-            bodies.Sql,
-            bodies.Answered,
-            writes=True,
-            keyed=True,
-            problems=(*write, *ROWS, key, "not-in-history", "hibernating"),
-        ),
-        Endpoint(
-            "transaction",
-            ("POST",),
-            "read",
-            sql.transaction,
-            several,
-            bodies.Transaction,
-            bodies.Done,
-            writes=True,
-            keyed=True,
-            problems=(*write, *ROWS, key),
-        ),
-        Endpoint(
-            "session",
-            ("POST",),
-            "read",
-            partial(sessions.session, sql),
-            json,
-            bodies.SessionStep,
-            bodies.SessionAnswer,
-            keyed=None,
-            problems=(*write, *ROWS, "transaction-gone", "conflict"),
-        ),
-        Endpoint(
-            "schema",
-            ("GET", "POST"),
-            "read",
-            sql.schema,
+            "write" if config.writes_create else "admin",
+            sql.create,
             json,
             bodies.Named,
-            bodies.Schema,
-            problems=(*DATABASE, *SQL, *ROWS),
+            bodies.Success,
+            problems=DATABASE,
+            creates=True,
+            summary="Create a database, unless it exists",
+            example=_EXAMPLE,
         ),
         Endpoint(
             "create-table",
@@ -132,18 +62,76 @@ def endpoints_of(sql: Handlers) -> tuple[Endpoint, ...]:
             writes=True,
             keyed=True,
             problems=definition,
+            summary="Create a table",
+            example=_EXAMPLE | {"schema": _CREATE},
         ),
         Endpoint(
-            "drop-table",
+            "sql",
             ("POST",),
-            "write",
-            sql.drop_table,
+            "read",
+            sql.sql,
             json,
-            bodies.DropTable,
-            bodies.Affected,
+            bodies.Sql,
+            bodies.Answered,
             writes=True,
             keyed=True,
-            problems=definition,
+            problems=(*write, *ROWS, key, "not-in-history", "hibernating"),
+            summary="Any statement",
+            example=_EXAMPLE | _INSERT | {"sql": f"{_INSERT['sql']} RETURNING *"},
+        ),
+        Endpoint(
+            "query",
+            ("POST",),
+            "read",
+            sql.query,
+            json,
+            bodies.Query,
+            bodies.Rows,
+            problems=(*PAST, *SQL, *ROWS, "wrong-endpoint", "hibernating"),
+            summary="Read",
+            example=_EXAMPLE | {"sql": _SELECT},
+        ),
+        Endpoint(
+            "exec",
+            ("POST",),
+            "write",
+            sql.exec,
+            json,
+            bodies.Exec,
+            bodies.Executed,
+            writes=True,
+            keyed=True,
+            problems=(*write, *ROWS, "wrong-endpoint", key),
+            summary="Write",
+            example=_EXAMPLE | _INSERT,
+        ),
+        Endpoint(
+            "transaction",
+            ("POST",),
+            "read",
+            sql.transaction,
+            several,
+            bodies.Transaction,
+            bodies.Done,
+            writes=True,
+            keyed=True,
+            problems=(*write, *ROWS, key),
+            summary="Several statements, all or nothing",
+            example=_EXAMPLE | {"queries": [_INSERT, _SELECT]},
+        ),
+        Endpoint(
+            "session",
+            ("POST",),
+            "read",
+            partial(sessions.session, sql),
+            json,
+            bodies.SessionStep,
+            bodies.SessionAnswer,
+            keyed=None,
+            problems=(*write, *ROWS, "transaction-gone", "conflict"),
+            summary="Statements of a connection: BEGIN and COMMIT, pragmas, temporary tables, "
+            "cursors",
+            example=_EXAMPLE | {"queries": ["BEGIN IMMEDIATE", _INSERT, "COMMIT"]},
         ),
         Endpoint(
             "settings",
@@ -154,6 +142,20 @@ def endpoints_of(sql: Handlers) -> tuple[Endpoint, ...]:
             bodies.Settings,
             bodies.Configured,
             problems=(*DATABASE, "conflict", "may-have-committed"),
+            summary="Read or change the settings of a database",
+            example=_EXAMPLE,
+        ),
+        Endpoint(
+            "schema",
+            ("GET", "POST"),
+            "read",
+            sql.schema,
+            json,
+            bodies.Named,
+            bodies.Schema,
+            problems=(*DATABASE, *SQL, *ROWS),
+            summary="The tables of a database",
+            example=_EXAMPLE,
         ),
         Endpoint(
             "list",
@@ -164,6 +166,7 @@ def endpoints_of(sql: Handlers) -> tuple[Endpoint, ...]:
             bodies.Listing,
             bodies.Databases,
             problems=("bad-request", "busy", "stopping", "query-timeout"),
+            summary="The databases that the key opens",
         ),
         Endpoint(
             "info",
@@ -174,29 +177,10 @@ def endpoints_of(sql: Handlers) -> tuple[Endpoint, ...]:
             bodies.Named,
             bodies.Info,
             problems=DIRECTORY,
+            summary="The id of a database, and whether it hibernates",
+            example=_EXAMPLE,
         ),
-        Endpoint(
-            "create",
-            ("POST",),
-            "write" if config.writes_create else "admin",
-            sql.create,
-            json,
-            bodies.Named,
-            bodies.Success,
-            problems=DATABASE,
-            creates=True,
-        ),
-        Endpoint(
-            "drop",
-            ("POST",),
-            "admin",
-            sql.drop,
-            json,
-            bodies.Drop,
-            bodies.Success,
-            keyed=None,
-            problems=(*DATABASE, "conflict"),
-        ),
+        *tokens.table(),
         Endpoint(
             "export",
             ("GET",),
@@ -206,6 +190,8 @@ def endpoints_of(sql: Handlers) -> tuple[Endpoint, ...]:
             bodies.Export,
             file=File.OUT,
             problems=PAST,
+            summary="The database as an SQLite file",
+            example=_EXAMPLE,
         ),
         Endpoint(
             "import",
@@ -226,33 +212,36 @@ def endpoints_of(sql: Handlers) -> tuple[Endpoint, ...]:
                 "file-too-large",
                 "invalid-file",
             ),
+            summary="Create or replace a database from an SQLite file",
+            example={"database": "docs-example-copy"},
         ),
-    )
-
-
-def history_endpoints(sql: Handlers) -> tuple[Endpoint, ...]:
-    """Return the endpoints for a database's history, which the gateway's own node answers."""
-    past, config = sql.past, sql.config
-    bounds = Bounds(config.transfer_timeout_s, 16 << 10)
-    changed = (*PAST, "conflict", "rejected", "origin-unavailable")
-
-    def read(path: str, run: Run, takes: type, gives: type) -> Endpoint:
-        return Endpoint(path, ("GET",), "admin", run, bounds, takes, gives, problems=PAST)
-
-    def change(path: str, run: Run, takes: type, gives: type, scope: str = "admin") -> Endpoint:
-        return Endpoint(
-            path, ("POST",), scope, run, bounds, takes, gives, True, None, problems=changed
-        )
-
-    creates = "write" if config.writes_create else "admin"
-    fork = change("fork", past.fork, bodies.Fork, operations.Forked, creates)
-    restore = change("restore", past.restore, bodies.Restore, operations.Restored)
-    return (
-        read("history", past.history, bodies.Search, operations.HistoryPage),
-        read("resolve", past.resolve, bodies.Resolve, operations.Resolved),
-        read("bookmarks", past.bookmarks, bodies.Named, operations.Bookmarks),
-        change("bookmark", past.bookmark, bodies.SetBookmark, operations.Resolved),
-        change("delete-bookmark", past.delete_bookmark, bodies.DeleteBookmark, operations.Resolved),
-        evolve(fork, problems=(*changed, "exists", "quota-reached")),
-        evolve(restore, keyed=True, problems=(*changed, "idempotency-key-reused")),
+        *management.database_endpoints(),
+        Endpoint(
+            "drop-table",
+            ("POST",),
+            "write",
+            sql.drop_table,
+            json,
+            bodies.DropTable,
+            bodies.Affected,
+            writes=True,
+            keyed=True,
+            problems=definition,
+            summary="Drop a table",
+            example=_EXAMPLE | {"table_name": "notes"},
+        ),
+        Endpoint(
+            "drop",
+            ("POST",),
+            "admin",
+            sql.drop,
+            json,
+            bodies.Drop,
+            bodies.Success,
+            keyed=None,
+            problems=(*DATABASE, "conflict"),
+            summary="Drop a database, with its data",
+            example=_EXAMPLE,
+        ),
+        *management.admin_endpoints(),
     )

@@ -17,8 +17,7 @@ from runtime import durations
 from runtime.calls import Call, checked
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.api import bodies
-from runtime.gateway.api.endpoint import Bounds, Endpoint
-from runtime.gateway.api.routes import DIRECTORY
+from runtime.gateway.api.endpoint import DIRECTORY, Bounds, Endpoint
 from runtime.gateway.callers.authentication import Callers
 from runtime.gateway.callers.tokens import BY_TOKEN
 from runtime.gateway.routing.queues import Queues
@@ -37,12 +36,32 @@ class TokenEndpoints:
 
     def table(self) -> tuple[Endpoint, ...]:
         bounds = Bounds(self.config.query_timeout_s, self.config.body_bytes)
-        return tuple(
-            Endpoint(path, ("POST",), "admin", run, bounds, takes, gives, problems=DIRECTORY)
-            for path, run, takes, gives in (
-                ("create-token", self._create, bodies.CreateToken, bodies.CreatedToken),
-                ("revoke-tokens", self._revoke, bodies.Named, bodies.Success),
-            )
+        example = {"database": "docs-example"}
+        return (
+            Endpoint(
+                "create-token",
+                ("POST",),
+                "admin",
+                self._create,
+                bounds,
+                bodies.CreateToken,
+                bodies.CreatedToken,
+                problems=DIRECTORY,
+                summary="Issue a token for one database",
+                example=example | {"scope": "read", "expires_in": "1h"},
+            ),
+            Endpoint(
+                "revoke-tokens",
+                ("POST",),
+                "admin",
+                self._revoke,
+                bounds,
+                bodies.Named,
+                bodies.Success,
+                problems=DIRECTORY,
+                summary="Revoke all tokens of a database",
+                example=example,
+            ),
         )
 
     async def _create(self, call: Call) -> bytes:

@@ -12,7 +12,7 @@ import msgspec
 from msgspec import Struct
 
 from runtime.calls import Call, Caller
-from runtime.operations import Fault
+from runtime.migrations.operations import Fault
 from runtime.sql.messages import Outcome, Request, encode
 
 

@@ -226,21 +226,15 @@ class Queues:
             unknown = problem.type in _UNKNOWN
             raise ApiError(problem.type, problem.detail, may_have_committed=unknown) from None
 
-    async def operate(
-        self, operation: Operation, call: Call, arguments: bytes, *, changes: bool = False
-    ) -> bytes:
-        """Have the node run a management operation, and return the body of the response. Set
-        ``changes`` if the operation changes something although it is not audited, so that a timeout
-        is reported as an unknown outcome. Raises :class:`ApiError`."""
+    async def operate(self, operation: Operation[Any], call: Call, arguments: bytes) -> bytes:
+        """Have the node run an operation, and return the body of the response. Raises
+        :class:`ApiError`."""
         what = (operation.name, arguments, call.caller.who, call.request_id)
         order = Operate(self._config.worker, self._next(), *what, time.monotonic())
         try:
             return (await self._answer(order, call.deadline)).body
         except ApiError as problem:
-            unknown = (changes or operation.changes) and problem.type in (
-                *_UNKNOWN,
-                "internal-error",
-            )
+            unknown = operation.changes and problem.type in (*_UNKNOWN, "internal-error")
             raise ApiError(problem.type, problem.detail, may_have_committed=unknown) from None
 
     async def others(self, app: str, name: str, deadline: float) -> tuple[Hop, ...]:

@@ -26,7 +26,8 @@ from runtime.channel.frames import MigrationSets
 from runtime.gateway.routing.messages import Migrate, Migrated
 from runtime.gateway.routing.queues import Queues
 from runtime.gateway.routing.router import Local, Router
-from runtime.operations import LOCAL, OPERATIONS, Fault, MigrationFailed
+from runtime.migrations.operations import FAILED, Fault, MigrationFailed
+from runtime.operations import LOCAL
 from runtime.problems import ApiError
 from runtime.sql import sets
 from runtime.sql.gates import Permit
@@ -167,7 +168,7 @@ class SchemaGate:
             )
             report = replace(own, caller=_NODE, deadline=loop.time() + LOADING_S)
             with suppress(ApiError):  # the next try reports it again
-                await self._queues.operate(OPERATIONS["migrate failed"], report, failure)
+                await self._queues.operate(FAILED, report, failure)
             self._known.failed.add((call.app, name))
             loop.call_later(RETRY_S, lambda: self._known.failed.discard((call.app, name)))
         return result

@@ -25,7 +25,6 @@ from attrs import define, frozen
 
 from protocol.effects import Upload
 from protocol.report.advice import Finding
-from protocol.state.node import NodeState
 from protocol.wire.records import Origin, Position
 from runtime.history.bucket import backup, restore_test
 from runtime.history.bucket.catalog import Catalog, Profile
@@ -39,7 +38,9 @@ from runtime.history.errors import Damaged, Gap, HistoryError
 from runtime.history.locks import Locks
 from runtime.history.service import Histories
 from runtime.history.timeline import Timeline
+from runtime.local_node import LocalNode
 from runtime.machine.directories import write_atomic
+from runtime.service import Erased, Service
 
 DIRECTORY: Final = ".bucket"
 """The name of the folder in the data directory that holds the node's own files about the bucket."""
@@ -101,14 +102,12 @@ def place(url: str, cluster: str) -> str:
     return hashlib.sha256(f"{url}/{cluster}".encode()).hexdigest()[:16]
 
 
-class Bucket:
-    """Belongs to the node's event loop.
+class Bucket(Service):
+    """Keeps the bucket current. It belongs to the node's event loop.
 
     Args:
-        state: The engine's. It is only read.
         directory: For its own files.
         applying: The generation of each database whose log this node applies, by incarnation.
-        live: The nodes that are live.
         spare: Bytes that may be written to the disk.
         profile: The cluster's present credentials, and this node's settings.
         tasks: A nursery that outlives all callers.
@@ -118,25 +117,25 @@ class Bucket:
         self,
         objects: Objects,
         schedule: Schedule,
-        state: NodeState,
+        node: LocalNode,
         histories: Histories,
         directory: Path,
         *,
         applying: Callable[[], Mapping[str, int]],
-        live: Callable[[], set[str]],
         spare: Callable[[], int],
         profile: Callable[[], Profile],
         tasks: trio.Nursery,
     ) -> None:
+        state = node.state
         self._prefix, self._schedule, self._state = Prefix(objects), schedule, state
         self._histories, self._directory = histories, directory
-        self._live, self._spare, self._tasks = live, spare, tasks
+        self._node, self._spare, self._tasks = node, spare, tasks
         self.source: Final = BucketSource(self._prefix)
         self._journal = Journal(
             state, histories, self._prefix, applying, self._require, partial(self._try, "journal")
         )
         self._journal.changes.profile = profile
-        self._lag = Lag(state, histories.archiver, self._journal, self._uploaded_through, live)
+        self._lag = Lag(state, histories.archiver, self._journal, self._uploaded_through, node.live)
         self._age = min(JOURNAL_S, max(schedule.keep, schedule.lag))
         self._tried, self._open, self._compared = trio.Event(), False, False
         self._unknown_since: float | None = time.time()
@@ -453,7 +452,7 @@ class Bucket:
         """Compact the journal periodically. Each node compacts its own objects, and the older ones
         of any node, since that node may be dead. The journal is listed only while it may have
         objects, so an idle cluster sends no request."""
-        sent, live, left = -1, self._live(), True
+        sent, live, left = -1, self._node.live(), True
 
         def compact() -> None:
             nonlocal left
@@ -472,13 +471,13 @@ class Bucket:
 
         while True:
             await trio.sleep(self._age / 2)
-            if left or sent != self._journal.sent or live - self._live():
+            if left or sent != self._journal.sent or live - self._node.live():
                 sent, left = self._journal.sent, True
                 async with self._compacting:
                     known, stored = self._journal.changes.known.copy(), Catalog()
                     await self._try("compaction", compact)
                     self._journal.changes.learn(stored)
-            live = self._live()
+            live = self._node.live()
 
     async def catalog(self, max_age: float) -> Catalog:
         """The catalog with the journal's changes, read at most ``max_age`` seconds ago. The caller
@@ -513,9 +512,10 @@ class Bucket:
 
     # Deleting.
 
-    async def erase(self, incarnation: str) -> str:
+    async def erase(self, erased: Erased) -> str:
         """Delete all of a dropped database. Returns why that is not done yet, or "". Every node
         does this, so the last one also deletes what another had under way."""
+        incarnation = erased.incarnation
         if self._erased.setdefault(incarnation, False):
             return ""
         drop = Catalog(dropped={incarnation: time.time()})
@@ -559,12 +559,11 @@ class Bucket:
                 await self._save()
 
     def _own(self) -> list[str]:
-        """The databases of which this node is the first live member."""
-        live, me = self._live(), self._state.config.peer
+        """Return the databases of whose members this node is the coordinator."""
         return [
             key
             for key, replica in self._state.replicas.items()
-            if min(live.intersection(replica.record.peers), default=me) == me
+            if self._node.coordinates(replica.record.peers)
         ]
 
     def _is_stale(self, history: str) -> bool:
@@ -621,6 +620,9 @@ class Bucket:
                 continue
             self._errors.pop(_SURVEY, None)
             if trio.current_time() >= due:
+                # A syncing node coordinates nothing, and would forget the tests that have failed.
+                while self._state.syncing:  # noqa: ASYNC110 (the engine has no callback)
+                    await trio.sleep(_POLL_S)
                 own = [incarnation for incarnation in self._own() if incarnation in self._uploaded]
                 self._failed_tests = {
                     k: failure for k, failure in self._failed_tests.items() if k in own

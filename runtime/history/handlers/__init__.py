@@ -1,4 +1,4 @@
-"""What users and operators do with history. :mod:`runtime.admin.control` calls these operations.
+"""What users and operators do with history. :mod:`runtime.history.operations` declares it.
 
 Start with ``past``, which has the log, bookmarks, forks and restores of a database.
 

@@ -6,20 +6,22 @@ among the limits, so every node stores it, and one that joins learns it.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final
 
 import msgspec
 import trio
 
 from protocol.effects import Answer
-from protocol.inputs import Input, SetLimits
+from protocol.inputs import SetLimits
 from protocol.report.advice import Finding
-from protocol.state.node import NodeState
 from protocol.wire.records import UNSET, AppLimit
-from runtime.network.network import Network
+from runtime.history import operations
+from runtime.history.bucket.service import Bucket
+from runtime.history.operations import Backup, NodeBackup, WaiveBackup
+from runtime.local_node import LocalNode
 from runtime.network.peer_query import PeerQuery
-from runtime.operations import Backup, NodeBackup, Rejected, WaiveBackup
+from runtime.operations import Arguments, Rejected
+from runtime.service import Service, handles
 from runtime.sql.sets import SYSTEM_APP
 
 MISSING: Final = "no-backup"
@@ -27,31 +29,16 @@ SUPERSEDED: Final = "superseded"
 """The kinds of findings that every node of a cluster makes alike."""
 WAIVER: Final = AppLimit(SYSTEM_APP, "backup-waived", 1, "", 1)
 """The register of a cluster that is founded without the need for a backup."""
+_FIGURES: Final = ("lag_seconds", "faults", "requests", "restore_tests")
 _POLL_S: Final = 1.0
 
 
-class Backups:
-    """A node's part in it.
+class Backups(Service):
+    """Reports the state of the backup. ``bucket`` is None if this node has none."""
 
-    Args:
-        state: The engine's. It is only read.
-        about: The figures of this node's bucket. None: it has no bucket.
-        operate: Gives the engine an operator's input, and returns its answer.
-        shown: The names of the known nodes.
-    """
-
-    def __init__(
-        self,
-        state: NodeState,
-        about: Callable[[], Mapping[str, Any]] | None,
-        operate: Callable[[Callable[[int], Input]], Awaitable[Answer]],
-        network: Network,
-        live: Callable[[], set[str]],
-        shown: Callable[[], dict[str, str]],
-    ) -> None:
-        self._state, self._about, self._operate = state, about, operate
-        self._live, self._shown = live, shown
-        self._reports = PeerQuery(network, state.config.peer, "backup", NodeBackup, self._report)
+    def __init__(self, node: LocalNode, bucket: Bucket | None) -> None:
+        self._node, self._state, self._bucket = node, node.state, bucket
+        self._reports = PeerQuery(node.network, node.peer, "backup", NodeBackup, self._report)
 
     @property
     def _waived(self) -> bool:
@@ -60,7 +47,7 @@ class Backups:
 
     def problems(self) -> list[Finding]:
         # A node that is syncing may not have learned of the waiver yet.
-        if self._about is not None or self._waived or self._state.syncing:
+        if self._bucket is not None or self._waived or self._state.syncing:
             return []
         summary = "There is no backup, because history.url is not set"
         detail = (
@@ -69,17 +56,26 @@ class Backups:
         )
         return [Finding("warning", MISSING, summary, detail)]
 
+    def status_fields(self) -> dict[str, Any]:
+        return {"bucket": self._bucket and self._bucket.about()}
+
+    def metrics(self) -> dict[str, Any]:
+        about = {} if self._bucket is None else self._bucket.about()
+        figures = {f"bucket_{name}": about.get(name) for name in _FIGURES}
+        return figures | {"backup_missing": len(self.problems())}
+
     async def run(self) -> None:
         """On a node that has a bucket, withdraw any waiver until cancelled, so that a node without
         a bucket is reported."""
-        while self._about is not None:
+        while self._bucket is not None:
             await trio.sleep(_POLL_S)
             if self._waived:
                 await self._set(waived=False)
 
-    async def status(self) -> Backup:
+    @handles(operations.BACKUP_STATUS)
+    async def status(self, _given: Arguments) -> Backup:
         """What each known node reports."""
-        reports, names = await self._reports.send(self._live()), self._shown()
+        reports, names = await self._reports.send(self._node.live()), self._node.names.shown()
         nodes = [
             msgspec.structs.replace(reports.get(peer, NodeBackup()), name=names[peer])
             for peer in self._state.known
@@ -87,10 +83,11 @@ class Backups:
         ]
         return Backup(self._waived, sorted(nodes, key=lambda node: node.name))
 
+    @handles(operations.WAIVE_BACKUP)
     async def waive(self, given: WaiveBackup) -> dict[str, str]:
         """Waive the backup, or withdraw the waiver. Raises :class:`Rejected`, for example if a node
         has a bucket."""
-        with_bucket = [node.name for node in (await self.status()).nodes if node.url]
+        with_bucket = [node.name for node in (await self.status(Arguments())).nodes if node.url]
         if with_bucket and not given.undo:
             detail = f"{with_bucket[0]} has a bucket: give all nodes the same history.url, or none"
             raise Rejected(detail, "conflict")
@@ -103,9 +100,11 @@ class Backups:
 
     async def _set(self, *, waived: bool) -> Answer:
         value = WAIVER.value if waived else UNSET
-        return await self._operate(lambda n: SetLimits(0, n, WAIVER.app, ((WAIVER.kind, value),)))
+        return await self._node.operate(
+            lambda n: SetLimits(0, n, WAIVER.app, ((WAIVER.kind, value),))
+        )
 
     def _report(self, _subject: str) -> NodeBackup:
-        if self._about is None:
+        if self._bucket is None:
             return NodeBackup(responds=True)
-        return msgspec.convert({**self._about(), "responds": True}, NodeBackup)
+        return msgspec.convert({**self._bucket.about(), "responds": True}, NodeBackup)

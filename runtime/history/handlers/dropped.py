@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import time
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Final
 
@@ -25,16 +25,16 @@ from protocol.effects import RemoveReplica
 from protocol.ids import DatabaseName, InvalidName
 from protocol.inputs import SetPreference
 from protocol.wire.records import Generation, LogEnd, Origin, Record, Stamp
-from runtime import operations
-from runtime.history import segment
+from runtime.history import operations, segment
 from runtime.history.errors import HistoryError
 from runtime.history.handlers.origins import Contents, Origins, internal_of
 from runtime.history.service import Histories
+from runtime.local_node import LocalNode
 from runtime.machine.directories import Directories, ReplicaFiles, write_atomic
-from runtime.network.network import Network
 from runtime.network.peer_query import PeerQuery
-from runtime.operations import Rejected
+from runtime.operations import OfApp, Rejected
 from runtime.rqlited import wal
+from runtime.service import Service, handles
 
 NOTE: Final = "dropped.json"
 """The name of the note's file in the directory of a history."""
@@ -104,24 +104,17 @@ def latest(notes: Mapping[str, Note]) -> Note:
     return max(notes.values(), key=lambda note: (note.stamp, -note.time))
 
 
-class Dropped:
+class Dropped(Service):
     """The dropped databases of which this node was a member."""
 
     def __init__(
-        self,
-        directories: Directories,
-        histories: Histories,
-        origins: Origins,
-        network: Network,
-        live: Callable[[], set[str]],
+        self, node: LocalNode, directories: Directories, histories: Histories, origins: Origins
     ) -> None:
-        self._directories, self._histories, self._origins = directories, histories, origins
-        self._live = live
+        self._node, self._directories = node, directories
+        self._histories, self._origins = histories, origins
         self._lock = trio.Lock()
         self._added = trio.Event()
-        self._query = PeerQuery(
-            network, origins.state.config.peer, "dropped", list[Note], self._own
-        )
+        self._query = PeerQuery(node.network, node.peer, "dropped", list[Note], self._own)
         self.notes: dict[str, Note] = {}
         """By incarnation."""
         self.changes = 0
@@ -142,7 +135,7 @@ class Dropped:
             name = DatabaseName.of_internal(action.internal)
         except InvalidName:
             name = None
-        if name is None or key in self._origins.state.records:
+        if name is None or key in self._node.state.records:
             self._directories.set_aside(files)
             return
         if key in self.notes or (key in self._deleted and not files.path.exists()):
@@ -192,7 +185,7 @@ class Dropped:
             self._directories.replica(note.internal, incarnation),
             self._histories.archiver,
         )
-        if incarnation in self._origins.state.replicas:
+        if incarnation in self._node.state.replicas:
             # The replica still exists, so the drop was lost with the node that announced it.
             self._histories.history(incarnation).path.joinpath(NOTE).unlink(missing_ok=True)
             del self.notes[incarnation]
@@ -236,7 +229,7 @@ class Dropped:
         async with self._lock:
             self._deleted.add(incarnation)
             await trio.to_thread.run_sync(self._directories.delete, files)
-            await self._histories.erase(incarnation)
+            await self._histories.delete(incarnation)
             self.notes.pop(incarnation, None)
 
     def _own(self, app: str) -> list[Note]:
@@ -253,12 +246,13 @@ class Dropped:
         """The dropped databases that live nodes have, the last one first. ``app`` may be empty, or
         APP/NAME."""
         found = defaultdict[str, Notes](dict)
-        for peer, notes in (await self._query.send(self._live(), app)).items():
+        for peer, notes in (await self._query.send(self._node.live(), app)).items():
             for note in notes:
                 found[note.incarnation][peer] = note
         return sorted(found.values(), key=lambda notes: -latest(notes).time)
 
-    async def listed(self, given: operations.OfApp) -> list[dict[str, str | int]]:
+    @handles(operations.DROPPED)
+    async def listed(self, given: OfApp) -> list[dict[str, str | int]]:
         return [
             {"app": note.app, "name": note.name, "incarnation": note.incarnation}
             | {"dropped": int(note.time), "size": note.size, "complete": newest(notes)[1]}
@@ -266,6 +260,7 @@ class Dropped:
             for note in [latest(notes)]
         ]
 
+    @handles(operations.UNDROP)
     async def undrop(self, given: operations.Undrop) -> dict[str, str]:
         """Bring a dropped database back from the newest log among its members. Raises
         :class:`Rejected`, for example if most of them are missing and ``force`` is not set."""
@@ -283,13 +278,13 @@ class Dropped:
         sources = tuple(sorted(notes, key=lambda peer: notes[peer].end != end))
         size = max(note.size for note in notes.values())
         origin = Origin(note.incarnation, end.position, end.term)
-        replicas = note.replicas if note.replicas <= len(self._live()) else 0
+        replicas = note.replicas if note.replicas <= len(self._node.live()) else 0
         incarnation, undo = await self._origins.put(
             given.app, name, Contents(origin, sources, size, replicas), replace=given.replace
         )
         detail = f"it is back, as it was at its drop on {_when(note)}"
         if not undo and note.sleep_after != -1:
-            answer = await self._origins.operate(
+            answer = await self._node.operate(
                 lambda number: SetPreference(0, number, incarnation, note.sleep_after, 0)
             )
             detail += "; set its time to hibernate again" if answer.problem else ""
@@ -304,7 +299,7 @@ class Dropped:
         caller must name one, unless all the others have been brought back before. Raises
         :class:`Rejected`."""
         internal, began = internal_of(given.app, given.name), trio.current_time()
-        state = self._origins.state
+        state = self._node.state
         while True:
             every = await self.everywhere(f"{given.app}/{given.name}")
             found = [

@@ -9,25 +9,24 @@ from __future__ import annotations
 
 import secrets
 import time
-from collections.abc import Awaitable, Callable, Iterable
 from typing import Any, Final
 
 import msgspec
 import trio
 
 from protocol.report.advice import Finding
-from protocol.state.node import NodeState
-from runtime import operations
+from runtime.admin.operations import DROP
+from runtime.history import operations
 from runtime.history.errors import HistoryError
 from runtime.history.handlers.dropped import STAGED_FOR, Dropped, latest, origins_of
 from runtime.history.handlers.origins import internal_of
 from runtime.history.service import Histories
+from runtime.local_node import LocalNode
 from runtime.machine import state_files, uploads
 from runtime.machine.directories import Directories
-from runtime.network.network import Network
 from runtime.network.peer_query import PeerQuery
-from runtime.operations import Rejected
-from runtime.statistics.usage import Usage
+from runtime.operations import OneDatabase, Rejected
+from runtime.service import Erased, Request, Service, handles
 
 FILE: Final = "erasures.json"
 _REPEAT_S: Final = 2.0
@@ -47,37 +46,29 @@ class Order(msgspec.Struct, frozen=True):
     node that is down may be the only one that knows them. 0: none."""
 
 
-class Erasures:
-    """Stores the orders to erase databases, repeats them to other nodes, and runs them here.
-    ``state`` is only read. ``shown`` returns the names of the nodes."""
+class Erasures(Service):
+    """Stores the orders to erase databases, repeats them to other nodes, and has every service of
+    this node run them."""
 
     def __init__(
-        self,
-        state: NodeState,
-        directories: Directories,
-        histories: Histories,
-        dropped: Dropped,
-        usage: Usage,
-        network: Network,
-        live: Callable[[], set[str]],
-        shown: Callable[[], dict[str, str]],
+        self, node: LocalNode, directories: Directories, histories: Histories, dropped: Dropped
     ) -> None:
-        self._state, self._directories, self._histories = state, directories, histories
-        self._dropped, self._usage, self._live, self._shown = dropped, usage, live, shown
-        self.elsewhere: list[Callable[[str], Awaitable[str]]] = []
-        """Each erases an incarnation in another place, and returns why it is not done, or ""."""
+        self._node, self._state, self._directories = node, node.state, directories
+        self._histories, self._dropped = histories, dropped
         self._file = state_files.Durable(directories.data_dir / FILE)
         self._orders = state_files.read(self._file.path, dict[str, Order])
         self._answers: dict[str, dict[str, str]] = {}
         """For each order and peer, the reason why the erasure is not done there, or an empty string
         if it is."""
         self._lock = trio.Lock()
-        self._keep = PeerQuery(network, state.config.peer, "keep erasure", str, self._on_keep)
-        self._erase = PeerQuery(network, state.config.peer, "erase", str, self._on_erase)
+        self._keep = PeerQuery(node.network, node.peer, "keep erasure", str, self._on_keep)
+        self._erase = PeerQuery(node.network, node.peer, "erase", str, self._on_erase)
 
-    async def erase(self, given: operations.Erase, dropped: Iterable[str]) -> dict[str, Any]:
-        """Erase the dropped databases of a name. ``dropped``: incarnations that were dropped just
-        now, which their members may not have noted yet. Raises :class:`Rejected`."""
+    @handles(operations.ERASE)
+    async def order(self, given: operations.Erase, request: Request) -> dict[str, Any]:
+        """Erase the dropped databases of a name."""
+        # The members of a database that is dropped here may not have noted that yet.
+        dropped = await self._drop(given, request) if given.drop else []
         internal, database = internal_of(given.app, given.name), f"{given.app}/{given.name}"
         notes = [*map(latest, await self._dropped.everywhere(given.app))]
         pending = [earlier for earlier in self._orders.values() if earlier.internal == internal]
@@ -87,11 +78,11 @@ class Erasures:
         erased = known & {given.incarnation} if given.incarnation else known
         before = 0.0 if given.incarnation else time.time()
         order = Order(secrets.token_hex(8), database, internal, tuple(sorted(erased)), before)
-        stored = await self._keep.send(self._live(), msgspec.json.encode(order).decode())
+        stored = await self._keep.send(self._node.live(), msgspec.json.encode(order).decode())
         if because := stored.get(self._state.config.peer):
             raise Rejected(f"it is not erased, repeat this: {because}", "storage-failed")
         until = trio.current_time() + _WAIT_S
-        while (waiting := await self._push(order)).keys() & self._live():
+        while (waiting := await self._push(order)).keys() & self._node.live():
             if trio.current_time() > until:
                 break
             await trio.sleep(_POLL_S)
@@ -106,6 +97,17 @@ class Erasures:
         elif not erased:
             detail = "no node has a dropped database of this name"
         return {"detail": detail, "done": not waiting, "forks": _descendants(erased, children)}
+
+    async def _drop(self, given: operations.Erase, request: Request) -> list[str]:
+        """Drop the database that has the name now, and return a list with its incarnation. The list
+        is empty if it was dropped before."""
+        try:
+            incarnation = self._node.record(given.app, given.name, given.incarnation).incarnation
+        except Rejected:
+            return []
+        target = OneDatabase(app=given.app, name=given.name, incarnation=incarnation)
+        await self._node.call(DROP, target, request)
+        return [incarnation]
 
     def problems(self) -> list[Finding]:
         waiting = {order.database: self._waiting(order) for order in self._orders.values()}
@@ -135,12 +137,14 @@ class Erasures:
         return {peer: why for peer, why in every.items() if why and peer not in state.retired}
 
     def _why(self, waiting: dict[str, str]) -> str:
-        return ", ".join(f"{self._shown().get(peer, peer)} {why}" for peer, why in waiting.items())
+        return ", ".join(
+            f"{self._node.names.shown().get(peer, peer)} {why}" for peer, why in waiting.items()
+        )
 
     async def _push(self, order: Order) -> dict[str, str]:
         """Send the order to the live nodes that have not confirmed it. Returns the nodes that are
         still not done, each with the reason."""
-        peers = self._waiting(order).keys() & self._live()
+        peers = self._waiting(order).keys() & self._node.live()
         answers = await self._erase.send(peers, msgspec.json.encode(order).decode())
         self._answers.setdefault(order.id, {}).update(answers)
         return self._waiting(order)
@@ -167,7 +171,6 @@ class Erasures:
             for incarnation in order.incarnations
         ):
             return "has not dropped it yet"
-        self._usage.erase(*order.database.split("/"))
         aside = await trio.to_thread.run_sync(directories.aside)
         since: dict[str, float] = {
             directory.files.incarnation: directory.since
@@ -185,12 +188,14 @@ class Erasures:
         erased = earlier.union(order.incarnations)
         for file in [*directories.histories.glob(f"staged-*/{STAGED_FOR}")]:
             if file.read_text() == order.internal and file.stat().st_mtime < order.before:
-                await self._histories.erase(file.parent.name)
+                await self._histories.delete(file.parent.name)
         await trio.to_thread.run_sync(uploads.sweep, directories.data_dir / uploads.DIRECTORY)
+        app, name = order.database.split("/")
         left: list[str] = []
         for incarnation in sorted(erased):
             await self._dropped.delete(order.internal, incarnation)
-            left += [await erase(incarnation) for erase in self.elsewhere]
+            database = Erased(app, name, incarnation)
+            left += [await service.erase(database) for service in self._node.services]
         return next(filter(None, left), "")
 
 

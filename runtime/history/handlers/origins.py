@@ -12,11 +12,13 @@ from attrs import frozen
 from protocol.ids import DatabaseName, InvalidName
 from protocol.inputs import CreateFrom
 from protocol.reconfigure.successor import overtaken
-from protocol.state.node import NodeState
 from protocol.wire.records import EMPTY, Origin, Position
+from runtime.history import operations
 from runtime.history.errors import HistoryError
-from runtime.history.handlers.reconfiguration import Operate, restore
+from runtime.history.handlers.reconfiguration import restore
+from runtime.local_node import LocalNode
 from runtime.operations import OneDatabase, Rejected
+from runtime.service import Service, handles
 
 _BUSY_S: Final = 5.0
 """How long a creation waits for another one of the same name, which may still fail."""
@@ -35,13 +37,12 @@ class Contents:
 
 
 @frozen
-class Origins:
+class Origins(Service):
     """Creates or replaces databases through the engine. ``room(app, incarnation)`` returns the
     bytes that the application may still store if that database is not counted, or None if it has no
     limit."""
 
-    state: NodeState
-    operate: Operate
+    node: LocalNode
     room: Callable[[str, str], int | None]
 
     async def put(
@@ -66,7 +67,7 @@ class Origins:
         Raises:
             Rejected: ``not-empty`` if the name is taken, ``quota-reached``, and the engine's.
         """
-        living = [*self.state.living(internal_of(app, name))]
+        living = [*self.node.state.living(internal_of(app, name))]
         there = next((record.incarnation for record in living if record.phase != "quarantined"), "")
         if only and there != only:
             raise Rejected(f"{app}/{name} was dropped meanwhile", "conflict")
@@ -77,13 +78,11 @@ class Origins:
             raise Rejected(detail, "quota-reached")
         origin, sources = contents.origin, contents.sources
         if there:
-            receipt = await restore(
-                self.state, self.operate, there, origin, sources, unless_after=unless_after
-            )
+            receipt = await restore(self.node, there, origin, sources, unless_after=unless_after)
             if overtaken(unless_after, receipt.undo):
                 raise Rejected(f"{app}/{name} was used meanwhile", "not-empty")
             return there, str(receipt.undo)
-        answer = await self.operate(
+        answer = await self.node.operate(
             lambda number: CreateFrom(0, number, app, name, origin, sources, contents.replicas)
         )
         if answer.problem is not None:
@@ -92,6 +91,7 @@ class Origins:
             )
         return answer.detail, ""
 
+    @handles(operations.CREATE_NEW)
     async def create(self, given: OneDatabase) -> dict[str, str]:
         """Create an empty database, and return its ``id``. Of concurrent creations of a name, of
         whatever kind, only one succeeds. Raises :class:`Rejected`, such as ``exists``."""

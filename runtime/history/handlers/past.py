@@ -19,29 +19,32 @@ from collections.abc import Callable, Generator, Iterable
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeVar
 
+import msgspec
 import structlog
 import trio
 
 from protocol import limits
-from protocol.inputs import CreateFrom, DropDatabase, Input, SetBookmark
-from protocol.state.node import NodeState
+from protocol.inputs import CreateFrom, DropDatabase, SetBookmark
 from protocol.wire.records import Origin, Position, Record
-from runtime import durations, operations
+from runtime import durations
 from runtime.audit import AuditLog
-from runtime.history import errors
-from runtime.history.handlers.reconfiguration import Operate, restore
+from runtime.history import errors, operations
+from runtime.history.handlers.reconfiguration import restore
+from runtime.history.operations import NOW
 from runtime.history.service import Histories
-from runtime.network.network import Network
+from runtime.local_node import LocalNode
 from runtime.network.peer_query import WITHIN, PeerQuery
-from runtime.operations import NOW, Identity, Rejected
+from runtime.operations import PAGE, Identity, Named, Rejected
+from runtime.service import Erased, Request, Service, handles
 
 DIRECTORY: Final = ".past"
 """The folder in the data directory for files on their way to a gateway worker. It is emptied at
 each start."""
 EXPIRY: Final = Identity("ttl", "", "operator")
 """Who drops an expired fork, in the audit log."""
+LONGEST_TTL_S: Final = 365 * 86400.0
 _TICK_S: Final = 2.0
 _HANDOVER_S: Final = 60.0
 """Seconds after which a file that was made for a worker is deleted. A worker takes its file at
@@ -57,33 +60,29 @@ _FORMS: Final = (
     "or a bookmark"
 )
 
+_Result = TypeVar("_Result", bound=msgspec.Struct)
+
 log = structlog.stdlib.get_logger("history")
 
 
-class Past:
-    """Runs the operations on a database's past. Every public method raises
-    :class:`~runtime.operations.Rejected`. ``state`` is only read. ``fits_again`` returns whether
-    this node's quota has room for a copy of a database."""
+class Past(Service):
+    """Runs the operations on a database's past. ``fits_again`` returns whether this node's quota
+    has room for a copy of a database."""
 
     def __init__(
         self,
-        state: NodeState,
+        node: LocalNode,
         histories: Histories,
-        network: Network,
-        live: Callable[[], set[str]],
         audit: AuditLog,
-        data_dir: Path,
         fits_again: Callable[[str], bool],
-        operate: Operate,
     ) -> None:
-        self._state, self._histories, self._operate = state, histories, operate
-        self._live, self._audit = live, audit
-        self._directory = data_dir / DIRECTORY
+        self._node, self._state, self._histories, self._audit = node, node.state, histories, audit
+        self._directory = node.data_dir / DIRECTORY
         self._handed: dict[Path, float] = {}
         """The files that workers were given → when they are deleted, by trio's clock."""
         self._expiring: set[str] = set()
-        self._spread = PeerQuery(network, state.config.peer, "bookmark", bool, self._knows)
-        self._room = PeerQuery(network, state.config.peer, "fork room", bool, fits_again)
+        self._spread = PeerQuery(node.network, node.peer, "bookmark", bool, self._knows)
+        self._room = PeerQuery(node.network, node.peer, "fork room", bool, fits_again)
 
     # Points in the past.
 
@@ -101,18 +100,23 @@ class Past:
                 return await resolve(incarnation, at=_bookmarked(record, at))
             return await resolve(incarnation, time=moment(at, time.time_ns()))
 
-    async def resolve(self, record: Record, given: operations.Resolve) -> operations.Resolved:
+    @handles(operations.RESOLVE)
+    async def resolve(self, given: operations.Resolve, request: Request) -> operations.Resolved:
+        if given.before and given.at != NOW:
+            raise Rejected("give either at or before", "bad-request")
+        record = request.record
         position = await self._position(record, given.at, given.before)
         return operations.Resolved(record.incarnation, str(position))
 
-    async def history(self, record: Record, given: operations.Search) -> operations.HistoryPage:
+    @handles(operations.HISTORY)
+    async def history(self, given: operations.Search, request: Request) -> operations.HistoryPage:
         before = _position(given.cursor, "cursor") if given.cursor else None
         with _explained():
             page = await self._histories.entries(
-                record.incarnation,
+                request.record.incarnation,
                 grep=given.grep,
                 before=before,
-                limit=min(given.limit, operations.PAGE),
+                limit=min(given.limit, PAGE),
             )
         entries = [
             operations.HistoryEntry(
@@ -126,7 +130,11 @@ class Past:
         ]
         return operations.HistoryPage(entries, [*page.gaps], page.cursor and str(page.cursor))
 
-    async def materialize(self, record: Record, given: operations.AtPoint) -> operations.PastFile:
+    @handles(operations.MATERIALIZE)
+    async def materialize(
+        self, given: operations.Materialize, request: Request
+    ) -> operations.PastFile:
+        record = request.record
         position = await self._position(record, given.at)
         path = self._directory / "files" / f"{record.incarnation}.{secrets.token_hex(8)}"
         try:
@@ -137,39 +145,49 @@ class Past:
             self._handed[path] = trio.current_time() + _HANDOVER_S
         return operations.PastFile(str(path.absolute()))
 
-    async def erase(self, incarnation: str) -> str:
+    async def erase(self, erased: Erased) -> str:
         """Delete the files of a database that no worker has taken. Raises OSError."""
-        for path in await trio.Path(self._directory).glob(f"files/{incarnation}.*"):
+        for path in await trio.Path(self._directory).glob(f"files/{erased.incarnation}.*"):
             await path.unlink(missing_ok=True)
         return ""
 
     # Bookmarks.
 
-    def bookmarks(self, record: Record, _given: object) -> operations.Bookmarks:
-        return operations.Bookmarks({name: str(at) for name, at in record.bookmarked.items()})
+    @handles(operations.BOOKMARKS)
+    def bookmarks(self, _given: Named, request: Request) -> operations.Bookmarks:
+        bookmarked = request.record.bookmarked
+        return operations.Bookmarks({name: str(at) for name, at in bookmarked.items()})
 
-    async def bookmark(self, record: Record, given: operations.SetBookmark) -> operations.Resolved:
-        if given.bookmark == NOW or not _BOOKMARK.fullmatch(given.bookmark):
+    @handles(operations.SET_BOOKMARK)
+    async def bookmark(
+        self, given: operations.SetBookmark, request: Request
+    ) -> operations.Resolved:
+        record = request.record
+        if given.name == NOW or not _BOOKMARK.fullmatch(given.name):
             raise Rejected(
                 f"a bookmark's name begins with a letter, has at most {limits.BOOKMARK_NAME} "
                 f"letters, digits, dots, - and _, and is not {NOW!r}",
                 "bad-request",
             )
         position = await self._position(record, given.at)
-        await self._set(record.incarnation, given.bookmark, position)
-        return operations.Resolved(record.incarnation, str(position))
+        await self._set(record.incarnation, given.name, position)
+        return _audited(request, operations.Resolved(record.incarnation, str(position)))
 
-    async def delete_bookmark(self, record: Record, given: operations.SetBookmark) -> object:
-        position = _bookmarked(record, given.bookmark)
-        await self._set(record.incarnation, given.bookmark, None)
-        return operations.Resolved(record.incarnation, str(position))
+    @handles(operations.DELETE_BOOKMARK)
+    async def delete_bookmark(
+        self, given: operations.DeleteBookmark, request: Request
+    ) -> operations.Resolved:
+        record = request.record
+        position = _bookmarked(record, given.name)
+        await self._set(record.incarnation, given.name, None)
+        return _audited(request, operations.Resolved(record.incarnation, str(position)))
 
     async def _set(self, incarnation: str, name: str, position: Position | None) -> None:
         """Set a bookmark, or delete it if ``position`` is None. This also waits for the live nodes,
         so that the client's next request finds the change on any of them."""
-        await self._done(lambda number: SetBookmark(0, number, incarnation, name, position))
+        await self._node.command(lambda number: SetBookmark(0, number, incarnation, name, position))
         change = self._change(incarnation, name)
-        await self._spread.send(self._live(), f"{incarnation} {name} {change}")
+        await self._spread.send(self._node.live(), f"{incarnation} {name} {change}")
 
     def _change(self, incarnation: str, name: str) -> int:
         record = self._state.records.get(incarnation)
@@ -184,44 +202,51 @@ class Past:
             return True
         return False
 
-    async def _done(self, make: Callable[[int], Input]) -> str:
-        answer = await self._operate(make)
-        if answer.problem is not None:
-            raise Rejected(answer.detail, answer.problem)
-        return answer.detail
-
     # Forks and restores.
 
-    async def fork(self, record: Record, given: operations.Fork) -> operations.Forked:
+    @handles(operations.FORK)
+    async def fork(self, given: operations.Fork, request: Request) -> operations.Forked:
         """Create a new database from a point in this one's history. The source's members are
         preferred as the fork's members, since they only need to make hard links."""
+        record, scope = request.record, request.caller.scope
+        if given.at != NOW and scope not in ("admin", "operator"):
+            detail = f"this key is for scope {scope}; the past has deleted rows, and needs admin"
+            raise Rejected(detail, "forbidden")
+        ttl_s = durations.seconds(given.ttl) if isinstance(given.ttl, str) else given.ttl
+        if given.ttl is not None and not 1 <= (ttl_s or 0) <= LONGEST_TTL_S:
+            raise Rejected("ttl is 1 s to 365 days: seconds, or a duration as 1h", "bad-request")
         origin = Origin(record.incarnation, await self._position(record, given.at))
         app, sources = record.creation.app, self._histories.members(record.incarnation)
         # Each node counts its own replicas, and this one may have none of them.
-        room = await self._room.send(self._live() & {*sources}, record.incarnation)
+        room = await self._room.send(self._node.live() & {*sources}, record.incarnation)
         if not all(room.values()):
             detail = f"the size limit of {app} has no room for a copy of this database"
             raise Rejected(f"{detail}: drop one, or have the limit raised", "quota-reached")
-        expires = math.ceil(time.time() + given.ttl) if given.ttl else 0
-        incarnation = await self._done(
-            lambda number: CreateFrom(0, number, app, given.fork, origin, sources, expires=expires)
+        expires = math.ceil(time.time() + ttl_s) if ttl_s else 0
+        incarnation = await self._node.command(
+            lambda number: CreateFrom(0, number, app, given.name, origin, sources, expires=expires)
         )
-        return operations.Forked(given.fork, incarnation, str(origin.position), expires or None)
+        forked = operations.Forked(given.name, incarnation, str(origin.position), expires or None)
+        return _audited(request, forked)
 
-    async def restore(self, record: Record, given: operations.Restore) -> operations.Restored:
+    @handles(operations.RESTORE)
+    async def restore(self, given: operations.Restore, request: Request) -> operations.Restored:
         """Restore a database to a point in its history. A repeated request is answered from its
         receipt before its point is resolved, because by now ``10m`` or a bookmark may mean another
         position."""
-        incarnation = record.incarnation
-        client = _digest(given.key or secrets.token_hex())
+        if bool(given.at) == bool(given.before) or given.at == NOW:
+            raise Rejected("give either at or before, with a point in the past", "bad-request")
+        record, incarnation = request.record, request.record.incarnation
+        client = _digest(request.idempotency_key or secrets.token_hex())
         key = f"{client}/{_digest(f'{given.at}/{given.before}')}"
         used = {receipt.key for receipt in record.receipts if receipt.key.startswith(client)}
         if used and key not in used:
             raise Rejected("this key was used for another restore", "idempotency-key-reused")
         if (receipt := record.receipt(key)) is None:
             origin = Origin(incarnation, await self._position(record, given.at, given.before))
-            receipt = await restore(self._state, self._operate, incarnation, origin, key=key)
-        return operations.Restored(str(receipt.restored), str(receipt.undo), repeated=bool(used))
+            receipt = await restore(self._node, incarnation, origin, key=key)
+        restored = operations.Restored(str(receipt.restored), str(receipt.undo), bool(used))
+        return _audited(request, restored)
 
     # Expiry.
 
@@ -240,24 +265,22 @@ class Past:
                         await trio.to_thread.run_sync(path.unlink)
 
     def _expired(self) -> Iterable[Record]:
-        """Return the next few expired forks of which this node is the first live member."""
-        now, me = time.time(), self._state.config.peer
+        """Return the next few expired forks of whose members this node is the coordinator."""
+        now = time.time()
         due = [
-            record for record in self._state.records.values() if 0 < record.creation.expires <= now
-        ]
-        live = self._live() if due else set[str]()
-        return [
             record
-            for record in due
-            if record.incarnation not in self._expiring
-            and min(live & {*record.peers}, default="") == me
-        ][: max(0, _DROPS - len(self._expiring))]
+            for record in self._state.records.values()
+            if 0 < record.creation.expires <= now
+            and record.incarnation not in self._expiring
+            and self._node.coordinates(record.peers)
+        ]
+        return due[: max(0, _DROPS - len(self._expiring))]
 
     async def _drop(self, record: Record) -> None:
         """Drop an expired fork. If that fails, the next tick tries again."""
         creation = record.creation
         try:
-            await self._done(lambda number: DropDatabase(0, number, record.incarnation))
+            await self._node.command(lambda number: DropDatabase(0, number, record.incarnation))
             what = {"app": creation.app, "name": creation.name, "incarnation": record.incarnation}
             self._audit.record(EXPIRY, "drop", what, "ok")
         except Rejected as rejected:
@@ -266,6 +289,13 @@ class Past:
             )
         finally:
             self._expiring.remove(record.incarnation)
+
+
+def _audited(request: Request, result: _Result) -> _Result:
+    """Add a result to the request's entry in the audit log, and return it. For a restore, the entry
+    then says how to undo it."""
+    request.audited |= msgspec.to_builtins(result)
+    return result
 
 
 def moment(text: str, now: int) -> int:

@@ -36,9 +36,10 @@ from runtime.history.bucket.prefix import Prefix
 from runtime.history.bucket.source import thread
 from runtime.history.handlers import reconfiguration
 from runtime.history.handlers.backups import SUPERSEDED, WAIVER
-from runtime.history.handlers.reconfiguration import Operate
+from runtime.local_node import LocalNode
 from runtime.machine.directories import Directories
 from runtime.operations import Rejected
+from runtime.service import Service
 from runtime.sql.sets import SYSTEM_APP
 
 _POLL_S: Final = 0.2
@@ -182,38 +183,46 @@ def _report(
     return lines + [f"warning: {loss}" for loss in losses]
 
 
-async def place_all(state: NodeState, operate: Operate, live: Callable[[], set[str]]) -> None:
-    """Give members to the databases of a restored cluster. Every node runs this, and it returns
-    when none is left. All progress is in the directory, so a restart only continues the work."""
-    placed = 0
+class Placement(Service):
+    """Gives members to the databases of a restored cluster."""
 
-    async def place(queue: list[Record]) -> None:
-        nonlocal placed
+    def __init__(self, node: LocalNode) -> None:
+        self._node = node
+        self._placed = 0
+
+    async def run(self) -> None:
+        """Every node runs this, and it returns when no database is left. All progress is in the
+        directory, so a restart only continues the work."""
+        node, state = self._node, self._node.state
+        while not state.store or state.syncing or _unplaced(state):
+            await trio.sleep(_POLL_S)
+            if state.syncing or len(node.live()) < state.config.replication_factor:
+                continue
+            queue = [
+                record
+                for record in _unplaced(state)
+                if orders.recoverer(state, record) == node.peer
+            ]
+            # Clients wait until the migration sets can be read, so those are taken first.
+            queue.sort(key=lambda record: record.creation.app == SYSTEM_APP)
+            async with trio.open_nursery() as nursery:
+                for _ in range(_RECOVERIES):
+                    nursery.start_soon(self._place, queue)
+        if self._placed:
+            log.info("cluster restored", databases=self._placed)
+
+    async def _place(self, queue: list[Record]) -> None:
         while queue:
             record = queue.pop()
             try:
                 await reconfiguration.recover(
-                    state, operate, record.incarnation, record.generation.start
+                    self._node, record.incarnation, record.generation.start
                 )
-                placed += 1
+                self._placed += 1
             except Rejected as rejected:
                 name = record.creation.internal
                 log.warning("database not restored yet", database=name, because=str(rejected))
                 await trio.sleep(_RETRY_S)
-
-    while not state.store or state.syncing or _unplaced(state):
-        await trio.sleep(_POLL_S)
-        if state.syncing or len(live()) < state.config.replication_factor:
-            continue
-        me = state.config.peer
-        queue = [record for record in _unplaced(state) if orders.recoverer(state, record) == me]
-        # Clients wait until the migration sets can be read, so those are taken first.
-        queue.sort(key=lambda record: record.creation.app == SYSTEM_APP)
-        async with trio.open_nursery() as nursery:
-            for _ in range(_RECOVERIES):
-                nursery.start_soon(place, queue)
-    if placed:
-        log.info("cluster restored", databases=placed)
 
 
 def _unplaced(state: NodeState) -> list[Record]:
@@ -221,7 +230,7 @@ def _unplaced(state: NodeState) -> list[Record]:
     return [record for group in groups for record in group.records.values()]
 
 
-class Successors:
+class Successors(Service):
     """Warns a cluster that has come back after it was restored elsewhere. Clients trust both, and
     each of the two keeps the writes that reach it. ``objects``: this cluster's prefix."""
 

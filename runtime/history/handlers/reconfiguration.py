@@ -6,21 +6,18 @@ the new generation, so a query that follows on this node sees the result."""
 from __future__ import annotations
 
 import secrets
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 
 from protocol.effects import Answer
-from protocol.inputs import Input, Recover, Restore
+from protocol.inputs import Recover, Restore
 from protocol.state.node import NodeState
 from protocol.wire.records import Origin, Position, Receipt, Record
+from runtime.local_node import LocalNode
 from runtime.operations import Rejected
-
-Operate = Callable[[Callable[[int], Input]], Awaitable[Answer]]
-"""Makes an input of a request number, feeds it to the engine, and returns the answer."""
 
 
 async def restore(
-    state: NodeState,
-    operate: Operate,
+    node: LocalNode,
     incarnation: str,
     origin: Origin,
     sources: Sequence[str] = (),
@@ -40,15 +37,14 @@ async def restore(
             effect, so repeat it with the same key. Also ``no-such-database``.
     """
     key = key or _new_key()
-    answer = await operate(
+    answer = await node.operate(
         lambda number: Restore(0, number, incarnation, origin, key, tuple(sources), unless_after)
     )
-    return _receipt(state, incarnation, key, answer)
+    return _receipt(node.state, incarnation, key, answer)
 
 
 async def recover(
-    state: NodeState,
-    operate: Operate,
+    node: LocalNode,
     incarnation: str,
     bucket: Position | None = None,
     record: Record | None = None,
@@ -67,8 +63,8 @@ async def recover(
             neither live nor retired, and ``origin-unavailable`` if there is no copy.
     """
     key = _new_key()
-    answer = await operate(lambda number: Recover(0, number, incarnation, key, bucket, record))
-    return _receipt(state, incarnation, key, answer), answer.detail
+    answer = await node.operate(lambda number: Recover(0, number, incarnation, key, bucket, record))
+    return _receipt(node.state, incarnation, key, answer), answer.detail
 
 
 def _new_key() -> str:

@@ -6,7 +6,7 @@ only collects what the engine cannot see: which members lack their data, and wha
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Generator, Sequence
 from contextlib import contextmanager
 from typing import Final
 
@@ -15,19 +15,19 @@ import trio
 from protocol.cluster import directory
 from protocol.cluster.known_nodes import quorum_lost
 from protocol.report import advice
-from protocol.state.node import NodeState
 from protocol.wire.records import Record
-from runtime import operations
+from runtime.history import operations
 from runtime.history.bucket.catalog import Catalog
 from runtime.history.bucket.service import Bucket
 from runtime.history.errors import HistoryError
 from runtime.history.handlers import reconfiguration
 from runtime.history.handlers.origins import internal_of
-from runtime.history.handlers.reconfiguration import Operate
-from runtime.network.network import Network
+from runtime.history.operations import Recovered
+from runtime.local_node import LocalNode
 from runtime.network.peer_query import PeerQuery
 from runtime.node_names import with_names
-from runtime.operations import PAGE, Recovered, Rejected
+from runtime.operations import PAGE, Rejected
+from runtime.service import Service, handles
 
 _AT_ONCE: Final = 8
 _CATALOG_S: Final = 60.0
@@ -36,23 +36,14 @@ a request for each, and those requests share one catalog."""
 _DROPPED: Final = "it was dropped while this node was down"
 
 
-class Recovery:
-    """Runs ``torpor recover`` on the node that has the request. ``state`` is only read. ``shown``
-    returns the names of the nodes."""
+class Recovery(Service):
+    """Runs ``torpor recover`` on the node that has the request."""
 
-    def __init__(
-        self,
-        state: NodeState,
-        operate: Operate,
-        bucket: Bucket | None,
-        network: Network,
-        live: Callable[[], set[str]],
-        shown: Callable[[], dict[str, str]],
-    ) -> None:
-        self._state, self._operate, self._bucket = state, operate, bucket
-        self._live, self._shown = live, shown
-        self._lacking = PeerQuery(network, state.config.peer, "lacking", list[str], self._own)
+    def __init__(self, node: LocalNode, bucket: Bucket | None) -> None:
+        self._node, self._state, self._bucket = node, node.state, bucket
+        self._lacking = PeerQuery(node.network, node.peer, "lacking", list[str], self._own)
 
+    @handles(operations.RECOVER)
     async def recover(self, given: operations.Recover) -> list[Recovered]:
         """Recover one database, or all that need it. Raises :class:`Rejected`, except that with
         ``all`` the failure of a single database is reported in its result."""
@@ -79,7 +70,7 @@ class Recovery:
                 try:
                     results.append(await self._one(record, given, catalog))
                 except Rejected as rejected:
-                    detail = with_names(str(rejected), self._shown())
+                    detail = with_names(str(rejected), self._node.names.shown())
                     results.append(_result(record, False, detail))
 
         async with trio.open_nursery() as nursery:
@@ -124,7 +115,7 @@ class Recovery:
         for at in range(0, len(records), PAGE):
             page = records[at : at + PAGE]
             subject = " ".join(record.incarnation for record in page)
-            answers = await self._lacking.send(self._live(), subject)
+            answers = await self._lacking.send(self._node.live(), subject)
             lacking = {peer: set(keys) for peer, keys in answers.items()}
             for record in page:
                 without = tuple(peer for peer in lacking if record.incarnation in lacking[peer])
@@ -157,9 +148,7 @@ class Recovery:
                 newest = await self._bucket.newest(key)
         missed = None if key in self._state.records else record
         try:
-            _, detail = await reconfiguration.recover(
-                self._state, self._operate, key, newest, missed
-            )
+            _, detail = await reconfiguration.recover(self._node, key, newest, missed)
         except Rejected as rejected:
             if rejected.problem != "exists":
                 raise
@@ -168,7 +157,7 @@ class Recovery:
                 f"torpor drop {name}; torpor recover {name}; torpor undrop {name} --into OTHER",
                 "conflict",
             ) from None
-        return _result(record, True, with_names(detail, self._shown()))
+        return _result(record, True, with_names(detail, self._node.names.shown()))
 
 
 @contextmanager

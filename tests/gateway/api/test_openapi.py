@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from runtime import problems
-from runtime.operations import OPERATIONS
+from runtime.registry import OPERATIONS
 from tests.gateway.gateway_world import gateway, kind_of
 
 pytestmark = pytest.mark.real
@@ -53,7 +53,11 @@ async def test_every_endpoint_is_described_with_its_problems() -> None:
         ),
         *(f"get {below}{name}" for name in ("schema", "settings", "list", "export", "info")),
         *(f"get {below}{name}" for name in ("history", "resolve", "bookmarks")),
-        *(f"{o.method.lower()} /v1/admin/{o.path}" for o in OPERATIONS.values() if o.path),
+        *(
+            f"{operation.method.lower()} /v1/admin/{operation.path}"
+            for operation in OPERATIONS.values()
+            if operation.path and operation.access != "database"
+        ),
         "get /healthz",
         "get /readyz",
     }

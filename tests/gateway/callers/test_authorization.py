@@ -23,16 +23,18 @@ import pytest
 from attrs import frozen
 from starlette.routing import Route
 
+from runtime.calls import public_path
 from runtime.channel.worker_config import WorkerConfig
-from runtime.gateway.api.examples import EXAMPLES
 from runtime.gateway.api.hrana import http as hrana_http
 from runtime.gateway.callers.key_ring import new_key
 from runtime.gateway.log import Log
 from runtime.gateway.main import Components
 from runtime.gateway.routing.schema_gate import KnownSets
-from runtime.operations import OPERATIONS, PREFIX
+from runtime.operations import PREFIX
+from runtime.registry import OPERATIONS
 from runtime.spawned_cluster import node_rpc
 from runtime.sql.storage import Storage
+from tests.gateway.gateway_world import endpoints
 from tests.launcher import APP, ELSE, Node, blocking, blocking_cluster
 from tests.sql import hrana
 from tests.waits import until
@@ -237,7 +239,8 @@ def _body(path: str, given: Any) -> Any:
     application."""
     if given is not None and not isinstance(given, dict):
         return given
-    _, example = EXAMPLES.get(path.removeprefix("/v1/").removeprefix("database/"), ("", {}))
+    examples = {public_path(endpoint.path): endpoint.example for endpoint in endpoints()}
+    example = examples.get(path, {})
     body = {key: NAME if value == f"{NAME}-copy" else value for key, value in example.items()}
     for operation in OPERATIONS.values():
         if path == PREFIX + operation.path and "app" in operation.takes.__struct_fields__:

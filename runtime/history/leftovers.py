@@ -25,15 +25,15 @@ from attrs import define, field, frozen
 
 from protocol.ids import DatabaseName, InvalidName
 from protocol.report import views
-from protocol.state.node import NodeState
 from runtime.history.errors import HistoryError
 from runtime.history.handlers.dropped import Dropped
 from runtime.history.service import Histories
+from runtime.local_node import LocalNode
 from runtime.machine.directories import Aside, Directories
 from runtime.machine.reserve import DiskReserve
-from runtime.node.driver import monotonic
 from runtime.rqlited import wal
 from runtime.rqlited.monitors.sizes import MIN_BYTES
+from runtime.service import Service
 
 FILES: Final = 4
 """A leftover counts with the size of its database, or with the size of its files divided by this
@@ -88,11 +88,11 @@ def over_limit(
 
 
 @define
-class Leftovers:
-    """The task that deletes leftovers. ``state`` is only read. ``keep_s`` is the retention in
+class Leftovers(Service):
+    """The task that deletes leftovers. ``keep_s`` is the retention in
     seconds, and ``limit`` is as for :func:`over_limit`."""
 
-    state: NodeState
+    node: LocalNode
     directories: Directories
     histories: Histories
     dropped: Dropped
@@ -110,7 +110,9 @@ class Leftovers:
             await trio.sleep(_POLL_S)
             changes = self.directories.moves, self.dropped.changes
             relief = bool(self._aside) and self.reserve.spare() < self.reserve.wanted
-            if self.state.syncing or (changes == seen and trio.current_time() < due and not relief):
+            if self.node.state.syncing or (
+                changes == seen and trio.current_time() < due and not relief
+            ):
                 continue
             try:
                 await self._sweep(scan=changes[0] != seen[0])
@@ -120,7 +122,7 @@ class Leftovers:
             seen, due = changes, trio.current_time() + _AGAIN_S
 
     async def _sweep(self, *, scan: bool) -> None:
-        notes, records = dict(self.dropped.notes), self.state.records
+        notes, records = dict(self.dropped.notes), self.node.state.records
         if scan:
             found = await trio.to_thread.run_sync(self.directories.aside)
             self._aside = {
@@ -139,12 +141,12 @@ class Leftovers:
             if key not in records
         ]
         needless, now = list[Kept](), time.time()
-        needed = views.scarce(self.state, monotonic())
+        needed = views.scarce(self.node.state, self.node.clock())
         short = self.reserve.spare() < self.reserve.wanted
         for leftover in kept:
             keep_s = self.keep_s if leftover.aside is None else max(self.keep_s, _ASIDE_S)
             moved = short and views.replicated_elsewhere(
-                self.state, monotonic(), leftover.incarnation
+                self.node.state, self.node.clock(), leftover.incarnation
             )
             if leftover.incarnation not in needed and (
                 moved or leftover.since + keep_s <= now or await self._superseded(leftover)
@@ -162,7 +164,7 @@ class Leftovers:
     async def _superseded(self, kept: Kept) -> bool:
         """Return whether a replica that was set aside is superseded, and can be deleted early.
         Without this check, each restore would leave a whole copy of the database behind."""
-        record, archiver = self.state.records.get(kept.incarnation), self.histories.archiver
+        record, archiver = self.node.state.records.get(kept.incarnation), self.histories.archiver
         if record is None or kept.aside is None:
             return False
         return await archiver.thread(

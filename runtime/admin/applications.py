@@ -1,0 +1,108 @@
+"""The operations on API keys, and on the limits of applications."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+import msgspec
+
+from protocol import limits
+from protocol.cluster import quotas
+from protocol.inputs import CreateKey, RevokeKey, SetLimits
+from protocol.report import views
+from protocol.wire.records import UNSET, LimitKind
+from runtime.admin import operations, status
+from runtime.gateway.callers.key_ring import id_of, new_key
+from runtime.local_node import LocalNode
+from runtime.operations import Changed, Identity, OfApp, Rejected
+from runtime.service import Request, Service, handles
+
+KEYS_OF_APP: Final = limits.KEYS // 10
+"""Keys are never deleted, and a cluster has room for only so many. An application's own keys may
+create this many, and must leave as many for operators."""
+_LIMITS: Final[tuple[LimitKind, ...]] = ("size", "databases", "rate")
+
+
+class Applications(Service):
+    def __init__(self, node: LocalNode) -> None:
+        self._node = node
+
+    @handles(operations.LIST_APPS)
+    def applications(self, given: OfApp) -> list[dict[str, Any]]:
+        """Each application that has databases or limits. A limit that is not set is None."""
+        state = self._node.state
+        stored = [limit for limit in state.quotas.values() if limit.kind in _LIMITS]
+        limited = {limit.app for limit in stored if limit.value != UNSET}
+        return [
+            {"app": app, "databases": state.catalog.per_app[app]}
+            | {
+                f"max_{kind}": None if (value := quotas.value(state, app, kind)) == UNSET else value
+                for kind in _LIMITS
+            }
+            for app in sorted(limited.union(state.catalog.per_app))
+            if given.app in ("", app)
+        ]
+
+    @handles(operations.SET_LIMITS)
+    async def set_limits(self, given: operations.SetLimits) -> Changed:
+        changed = msgspec.to_builtins(given)
+        values: tuple[tuple[LimitKind, int], ...] = tuple(
+            (kind, changed[kind]) for kind in _LIMITS if kind in changed
+        )
+        if not values:
+            raise Rejected("nothing to change: give size, databases or rate", "bad-request")
+        return Changed(
+            await self._node.command(lambda number: SetLimits(0, number, given.app, values))
+        )
+
+    @handles(operations.LIST_KEYS)
+    def keys(self, given: OfApp) -> list[dict[str, Any]]:
+        found = views.keys(self._node.state)
+        return [status.of(view) for view in found if given.app in ("", view.app)]
+
+    @handles(operations.CREATE_KEY)
+    async def create_key(self, given: operations.CreateKey, request: Request) -> operations.NewKey:
+        """Create an API key. The engine gets only the key's digest, so no recording contains its
+        text. A caller never chooses the digest, because with the digest of another key it could
+        change what that key may do."""
+        if request.caller.scope != "operator":
+            self._check_own_key(request.caller, given.expires)
+        text, digest = new_key()
+        key_id = id_of(text) or ""
+        facts = (given.app, given.scope, given.expires, given.name, given.databases)
+        detail = await self._node.command(
+            lambda number: CreateKey(0, number, key_id, bytes.fromhex(digest), *facts)
+        )
+        request.audited |= {"id": key_id, "scope": given.scope}
+        shown = msgspec.structs.asdict(given)
+        return operations.NewKey(id=key_id, revoked=False, key=text, detail=detail, **shown)
+
+    def _check_own_key(self, caller: Identity, expires: int) -> None:
+        """Check the limits on a key that an application creates itself: it must not have too many
+        keys, and the new key must not outlive the caller's. Raises :class:`Rejected`."""
+        keys = self._node.state.keys
+        own = [key for key in keys.values() if key.app == caller.app]
+        if len(own) >= KEYS_OF_APP or len(keys) >= limits.KEYS - KEYS_OF_APP:
+            raise Rejected(
+                f"{caller.app} has {len(own)} keys, counting revoked ones, and only an operator "
+                "can create more: give tokens to tenants instead",
+                "key-refused",
+            )
+        for key in own:
+            if key.id == caller.key and key.expires and not 0 < expires <= key.expires:
+                raise Rejected(
+                    f"a key cannot create one that outlives it: set expires to {key.expires} "
+                    "(Unix seconds) or earlier",
+                    "forbidden",
+                )
+
+    @handles(operations.REVOKE_KEY)
+    async def revoke_key(self, given: operations.RevokeKey, request: Request) -> Changed:
+        """Revoke an API key. The key of another application gets the same error as a key that does
+        not exist, so the caller learns nothing about it."""
+        owners = {key.app for key in self._node.state.keys.values() if key.id == given.id}
+        if request.caller.scope == "operator":
+            request.audited.setdefault("app", min(owners, default=""))
+        if given.app and owners != {given.app}:
+            raise Rejected(f"no key {given.id[:64]!r} of {given.app} is known here", "key-refused")
+        return Changed(await self._node.command(lambda number: RevokeKey(0, number, given.id)))

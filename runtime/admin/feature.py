@@ -1,0 +1,49 @@
+"""Builds the services with which operators manage and observe a cluster."""
+
+from __future__ import annotations
+
+import socket
+
+from runtime.admin.applications import Applications
+from runtime.admin.databases import Databases
+from runtime.admin.health import Consumption
+from runtime.admin.metrics.supervisor import MetricsHost
+from runtime.admin.monitor import Monitor
+from runtime.admin.nodes import Nodes
+from runtime.admin.status import Status
+from runtime.gateway.node_side.bind import bound
+from runtime.gateway.node_side.workers import GatewayHost
+from runtime.local_node import LocalNode
+from runtime.network.join.server import JoinServer
+from runtime.node_names import name_of
+from runtime.rqlited.monitors.sizes import SizeMonitor
+from runtime.rqlited.supervisor import Supervisor
+from runtime.settings.load import Settings
+from runtime.statistics.usage import Usage
+
+
+async def add_admin(
+    node: LocalNode,
+    settings: Settings,
+    *,
+    usage: Usage,
+    sizes: SizeMonitor,
+    supervisor: Supervisor,
+    gateway: GatewayHost,
+    joins: JoinServer | None,
+) -> None:
+    """Add the services to the node. Raises :class:`runtime.gateway.node_side.bind.GatewayFailed`
+    if the port for the metrics is taken."""
+    name = settings.node.name or name_of(socket.gethostname())
+    consumption = Consumption(node.data_dir, supervisor.resources)
+    monitor = Monitor(node, name, usage, sizes.sizes, consumption)
+    node.add(
+        monitor,
+        Status(node, monitor),
+        Databases(node, monitor),
+        Applications(node),
+        Nodes(node, monitor, gateway, joins),
+    )
+    if settings.metrics.listen is not None:
+        listener = await bound(str(settings.metrics.listen), "metrics.listen")
+        node.add(MetricsHost(listener, node.data_dir))

@@ -1,0 +1,139 @@
+"""Builds the services of history and of its bucket."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+import trio
+from attrs import frozen
+
+from protocol.cluster import quotas
+from protocol.inputs import Archived
+from protocol.state.node import NodeState
+from runtime.audit import AuditLog
+from runtime.history.bucket.catalog import Profile
+from runtime.history.bucket.encryption import Secret
+from runtime.history.bucket.objects import Objects
+from runtime.history.bucket.service import DIRECTORY, Bucket, Schedule
+from runtime.history.handlers.backups import Backups
+from runtime.history.handlers.dropped import Dropped
+from runtime.history.handlers.erasure import Erasures
+from runtime.history.handlers.imports import Imports
+from runtime.history.handlers.origins import Origins
+from runtime.history.handlers.past import Past
+from runtime.history.handlers.rebuild import Placement, Successors
+from runtime.history.handlers.recovery import Recovery
+from runtime.history.leftovers import Leftovers
+from runtime.history.segment import Segment
+from runtime.history.service import Histories
+from runtime.local_node import LocalNode
+from runtime.machine.directories import Directories
+from runtime.machine.reserve import DiskReserve
+from runtime.rqlited.monitors.damage import DamageMonitor
+from runtime.rqlited.monitors.sizes import SizeMonitor
+from runtime.rqlited.supervisor import Supervisor
+from runtime.settings.load import Settings
+
+
+@frozen
+class HistoryParts:
+    """The parts of history that run the engine's effects."""
+
+    histories: Histories
+    dropped: Dropped
+    bucket: Bucket | None
+
+
+def add_history(
+    node: LocalNode,
+    settings: Settings,
+    *,
+    directories: Directories,
+    reserve: DiskReserve,
+    supervisor: Supervisor,
+    sizes: SizeMonitor,
+    damage: DamageMonitor,
+    audit: AuditLog,
+    secret: Secret | None,
+    profile: Callable[[], Profile],
+    tasks: trio.Nursery,
+) -> HistoryParts:
+    """Add the services to the node.
+
+    Args:
+        secret: The key of the bucket, or None if there is no bucket.
+        profile: Returns the cluster's present credentials and this node's settings, for the bucket.
+        tasks: A nursery that outlives all services.
+    """
+    state, history = node.state, settings.history
+
+    def limit(app: str) -> int:
+        return quotas.history_limit(state, node.clock(), app, settings.database.max_size_per_app)
+
+    def on_segment(incarnation: str, segment: Segment) -> None:
+        if segment.kind == "link":
+            sizes.changed(incarnation)
+
+    histories = Histories(
+        state,
+        directories,
+        node.network,
+        reserve,
+        run_of=supervisor.run_of,
+        tasks=tasks,
+        live=node.live,
+        keep_s=history.keep,
+        limit=limit,
+    )
+    histories.wake = node.wake
+    histories.on_segment.append(on_segment)
+    histories.archiver.on_damage = damage.report
+    histories.archiver.on_archived = lambda incarnation, at: node.feed(Archived(0, incarnation, at))
+    supervisor.archiver = histories.archiver
+
+    bucket = None
+    if secret is not None:
+        objects = partial(Objects, history.url, state.config.cluster, secret)
+        bucket = Bucket(
+            objects(),
+            Schedule(history.lag, history.keep, history.test_every),
+            node,
+            histories,
+            node.data_dir / DIRECTORY,
+            applying=partial(_applying, state, supervisor),
+            spare=reserve.spare,
+            profile=profile,
+            tasks=tasks,
+        )
+        histories.sources.append(bucket.source)
+        node.add(bucket, Successors(objects()))
+
+    origins = Origins(node, sizes.room)
+    dropped = Dropped(node, directories, histories, origins)
+    node.add(
+        histories,
+        histories.retention,
+        histories.cut_off,
+        origins,
+        dropped,
+        Past(node, histories, audit, sizes.fits_again),
+        Imports(node, histories, origins),
+        Erasures(node, directories, histories, dropped),
+        Leftovers(node, directories, histories, dropped, history.keep, limit, reserve),
+        Backups(node, bucket),
+        Recovery(node, bucket),
+        Placement(node),
+    )
+    return HistoryParts(histories, dropped, bucket)
+
+
+def _applying(state: NodeState, supervisor: Supervisor) -> dict[str, int]:
+    """The generation of each database whose rqlited follows or leads here, by incarnation."""
+    replicas = state.replicas
+    return {
+        key: replicas[key].record.generation.number
+        for run in supervisor.running()
+        if run.ready and (key := run.spec.incarnation) in replicas
+        if replicas[key].membership.lost in ("", "unhealthy")
+    }

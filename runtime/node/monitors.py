@@ -1,0 +1,156 @@
+"""Runs the monitors of the rqlited processes and of what they need, and reports what they find."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final
+
+import trio
+from attrs import asdict
+
+from protocol.cluster import quotas
+from protocol.inputs import DiskChanged, RaftChecked, RqlitedChecked
+from protocol.replica import admission
+from protocol.report.advice import Finding
+from protocol.wire.records import Record
+from runtime.admin.raft_ports import RaftPorts
+from runtime.gateway.node_side.workers import GatewayHost
+from runtime.local_node import LocalNode
+from runtime.machine.directories import Directories
+from runtime.machine.quota import AT_ITS_LIMIT, Quota
+from runtime.machine.reserve import DiskReserve
+from runtime.network.peer_query import PeerQuery
+from runtime.rqlited.binary import Binary
+from runtime.rqlited.monitors.bounds import BoundsMonitor
+from runtime.rqlited.monitors.cpu_share import CpuShareMonitor
+from runtime.rqlited.monitors.damage import DamageMonitor
+from runtime.rqlited.monitors.deleted import DeletedFilesMonitor
+from runtime.rqlited.monitors.logs import LogMonitor
+from runtime.rqlited.monitors.program import ProgramMonitor
+from runtime.rqlited.monitors.sizes import SizeMonitor
+from runtime.rqlited.monitors.stall import StallMonitor
+from runtime.rqlited.supervisor import Supervisor
+from runtime.service import Service
+from runtime.settings.load import Settings
+
+
+class Monitors(Service):
+    """All monitors of one node.
+
+    Args:
+        confine: Whether rqlited runs confined.
+        origin_size: See :meth:`runtime.history.service.Histories.origin_size`.
+    """
+
+    def __init__(
+        self,
+        node: LocalNode,
+        settings: Settings,
+        *,
+        supervisor: Supervisor,
+        gateway: GatewayHost,
+        directories: Directories,
+        reserve: DiskReserve,
+        binary: Binary,
+        confine: bool,
+        origin_size: Callable[[Record], int | None],
+    ) -> None:
+        self._state = state = node.state
+        replicas = state.replicas
+
+        def size_of(app: str) -> int:
+            return quotas.value(state, app, "size", settings.database.max_size_per_app)
+
+        self.damage: Final = DamageMonitor(supervisor)
+        self.sizes: Final = SizeMonitor(
+            supervisor,
+            directories,
+            replicas,
+            Quota(lambda _: settings.database.max_size),
+            Quota(size_of),
+            gateway.limit,
+            origin_size,
+        )
+        self._stalls = StallMonitor(supervisor)
+        self._bounds = BoundsMonitor(
+            supervisor,
+            reserve,
+            settings.rqlite.max_memory,
+            lambda shortage: gateway.take_writes(not shortage),
+            lambda short, spare, stored: node.feed(DiskChanged(0, short, spare, stored)),
+            lambda: self.sizes.total,
+        )
+        self._others = (
+            LogMonitor(supervisor, gateway.snapshots.unpinned),
+            DeletedFilesMonitor(supervisor),
+            CpuShareMonitor(
+                supervisor,
+                lambda key: replicas[key].record.creation.app if key in replicas else "",
+                lambda: admission.overloaded(state),
+            ),
+            ProgramMonitor(
+                supervisor,
+                binary,
+                lambda error: node.feed(RqlitedChecked(0, error)),
+                confine=confine,
+            ),
+            _raft_ports(node),
+        )
+
+    async def run(self) -> None:
+        async with trio.open_nursery() as nursery:
+            for monitor in (self.damage, self.sizes, self._stalls, self._bounds, *self._others):
+                nursery.start_soon(monitor.run)
+
+    def problems(self) -> list[Finding]:
+        found: list[Finding] = []
+        for incarnation, stall in self._stalls.found().items():
+            process = f"The rqlited of {self._name(incarnation)} (pid {stall.pid})"
+            summary = f"{process} is stalled for {stall.seconds:.0f} s"
+            detail = "It survives SIGKILL: check the disk." if stall.killed else "Check the disk."
+            found.append(Finding("warning", "stalled", summary, detail))
+        if self._bounds.shortage:
+            found.append(Finding("critical", "disk-full", self._bounds.shortage))
+        return found + [Finding("warning", "quota-reached", text) for text in self._full()]
+
+    def status_fields(self) -> dict[str, Any]:
+        return {
+            "stalled": [
+                {"database": self._name(incarnation), **asdict(stall)}
+                for incarnation, stall in self._stalls.found().items()
+            ],
+            "shortage": self._bounds.shortage,
+            "full": self._full(),
+        }
+
+    def metrics(self) -> dict[str, Any]:
+        return {"writes_refused": int(bool(self._bounds.shortage))}
+
+    def _full(self) -> list[str]:
+        """Return a sentence for each database and application that has reached its size limit."""
+        databases = [
+            f"{self._name(incarnation)} holds as much as database.max_size allows"
+            for incarnation in self.sizes.full.databases
+            if incarnation in self._state.records
+        ]
+        return databases + [
+            f"the databases of {app} {AT_ITS_LIMIT}" for app in self.sizes.full.applications
+        ]
+
+    def _name(self, incarnation: str) -> str:
+        record = self._state.records.get(incarnation)
+        return incarnation if record is None else f"{record.creation.app}/{record.creation.name}"
+
+
+def _raft_ports(node: LocalNode) -> RaftPorts:
+    own = node.state.config.host, node.state.config.raft
+    query = PeerQuery(node.network, node.peer, "raft address", tuple[str, int], lambda _: own)
+
+    async def locate(peer: str) -> tuple[str, int] | None:
+        return (await query.send((peer,))).get(peer)
+
+    return RaftPorts(
+        lambda: node.live() - {node.peer},
+        locate,
+        lambda peer, reached: node.feed(RaftChecked(0, peer, reached)),
+    )

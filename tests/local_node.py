@@ -1,0 +1,17 @@
+"""A :class:`LocalNode` without peers, for tests of one service."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any, cast
+
+from runtime.local_node import LocalNode
+from runtime.network.rpc import Rpc
+from tests.protocol.solo import Solo
+
+
+def lone_node(data_dir: Path) -> LocalNode:
+    """Return a node with the name ``one``, whose engine has booted and gets no further input."""
+    node = LocalNode(Solo().node.state, lambda: 0, lambda _: None, cast("Any", Rpc()), data_dir)
+    node.names.given[node.peer] = "one"
+    return node
