@@ -146,6 +146,10 @@ def test_the_suite_of_libsql_client_go_passes(
     variables = {
         f"LIBSQL_TEST_{scheme.upper()}_DB_URL": url_of(node, f"go-{scheme}", scheme),
         f"LIBSQL_TEST_{scheme.upper()}_AUTH_TOKEN": node.key,
+        # TestCancelTransactionWithContext expects Commit() to notice a cancellation before the
+        # goroutine of database/sql does. That race is within the client, and no server takes part
+        # in it. With one thread, the goroutine cannot run between the two calls.
+        "GOMAXPROCS": "1",
     }
     output = here.run(f"{scheme}.test -test.v", **variables)
     assert len(re.findall(r"^--- PASS", output, re.MULTILINE)) == count, output
