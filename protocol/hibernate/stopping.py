@@ -106,12 +106,20 @@ def on_snapshot(turn: Turn, replica: Replica, taken: Snapshotted) -> None:
         process.stop(turn, replica)
 
 
+def _is_clean(replica: Replica, exited: ProcessExited) -> bool:
+    """Return whether the database file has everything: the snapshot has put it there, and nothing
+    was written since. An exit adds nothing to that, so a kill is as good. A former leader may need
+    one, because it can hang for ever in hashicorp/raft's shutdown."""
+    ended = exited.cause in ("stopped", "killed")
+    return ended and exited.wal_empty and replica.sleep.snapshot_index >= 0
+
+
 def on_exit(turn: Turn, replica: Replica, exited: ProcessExited) -> None:
     """Report the stop to the coordinator, or restart if a wake has arrived."""
     replica.sleep.slept_at = turn.now
     gates.forget(turn, replica)
     if replica.stopping and not replica.sleep.wake_pending:
-        clean = exited.cause == "stopped" and exited.wal_empty and replica.sleep.snapshot_index >= 0
+        clean = _is_clean(replica, exited)
         sealed.keep(turn, replica, clean)
         archive.on_stopped(turn, replica, clean)
         coordinator = replica.epochs.promise.holder or epochs.coordinator(turn, replica)

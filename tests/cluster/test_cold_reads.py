@@ -7,6 +7,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+import trio
 
 from runtime.spawned_cluster import node_rpc
 from tests.cluster.actions import answer
@@ -88,3 +89,20 @@ async def test_a_rolling_restart_leaves_a_hibernating_database_readable(
         assert not any(node.rqliteds() for node in nodes)
         found = await answer(nodes[2], "SELECT n FROM t")
         assert found["rows"] == [[1]], "the file that was changed meanwhile is not read"
+
+
+async def test_P34_replica_whose_rqlited_hangs_at_its_exit_is_sealed(three: list[Node]) -> None:
+    """A former leader hangs only by chance. Here rqlited waits for the body of a request instead."""
+    node = three[0]
+    await node.execute("users", "CREATE TABLE t AS SELECT 1 AS n")
+    port = (await node.until(event("instance started")))["http_port"]
+    async with await trio.open_tcp_stream("127.0.0.1", port) as stream:
+        await stream.send_all(b"POST / HTTP/1.1\r\nHost: rqlited\r\nContent-Length: 1\r\n\r\n")
+        began = trio.current_time()
+        await node_rpc(node, "sleep", app=node.app, name="users")
+        await until_asleep(three, sealed=True)
+        assert trio.current_time() - began > 5, "rqlited was killed after its stop_timeout"
+    found = await answer(node, "SELECT n FROM t")
+    assert (found["asleep"], found["rows"]) == (True, [[1]])
+    await node.execute("users", "INSERT INTO t VALUES (2)")
+    assert await node.rows("users", "SELECT n FROM t") == [{"n": 1}, {"n": 2}]

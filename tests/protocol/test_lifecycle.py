@@ -297,7 +297,7 @@ def test_P32_P41_query_after_sigterm_starts_once_the_exit_is_observed() -> None:
     assert solo.db.phase == "active"
 
 
-def test_P34_killed_stop_is_not_sealed() -> None:
+def test_P34_stop_that_leaves_a_write_ahead_log_is_not_sealed() -> None:
     solo = Solo(hold={fx.Terminate}).awake()
     solo.wait(3 * SECOND)
     stop = solo.release(fx.Terminate)

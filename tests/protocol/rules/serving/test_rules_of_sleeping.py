@@ -216,8 +216,9 @@ def test_P32_member_stops_only_for_a_sleep_that_it_voted_for() -> None:
 def test_P34_only_clean_stops_at_one_index_are_sealed() -> None:
     reports = moment("p2", "SleepReport")
     reports.unless(NO_VOTE, database(wake_pending=True))
-    for flaw in (given(cause="killed"), given(wal_empty=False), database(snapshot_index=-1)):
+    for flaw in (given(cause="crashed"), given(wal_empty=False), database(snapshot_index=-1)):
         assert not reports.when(flaw).first(ms.SleepReport).clean
+    assert reports.when(given(cause="killed")).first(ms.SleepReport).clean
     assert reports.when(database(snapshot_index=0)).first(ms.SleepReport).clean
     assert reports.when(OUTBID).recipients(ms.SleepReport) == ["p3"]
     assert reports.when(database(promise=but(holder=""))).recipients(ms.SleepReport) == ["p1"]
