@@ -1,7 +1,7 @@
 #!/bin/sh
 # Provides the programs that only tests need: test-tools.sh VENV. Chromium opens the console, promtool
-# validates metrics, alerts and the dashboard, and SeaweedFS (weed) is an S3 server. Those on PATH are
-# used as they are.
+# validates metrics, alerts and the dashboard, SeaweedFS (weed) is an S3 server, and strace makes a
+# process's fsync hang. Those on PATH are used as they are.
 set -eu
 
 bin=$(cd "${1:?usage: test-tools.sh venv}/bin" && pwd)
@@ -17,14 +17,16 @@ if ! has weed; then
     ln -sf ../seaweedfs/bin/weed "$bin/weed"
 fi
 
-has chromium && has promtool && exit
+has chromium && has promtool && has strace && exit
 if ! has apt-get || [ "$(id -u)" != 0 ]; then
-    echo "torpor: the tests need chromium and promtool on PATH; install chromium and prometheus" >&2
+    echo "torpor: the tests need chromium, promtool and strace on PATH; install chromium, prometheus and strace" >&2
     exit 1
 fi
 
 apt-get update -qq
-has chromium || DEBIAN_FRONTEND=noninteractive apt-get install -qq --no-install-recommends chromium
+for program in chromium strace; do
+    has $program || DEBIAN_FRONTEND=noninteractive apt-get install -qq --no-install-recommends $program
+done
 if ! has promtool; then # unpacked, since its package would start a server
     place=$(mktemp -d)
     trap 'rm -rf "$place"' EXIT

@@ -8,7 +8,6 @@ from collections.abc import Generator
 from contextlib import contextmanager
 from itertools import count
 from pathlib import Path
-from shutil import which
 
 import httpx
 import psutil
@@ -47,7 +46,7 @@ async def read(client: httpx.AsyncClient, consistency: str) -> Counter[int]:
 
 @contextmanager
 def hanging_disk(process: psutil.Process) -> Generator[None]:
-    """Nothing that the process writes is reported to be on the disk."""
+    """Make every fsync of the process hang, with the strace that ``make test-tools`` provides."""
     calls = ["-e", "trace=fdatasync,fsync", "-e", "inject=fdatasync,fsync:delay_enter=600000000"]
     command = ["strace", "-f", "-q", "-p", str(process.pid), *calls]
     with subprocess.Popen(command, stderr=subprocess.DEVNULL) as tracer:
@@ -118,7 +117,7 @@ async def test_rqlited_that_stalls_is_restarted_while_the_database_keeps_serving
         await until_asleep(nodes, sealed=True)
 
 
-@pytest.mark.skipif(not which("strace"), reason="nothing here can hold up a system call")
+@pytest.mark.tools
 @pytest.mark.long
 async def test_followers_elect_a_new_leader_when_the_disk_of_the_leader_hangs(
     tmp_path: Path,
