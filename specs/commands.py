@@ -31,11 +31,11 @@ def page() -> str:
 def _sections(context: click.Context) -> Iterator[str]:
     command = context.command
     if command is main or not isinstance(command, click.Group):
-        usage = [one for one in command.collect_usage_pieces(context) if "OPTIONS" not in one]
+        usage = [piece for piece in command.collect_usage_pieces(context) if "OPTIONS" not in piece]
         yield f"## `{' '.join([context.command_path, *usage])}`\n"
         yield " ".join((command.help or "").split()) + "\n"
-        options = (one for one in command.params if isinstance(one, click.Option))
-        records = filter(None, (one.get_help_record(context) for one in options))
+        options = (param for param in command.params if isinstance(param, click.Option))
+        records = filter(None, (option.get_help_record(context) for option in options))
         if rows := [f"- `{name}`: {text}" for name, text in records]:
             yield "\n".join(rows).replace(f"{Path.home()}/", "~/") + "\n"
     if isinstance(command, click.Group):

@@ -35,7 +35,7 @@ def cited() -> dict[str, set[Path]]:
             for number in NUMBER.findall(name):
                 found[number].add(path)
     for folder in (ROOT / "tests", ROOT / "configs" / "scenarios"):
-        for path in (one for one in folder.rglob("*") if one.suffix in _DATA):
+        for path in (file for file in folder.rglob("*") if file.suffix in _DATA):
             for number in NUMBER.findall(path.read_text("utf-8")):
                 found[number].add(path)
     return found

@@ -39,7 +39,7 @@ def migrate(version: int) -> None:
 def sign_up(tenant: Database) -> None:
     """The first write creates the database, with its tables."""
     invoice = "INSERT OR IGNORE INTO invoices (number, cents) VALUES (?, ?)"
-    tenant.transaction([(invoice, one) for one in enumerate(AMOUNTS, 1)], idempotency_key=True)
+    tenant.transaction([(invoice, row) for row in enumerate(AMOUNTS, 1)], idempotency_key=True)
 
 
 def revenue(tenant: Database) -> int:

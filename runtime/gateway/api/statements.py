@@ -186,6 +186,8 @@ def check(statements: Sequence[Statement], outcome: Outcome, *, numbered: bool =
     if done < len(statements) and statements[done].entry >= 0 and (done or outcome.error.code):
         entry = statements[done].entry
         same = [n for n, statement in enumerate(statements) if statement.entry == entry]
-        where = f"queries[{entry}]: " * numbered
-        where += f"statement {done - same[0] + 1}: " * (len(same) > 1)
+        if numbered:
+            where += f"queries[{entry}]: "
+        if len(same) > 1:
+            where += f"statement {done - same[0] + 1}: "
     raise error_of(outcome.error, where)

@@ -116,16 +116,17 @@ def _tables(old: Database, new: Database, source: Path, kinds: Kinds) -> None:
     for name in [table.name for table in tables]:
         columns = [*map(quoted, _columns(old, name))]
         insert = f"INSERT OR ABORT INTO main.{quoted(name)}({', '.join(columns)})"
-        select = (
-            f"SELECT {', '.join(columns)} FROM {'upload.' * attached}{quoted(name)} NOT INDEXED"
-        )
+        origin = f"upload.{quoted(name)}" if attached else quoted(name)
+        select = f"SELECT {', '.join(columns)} FROM {origin} NOT INDEXED"
         if attached:
             new.execute(f"{insert} {select}")
         else:
             new.executemany(
                 f"{insert} VALUES ({','.join('?' * len(columns))})", old.execute(select)
             )
-    new.execute("COMMIT" + "; DETACH upload; PRAGMA trusted_schema = ON" * attached)
+    new.execute("COMMIT")
+    if attached:
+        new.execute("DETACH upload; PRAGMA trusted_schema = ON")
 
 
 def _after_the_rows(old: Database, new: Database, kinds: Kinds) -> None:

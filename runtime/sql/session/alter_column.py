@@ -53,8 +53,9 @@ class AlterColumn:
         """Return a list with the statement that renames the column, or an empty list if the name
         stays the same."""
         name = self._name
-        rename = f"ALTER TABLE main.{quoted(self.table)} RENAME {quoted(self.column)} TO {name}"
-        return [rename] * (unquoted(name) != self.column)
+        if unquoted(name) == self.column:
+            return []
+        return [f"ALTER TABLE main.{quoted(self.table)} RENAME {quoted(self.column)} TO {name}"]
 
     @property
     def _name(self) -> str:
@@ -133,7 +134,8 @@ def _inherited(definition: str) -> dict[str, str]:
 def _outside_parentheses(sql: str) -> list[str]:
     found, depth = list[str](), 0
     for token in lexer.tokens(sql):
-        found += [token.lower()] * (not depth)
+        if depth == 0:
+            found.append(token.lower())
         depth += (token == "(") - (token == ")")
     return found
 

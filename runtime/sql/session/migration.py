@@ -347,8 +347,11 @@ class Migrator:
         verb, words = lexer.verb(sql), [*lexer.tokens(sql)]
         lowered = [*map(str.lower, words)]
         at = lowered.index("into" if verb == "insert" else "update") + 1
-        at += 2 * (lowered[at] == "or")
-        table = lexer.unquoted(words[at + 2 * (words[at + 1] == ".")])
+        if lowered[at] == "or":  # Skip the conflict clause of UPDATE OR REPLACE and the like.
+            at += 2
+        if words[at + 1] == ".":  # Skip the name of the schema.
+            at += 2
+        table = lexer.unquoted(words[at])
         key = self._key(table, "new." if verb == "insert" else "old.")
         last = deque[str](maxlen=1)
         self._db.create_scalar_function(_NOTE, last.append, 1)

@@ -25,8 +25,9 @@ def names(sql: str) -> list[str | None]:
         if name == "?":
             found.append(None)
         elif name[0] != "?":
-            found += [name] * (name not in known)
-            known.add(name)
+            if name not in known:
+                found.append(name)
+                known.add(name)
         elif 0 < (number := int(name[1:12])) <= _HIGHEST:
             found += [None] * (number - len(found))
             found[number - 1] = found[number - 1] or name
