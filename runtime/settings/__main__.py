@@ -33,7 +33,7 @@ none. Sizes are written `4096B`, `64KiB`, `1MiB` or `1GiB`.
 
 
 def page() -> str:
-    """The whole page, from the code."""
+    """Return the whole reference page, generated from the declarations."""
     parts = [_HEAD]
     for section in attrs.fields(settings.Settings):
         about = inspect.getdoc(section.default) or ""

@@ -15,7 +15,8 @@ from attrs import frozen
 from yaml import MappingNode, Node, ScalarNode, SequenceNode
 
 LARGEST: Final = 1 << 20
-"""Bytes of a configuration file. A larger one is some other file, named by mistake."""
+"""The maximum size of a configuration file in bytes. A larger file was probably named by
+mistake."""
 
 _TAG: Final = "tag:yaml.org,2002:"
 _INT: Final = re.compile(r"[-+]?[0-9]+")
@@ -55,7 +56,8 @@ class Value:
 
 
 def read_file(path: Path) -> Mapping[str, Value]:
-    """The top-level mapping of a file, empty for an empty file. Raises :class:`SettingsError`."""
+    """Return the top-level mapping of a file, which is empty for an empty file. Raises
+    :class:`SettingsError` if the file cannot be read or parsed."""
     whole = Location(str(path))
     try:
         with path.open("rb") as file:
@@ -88,8 +90,9 @@ def read_file(path: Path) -> Mapping[str, Value]:
 
 
 def read_text(text: str, source: str, *, collection: bool) -> Value:
-    """The value of an override: a list or mapping in YAML's flow form if ``collection``, else a
-    scalar as it stands, so that ``[::1]:8080`` needs no quotes. Raises :class:`SettingsError`."""
+    """Parse the value of an override. With ``collection``, the text is a list or mapping in YAML's
+    flow style. Otherwise it is taken as one scalar, so that ``[::1]:8080`` needs no quotes. Raises
+    :class:`SettingsError`."""
     location = Location(source)
     try:
         node = _compose(text) if collection else None
@@ -102,7 +105,7 @@ def read_text(text: str, source: str, *, collection: bool) -> Value:
 
 
 def _compose(text: str) -> Node | None:
-    # BaseLoader gives every scalar as text: what it means is decided below.
+    # BaseLoader returns every scalar as text, and _scalar decides its type.
     return yaml.compose(text, Loader=yaml.BaseLoader)
 
 
@@ -125,7 +128,8 @@ def _line(node: Node) -> int:
 
 
 def _value(node: Node, source: str, line: int, key: str) -> Value:
-    """``line`` 0: a source without lines. ``key``: dotted, for messages."""
+    """Convert a YAML node to a value. ``line`` is 0 for a source without lines. ``key`` is the
+    dotted key, which error messages name."""
     location = Location(source, line)
     if isinstance(node, ScalarNode) and node.tag == f"{_TAG}str":
         return Value(location, _scalar(node.value, node.style), node.value)
@@ -162,7 +166,8 @@ def _mapping(
 
 
 def _scalar(text: str, style: str | None) -> bool | int | float | str | None:
-    """The core schema; ``style`` None: plain, everything else is quoted and so is text."""
+    """Interpret a scalar by YAML's core schema. Only a plain scalar, whose ``style`` is None, is
+    interpreted. Any other scalar is text."""
     if style is not None:
         return text
     if text in ("", "~", "null", "Null", "NULL"):

@@ -55,7 +55,7 @@ def setting(kind: Kind[T], default: T, text: str) -> T:
 
 
 class Address(NamedTuple):
-    """Where to listen. Port 0: any free one."""
+    """An address to listen on. Port 0 means any free port."""
 
     host: str
     port: int
@@ -65,8 +65,8 @@ class Address(NamedTuple):
 
     @property
     def local(self) -> bool:
-        """Whether this is a loopback address. Of host names only ``localhost`` counts, since others
-        may resolve differently later."""
+        """Whether this is a loopback address. The only host name that counts is ``localhost``,
+        because other names may resolve differently later."""
         try:
             address = ipaddress.ip_address(self.host)
         except ValueError:
@@ -112,7 +112,8 @@ REPLICAS: Final = Kind(" or ".join(map(str, limits.REPLICA_COUNTS)), _read_repli
 
 
 def duration(minimum: float, maximum: float, *, zero: str = "") -> Kind[float]:
-    """A duration in seconds. If ``zero`` describes its meaning, 0 is allowed as well."""
+    """Return the type of a duration, which is read as seconds. If ``zero`` describes what 0 means,
+    then 0 is allowed although it is below the minimum."""
 
     def read(value: Value) -> float:
         advice = "write 60s, 500ms, 5m, 1h or 0" if zero else "write 60s, 500ms, 5m or 1h"
@@ -137,7 +138,8 @@ def duration(minimum: float, maximum: float, *, zero: str = "") -> Kind[float]:
 
 
 def format_duration(seconds: float) -> str:
-    """The shortest exact form: 60 is ``60s``, 0.25 is ``250ms``, 7200 is ``2h``."""
+    """Format seconds in the shortest exact form: 60 is ``60s``, 0.25 is ``250ms``, and 7200 is
+    ``2h``."""
     if seconds == 0:
         return "0"
     for unit, size in (("d", 86400), ("h", 3600), ("m", 60)):
@@ -149,7 +151,7 @@ def format_duration(seconds: float) -> str:
 
 
 def size(minimum: int, maximum: int) -> Kind[int]:
-    """Bytes."""
+    """Return the type of a size, which is read as bytes."""
 
     def read(value: Value) -> int:
         match = _SIZE.fullmatch(value.data) if isinstance(value.data, str) else None
@@ -166,7 +168,7 @@ def size(minimum: int, maximum: int) -> Kind[int]:
 
 
 def format_size(number: int) -> str:
-    """The shortest exact form: 1048576 is ``1MiB``."""
+    """Format bytes in the shortest exact form: 1048576 is ``1MiB``."""
     unit = next(
         unit
         for unit in ("GiB", "MiB", "KiB", "B")
@@ -176,7 +178,7 @@ def format_size(number: int) -> str:
 
 
 def switch() -> Kind[bool]:
-    """On or off."""
+    """Return the type of a setting that is true or false."""
 
     def read(value: Value) -> bool:
         if not isinstance(value.data, bool):
@@ -187,7 +189,8 @@ def switch() -> Kind[bool]:
 
 
 def choice(*words: str) -> Kind[Any]:
-    """One of a few words; the field's own type is their Literal."""
+    """Return the type of a setting that is one of a few words. Annotate the field with the
+    ``Literal`` of those words."""
 
     def read(value: Value) -> str:
         if value.data not in words:
@@ -222,8 +225,9 @@ PATH_OR_NOTHING: Final = Kind('path; "" = none', _read_path_or_nothing, _write_p
 
 
 def bucket_url(text: str) -> str:
-    """The normal form of a bucket's URL: ``s3://bucket[/prefix]``, or an absolute path. A relative
-    path would depend on where a node is started. Raises :class:`InvalidValue`."""
+    """Return the normal form of a bucket's URL: ``s3://bucket[/prefix]``, or an absolute path. A
+    relative path is rejected with :class:`InvalidValue`, because it would depend on where a node is
+    started."""
     url = text.removeprefix("file://").rstrip("/")
     if not (_S3.fullmatch(url) or url.startswith("/")) or ".." in url.split("/"):
         raise InvalidValue(

@@ -33,7 +33,8 @@ __all__ = [
 ]
 
 SAVED: Final = "settings.yaml"
-"""In the data directory: the settings that ``torpor init`` or ``torpor join`` has saved."""
+"""The file in the data directory that holds the settings which ``torpor init`` or ``torpor join``
+has saved."""
 
 DEPRECATED: Final = {
     "database.data_dir": "each database has its own directory below node.data_dir",
@@ -41,11 +42,12 @@ DEPRECATED: Final = {
     "database.rqlite_raft_port": "all databases of a node share one: node.raft_port",
     "database.rqlite_join_address": "members join by themselves: discovery.bootstrap_peers",
 }
-"""R81: keys of the single-cluster mode, and what replaces them."""
+"""The keys of the single-cluster mode, each with its replacement (R81)."""
 
 
 def fields_of(section: Any) -> Iterator[tuple[str, Kind[Any], Any, str]]:
-    """(name, kind, default, text) of each setting of a section, a class or an object."""
+    """List the name, kind, default and description of each setting of a section. The section may be
+    a class or an instance."""
     for attribute in attrs.fields(section if isinstance(section, type) else type(section)):
         yield (
             attribute.name,
@@ -109,7 +111,7 @@ def load(
 
 
 def _given(path: Path) -> dict[str, tuple[Location, Any]]:
-    """For each dotted key of a file: where it was written, and its value."""
+    """Return the location and the validated value of each dotted key in a file."""
     return {
         f"{section}.{key}": (entry.location, _read(section, key, entry))
         for section, value in read_file(path).items()
@@ -118,7 +120,7 @@ def _given(path: Path) -> dict[str, tuple[Location, Any]]:
 
 
 def sections() -> dict[str, Any]:
-    """The name of each section, and its defaults."""
+    """Return the defaults of each section, by the section's name."""
     return {section.name: section.default for section in attrs.fields(Settings)}
 
 

@@ -17,12 +17,13 @@ _OF_MACHINE: Final = (
     *("gateway.listen", "gateway.internal_listen", "gateway.rqlite_listen"),
     *("gateway.tls_", "gateway.workers"),
 )
-"""The beginnings of the keys that a new node inherits, and the exceptions."""
+"""A new node inherits the keys that begin with a prefix in ``_SHARED``, unless they begin with a
+prefix in ``_OF_MACHINE``."""
 
 
 def inherited(settings: Settings) -> list[str]:
-    """What a node that joins through this one takes over, as ``--set`` takes it. Otherwise it
-    might, for example, not back up the databases that it leads."""
+    """Return the settings that a node inherits when it joins through this one, in the syntax of
+    ``--set``. Without them it might, for example, not back up the databases that it leads."""
     return [
         f"{section}.{name}={kind.write(value)}"
         for section, name, kind, value in _changed(settings)
@@ -32,8 +33,9 @@ def inherited(settings: Settings) -> list[str]:
 
 
 def text(settings: Settings) -> str:
-    """The file for :data:`runtime.settings.load.SAVED`: all that differs from the defaults. Paths
-    are absolute, and the data directory itself is left out, so that it can be moved."""
+    """Return the text of the file :data:`runtime.settings.load.SAVED`, which has all settings that
+    differ from the defaults. Paths are absolute. The data directory itself is left out, so that it
+    can be moved."""
     lines = ["# Saved when this node was set up. Edit it, and restart with `torpor start`."]
     changed = (change for change in _changed(settings) if change[:2] != ("node", "data_dir"))
     for section, entries in groupby(changed, lambda change: change[0]):

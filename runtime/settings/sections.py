@@ -402,8 +402,9 @@ class GatewaySettings:
 
     @property
     def uses_cluster_ca(self) -> bool:
-        """Whether its certificate comes from the cluster's CA. No key travels in clear text to an
-        address that other machines reach, unless a proxy is declared."""
+        """Whether the gateway's certificate comes from the cluster's CA. This keeps keys from
+        travelling in clear text to an address that other machines can reach, unless a TLS proxy is
+        declared."""
         public = any(address and not address.local for address in (self.listen, self.rqlite_listen))
         return public and self.tls_certificate is None and not self.tls_by_proxy
 
@@ -608,7 +609,7 @@ class Settings:
     recorder: RecorderSettings = RecorderSettings()
 
     def listeners(self) -> dict[str, Address]:
-        """Where the node serves HTTP, by the key of each setting."""
+        """Return the addresses at which the node serves HTTP, by the key of each setting."""
         named = {
             "node.join_listen": self.node.join_listen,
             "gateway.listen": self.gateway.listen,

@@ -15,7 +15,7 @@ from typing import Final, Literal
 from attrs import field, frozen
 
 LARGEST: Final = 1 << 20
-"""Bytes of either file. A larger one is some other file, named by mistake."""
+"""The maximum size of either file in bytes. A larger file was probably named by mistake."""
 _BEGIN: Final = b"-----BEGIN CERTIFICATE-----"
 
 
@@ -28,7 +28,7 @@ class InvalidPair(Exception):
 
 
 class _Encrypted(Exception):
-    """OpenSSL asks for a passphrase."""
+    """The key is encrypted, so OpenSSL has requested a passphrase."""
 
 
 @frozen
@@ -58,15 +58,15 @@ def check(certificate: Path | None, key: Path | None, *, files: bool) -> None:
 
 
 def read(certificate: Path, key: Path) -> Pair:
-    """The pair in two files, which may be one and the same. Raises :class:`InvalidPair`."""
+    """Read the pair from two paths, which may name the same file. Raises :class:`InvalidPair`."""
     pair = Pair(_content("certificate", certificate), _content("key", key))
     context(pair)
     return pair
 
 
 def context(pair: Pair) -> ssl.SSLContext:
-    """For a server: TLS 1.2 or 1.3, HTTP/1.1, no client certificates. Raises
-    :class:`InvalidPair`."""
+    """Return a server context for TLS 1.2 or 1.3 and HTTP/1.1, which requests no client
+    certificate. Raises :class:`InvalidPair`."""
     made = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     made.minimum_version = ssl.TLSVersion.TLSv1_2
     made.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_CIPHER_SERVER_PREFERENCE
@@ -86,7 +86,8 @@ def context(pair: Pair) -> ssl.SSLContext:
 
 
 def _check_certificate(pem: bytes) -> None:
-    """Checked separately, since OpenSSL's error for the pair does not name the faulty part."""
+    """Check the certificate by itself, because OpenSSL's error for the pair does not name the
+    faulty part."""
     if _BEGIN not in pem:
         raise InvalidPair("certificate", f"holds no certificate in PEM ({_BEGIN.decode()})")
     try:

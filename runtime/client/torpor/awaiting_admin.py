@@ -40,11 +40,14 @@ from torpor.managed import (
 )
 
 COPY_S: Final = 3605.0
-"""Bringing a database back copies it to its members, for up to an hour."""
+"""The timeout in seconds for calls that may work through whole databases, which can take up to an
+hour. For example, an undrop copies a database to its members."""
 SET_S: Final = 125.0
-"""A change of a migration set waits for all nodes, and its status reads all its databases."""
+"""The timeout in seconds for calls about a migration set. A change waits for all nodes, and a
+status reads all databases of the set."""
 RETIRE_S: Final = 605.0
-"""A forced retirement compares the logs of all of the node's replicas, for up to ten minutes."""
+"""The timeout in seconds for a retirement. A forced one compares the logs of all of the node's
+replicas, which may take up to ten minutes."""
 
 
 class AsyncAdmin:
@@ -163,7 +166,7 @@ class AsyncAdmin:
             replicas: 1, 3 or 5.
 
         Returns:
-            What has happened or begun, for people.
+            A sentence that says what has happened or begun.
         """
         return await self._client.request(
             managed.change(
@@ -179,7 +182,7 @@ class AsyncAdmin:
             app: The application. Defaults to the key's; an operator has to name one.
 
         Returns:
-            What has happened or begun, for people.
+            A sentence that says what has happened or begun.
         """
         return await self._client.request(managed.change("database/sleep", app=app, name=name))
 
@@ -195,7 +198,7 @@ class AsyncAdmin:
             app: The application. Defaults to the key's; an operator has to name one.
 
         Returns:
-            What has happened or begun, for people.
+            A sentence that says what has happened or begun.
         """
         return await self._client.request(managed.change("database/wake", app=app, name=name))
 
@@ -210,7 +213,7 @@ class AsyncAdmin:
             incarnation: Drop only this database, and no newer one of the same name.
 
         Returns:
-            What has happened or begun, for people.
+            A sentence that says what has happened or begun.
         """
         return await self._client.request(
             managed.change("database/drop", app=app, name=name, incarnation=incarnation)
@@ -246,7 +249,7 @@ class AsyncAdmin:
             force: Also if most of its members are missing. It may then lack writes.
 
         Returns:
-            What has happened, for people.
+            A sentence that says what has happened.
         """
         which = {"app": app, "name": name, "incarnation": incarnation}
         call = managed.change("database/undrop", **which, into=into, replace=replace, force=force)
@@ -371,7 +374,7 @@ class AsyncAdmin:
             app: The application. Defaults to the key's; an operator has to name one.
 
         Returns:
-            What has happened or begun, for people.
+            A sentence that says what has happened or begun.
         """
         call = managed.change("migration/pause", app=app, match=match)
         return await self._client.request(call, SET_S)
@@ -387,7 +390,7 @@ class AsyncAdmin:
             force: Go on without the databases on which it fails.
 
         Returns:
-            What has happened or begun, for people.
+            A sentence that says what has happened or begun.
         """
         call = managed.change("migration/resume", app=app, match=match, force=force)
         return await self._client.request(call, SET_S)
@@ -403,7 +406,7 @@ class AsyncAdmin:
             force: Also restore those with later writes, which then stay only in their history.
 
         Returns:
-            What has happened or begun, for people.
+            A sentence that says what has happened or begun.
         """
         call = managed.change("migration/undo", app=app, match=match, force=force)
         return await self._client.request(call, SET_S)
@@ -417,7 +420,7 @@ class AsyncAdmin:
             app: The application. Defaults to the key's; an operator has to name one.
 
         Returns:
-            What has happened or begun, for people.
+            A sentence that says what has happened or begun.
         """
         call = managed.change("migration/baseline", app=app, name=name, migration=migration)
         return await self._client.request(call, COPY_S)
@@ -430,7 +433,7 @@ class AsyncAdmin:
             app: The application. Defaults to the key's; an operator has to name one.
 
         Returns:
-            What has happened or begun, for people.
+            A sentence that says what has happened or begun.
         """
         call = managed.change("migration/forget", app=app, match=match)
         return await self._client.request(call, SET_S)
@@ -504,7 +507,7 @@ class AsyncAdmin:
             max_rate: Requests a second, in each gateway worker.
 
         Returns:
-            What has happened or begun, for people.
+            A sentence that says what has happened or begun.
         """
         return await self._client.request(
             managed.set_limits(app, size=max_size, databases=max_databases, rate=max_rate)
@@ -541,7 +544,7 @@ class AsyncAdmin:
             undo: Cancel this instead.
 
         Returns:
-            What has happened or begun, for people.
+            A sentence that says what has happened or begun.
         """
         return await self._client.request(managed.change("node/decommission", peer=peer, undo=undo))
 
@@ -554,7 +557,7 @@ class AsyncAdmin:
                 other node has its last writes.
 
         Returns:
-            What has happened or begun, for people.
+            A sentence that says what has happened or begun.
         """
         return await self._client.request(
             managed.change("node/retire", peer=peer, force=force), RETIRE_S
@@ -565,7 +568,7 @@ class AsyncAdmin:
         previous release. For operators.
 
         Returns:
-            What has happened, for people.
+            A sentence that says what has happened.
         """
         return await self._client.request(managed.change("upgrade/finalize"))
 
@@ -580,7 +583,7 @@ class AsyncAdmin:
             undo: Report a missing backup again.
 
         Returns:
-            What has happened, for people.
+            A sentence that says what has happened.
         """
         return await self._client.request(managed.change("backup/waive", undo=undo))
 

@@ -22,8 +22,8 @@ from torpor.wire import Wire, failed, late, timeouts
 ROLLBACK_TIMEOUT_S: Final = 1.0
 """Seconds to wait for the rollback when an exception leaves a transaction."""
 _GRACE_S: Final = 0.5
-"""httpx's own timeouts should come first, because they show whether something was sent. So ours
-comes later by this time."""
+"""Our timeout expires this many seconds after httpx's own timeouts. Those should come first,
+because they show whether anything was sent."""
 
 AsyncTransactionLock = anyio.Lock
 """Lets one step of a transaction run at a time. A second task waits until the first has ended."""
@@ -72,7 +72,8 @@ class _Body(httpx.AsyncByteStream):
 
 
 class _File(httpx.AsyncByteStream):
-    """As :class:`_Body`, for a file, which is read in a thread."""
+    """The body of a request that uploads a file, which is read in a thread. Like :class:`_Body`, it
+    avoids an asynchronous generator."""
 
     def __init__(self, upload: Upload) -> None:
         self._pieces = upload.pieces()

@@ -45,16 +45,17 @@ T = TypeVar("T")
 Consistency: TypeAlias = Literal["weak", "strong", "none"]
 TokenScope: TypeAlias = Literal["read", "write"]
 Statement: TypeAlias = "str | tuple[str, Arguments]"
-"""One statement of a transaction: alone, or with its arguments."""
+"""One statement of a transaction: either SQL text, or a pair of SQL text and arguments."""
 Key: TypeAlias = "bool | str"
-"""An idempotency key: a text, or True for a new one."""
+"""An idempotency key. True generates a new key, and False sends none."""
 Point: TypeAlias = "str | datetime | timedelta"
 """A point in a database's history: a position, a bookmark, ``"now"``, a time, or how long ago."""
 
 PAGE: Final = 5_000
-"""The rows of a cursor that one request fetches."""
+"""The number of a cursor's rows that one request fetches."""
 CLOSE_S: Final = 2.0
-"""The timeout for closing a session. One that is not closed expires."""
+"""The timeout in seconds for closing a session. A session that is not closed expires on the
+server."""
 
 _KEY: Final = re.compile(r"[!-~]{1,128}")
 _BASE: Final = "/v1/database/"
@@ -68,18 +69,20 @@ class Call(Generic[T]):
     method: Literal["GET", "POST"]
     path: str
     read: Callable[[bytes], T]
-    """Reads the result from the body of a good answer."""
+    """The function that reads the result from the body of a successful response."""
     body: bytes = b""
     kind: str = "application/json"
     writes: bool = False
-    """It may change something, so without an idempotency key it is sent only once."""
+    """Whether the call may change something. If so, it is not repeated after an unknown outcome,
+    unless it has an idempotency key or ``once`` is set."""
     idempotency_key: str | None = None
     once: bool = False
-    """However often it is sent, it happens once."""
+    """Whether the call takes effect only once, however often it is sent."""
     upload: Upload | None = None
-    """Is sent in place of ``body``."""
+    """A file that is sent in place of ``body``."""
     timeout: float | None = None
-    """The seconds that an exchange allows for it, if not the client's timeout."""
+    """The timeout in seconds that an exchange sets for this call. None means the client's
+    timeout."""
 
     @property
     def headers(self) -> dict[str, str]:
@@ -93,7 +96,7 @@ class Call(Generic[T]):
 
     @property
     def repeatable(self) -> bool:
-        """Whether it may be sent again when its outcome is unknown."""
+        """Whether the call may be sent again when its outcome is unknown."""
         return not self.writes or self.once or self.idempotency_key is not None
 
 
@@ -155,15 +158,15 @@ class SessionStep:
     """The answer to one step of a session."""
 
     results: tuple[Rows | Written, ...]
-    """One for each statement that succeeded."""
+    """The result of each statement that succeeded."""
     error: Problem | None
     """The failure that stopped the step."""
     in_transaction: bool
     state: dict[str, Any]
     session: str | None
-    """None if the server holds nothing for this connection."""
+    """The session's token, or None if the server holds nothing for this connection."""
     more: bool
-    """The last statement may have more rows."""
+    """Whether the last statement may have more rows."""
 
     @property
     def rows(self) -> tuple[Row, ...]:
@@ -184,10 +187,11 @@ def session_step(
     close: bool = False,
     implicit: bool = False,
 ) -> Call[SessionStep]:
-    """``commits``: it may commit a write. Then it is repeatable only with a ``session``, which
-    recognizes it by its ``number``. ``fetch``: the most rows of the last statement, or without
-    statements, of the next page. ``implicit``: the program did not begin the open
-    transaction itself, so ``PRAGMA foreign_keys`` takes effect inside it."""
+    """Return the call for one step of a session. Set ``commits`` if the step may commit a write.
+    Such a step can be repeated only within a ``session``, which recognizes it by its ``number``.
+    ``fetch`` is the maximum number of rows of the last statement, or of the next page if there are
+    no statements. ``implicit`` means that the program did not begin the open transaction itself, so
+    ``PRAGMA foreign_keys`` takes effect inside it."""
     members: dict[str, Any] = {
         "database": database,
         "queries": _queries(statements),
@@ -221,7 +225,8 @@ def info(database: str) -> Call[Info]:
 
 
 def drop(database: str, id: str) -> Call[bool]:
-    """The id makes it safe to repeat: it never drops a newer database of this name."""
+    """Return the call that drops a database. The id makes the call safe to repeat, because it never
+    drops a newer database of this name."""
     body = orjson.dumps({"database": database, "id": id})
     return Call("POST", f"{_BASE}drop", _success, body, writes=True, once=True)
 
@@ -262,14 +267,16 @@ def databases(
 def import_file(
     database: str, path: str | PathLike[str], replace: bool, progress: Progress | None
 ) -> Call[str | None]:
-    """Raises OSError and ValueError."""
+    """Return the call that imports a SQLite file. Raises OSError if the file cannot be read, and
+    ValueError if part of the database is in a log beside the file."""
     query = urlencode({"database": database} | ({"replace": "true"} if replace else {}))
     upload, kind = Upload.of(path, progress), "application/vnd.sqlite3"
     return Call("POST", f"{_BASE}import?{query}", _undo, kind=kind, writes=True, upload=upload)
 
 
 def backup(database: str, at: Point | None = None) -> Call[bytes]:
-    """A whole database as a SQLite file. If its size matters, read the answer piece by piece."""
+    """Return the call that exports a whole database as a SQLite file. For a large database, read
+    the response piece by piece."""
     given = {"database": database} | ({} if at is None else {"at": _point(at)})
     return Call("GET", f"{_BASE}export?{urlencode(given)}", bytes)
 
@@ -336,12 +343,13 @@ def manage(
 
 
 def made(kind: type[T], members: Mapping[str, Any]) -> T:
-    """A result class from its JSON. A gateway may send more members than this client knows."""
+    """Build a result of this class from its JSON. Unknown members are ignored, because a newer
+    gateway may send more than this client knows."""
     return kind(**{field.name: members[field.name] for field in fields(kind)})
 
 
 def _point(at: Point) -> str:
-    """A time without a zone is local time."""
+    """Format a point in history for the gateway. A time without a zone is taken as local time."""
     if isinstance(at, timedelta):
         return f"{at.total_seconds():f}s"
     return at.astimezone().isoformat() if isinstance(at, datetime) else at
@@ -367,7 +375,7 @@ def _queries(statements: Iterable[Statement]) -> list[Any]:
 
 
 def _key(given: Key) -> str | None:
-    """Raises ValueError."""
+    """Return the idempotency key to send, or None. Raises ValueError for an invalid key."""
     if given is True:
         return secrets.token_hex(16)
     if given is False:

@@ -24,7 +24,8 @@ from torpor.values import Arguments, Value, Written, stored
 T = TypeVar("T")
 
 Column: TypeAlias = tuple[str, str, None, None, None, None, None]
-"""The name and the declared type. The other five values of PEP 249 are not known."""
+"""The description of a column, with its name and declared type. The other five values of PEP 249
+are unknown."""
 RowFactory: TypeAlias = "Callable[[Cursor, tuple[Value, ...]], Any]"
 
 _BEGIN: Final = {
@@ -51,12 +52,14 @@ class Connection:
         self._session: Session | None = session
         self._autocommit = bool(autocommit) or isolation_level is None
         self._legacy = autocommit is None
-        """Only INSERT, UPDATE and DELETE begin a transaction, as by default in sqlite3."""
+        """Whether only INSERT, UPDATE and DELETE begin a transaction, which is the default in
+        sqlite3."""
         self._level = _level(isolation_level or "")
         self.text_factory: Callable[[bytes], Any] = str
-        """Makes the value for a text from its bytes in UTF-8."""
+        """The function that converts the UTF-8 bytes of a text to its value in a row."""
         self.row_factory: RowFactory | None = None
-        """For new cursors: makes a row from a cursor and a tuple, as :class:`Row` does."""
+        """The row factory of new cursors. It builds a row from a cursor and a tuple, as
+        :class:`Row` does."""
 
     @property
     def autocommit(self) -> bool:
@@ -85,7 +88,8 @@ class Connection:
 
     @property
     def in_transaction(self) -> bool:
-        """Also True while an aborted transaction waits for :meth:`rollback`."""
+        """Whether a transaction is open. An aborted transaction counts as open until
+        :meth:`rollback`."""
         return self.session.in_transaction
 
     @property
@@ -95,7 +99,8 @@ class Connection:
 
     @property
     def session(self) -> Session:
-        """For cursors. Raises :class:`ProgrammingError` after :meth:`close`."""
+        """The session in which cursors run their statements. Raises :class:`ProgrammingError` after
+        :meth:`close`."""
         if self._session is None:
             raise ProgrammingError("Cannot operate on a closed database.")
         return self._session
@@ -128,7 +133,8 @@ class Connection:
             Cursor(self).execute(_BEGIN[self._level].text)
 
     def begin_for(self, sql: Sql) -> Sql | None:
-        """For cursors: the BEGIN that comes before this statement if no transaction is open."""
+        """Return the BEGIN that a cursor sends before this statement if no transaction is open, or
+        None if the statement begins no transaction."""
         if self._autocommit or (self._legacy and sql.kind is not Kind.DML):
             return None
         return _BEGIN[self._level]
@@ -373,7 +379,7 @@ def _level(value: str) -> str:
 
 
 def _single(operation: str) -> Sql | None:
-    """The only statement of a text, or None if it is empty."""
+    """Return the only statement of a text, or None if the text has no statement."""
     try:
         found = list(islice(split(operation), 2))
     except ValueError as error:
@@ -384,7 +390,8 @@ def _single(operation: str) -> Sql | None:
 
 
 def _adapted(parameters: Any) -> Arguments:
-    """A checked copy, so that a wrong value fails before anything is sent."""
+    """Return a validated copy of the parameters, so that a wrong value fails before anything is
+    sent."""
     if parameters is None:
         return None
     if isinstance(parameters, Mapping):
@@ -410,8 +417,9 @@ def _adapted_value(value: Any) -> Value:
 
 
 def _batches(statements: Iterable[Bound]) -> Iterator[list[Bound]]:
-    """Groups statements into requests. Transaction control is sent alone, so that the session can
-    follow it. So is a read, which may have more rows than fit into an answer."""
+    """Group statements into requests. A statement that controls a transaction is sent alone, so
+    that the session can track it. A read is also sent alone, because it may have more rows than fit
+    into one response."""
     batch: list[Bound] = []
     characters = 0
     try:

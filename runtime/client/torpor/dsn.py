@@ -35,12 +35,12 @@ class Where:
     timeout: float | None = None
     consistency: Consistency | None = None
     transaction_mode: str | None = None
-    """In upper case: the word after BEGIN."""
+    """The word after BEGIN, in upper case."""
     foreign_keys: bool | None = None
 
 
 def parsed(dsn: str) -> Where:
-    """Read an address. Raises ValueError."""
+    """Parse a database's address. Raises ValueError if it is invalid."""
     url = urlsplit(dsn)
     if url.scheme != SCHEME:
         raise ValueError(f"an address is {SCHEME}://KEY@HOST:PORT/APP/DATABASE")

@@ -18,14 +18,14 @@ class Problem:
     """A problem document (RFC 9457) from a gateway, or the client's own if none responded."""
 
     type: str
-    """Without its prefix. The client's own types are ``unreachable``, ``broken`` and
-    ``timeout``."""
+    """The problem's type, without its URN prefix. The client's own types include ``unreachable``,
+    ``broken`` and ``timeout``."""
     detail: str
     status: int | None = None
     request_id: str | None = None
     may_have_committed: bool = False
     retry_after: float | None = None
-    """Seconds; None when the gateway gives none."""
+    """The seconds to wait before a retry, or None if the gateway names no delay."""
     idempotency_key: str | None = None
     """The key of the write. With this key, it may be repeated."""
     code: str | None = None
@@ -166,8 +166,8 @@ _BY_TYPE: Final[dict[str, type[TorporError]]] = {
 
 
 def error_of(problem: Problem) -> TorporError:
-    """The exception for a problem. For an unknown type, from a newer gateway, the status
-    decides."""
+    """Return the exception for a problem. If the type is unknown because the gateway is newer, the
+    HTTP status decides."""
     if problem.may_have_committed:
         return MayHaveCommitted(problem)
     named = _BY_TYPE.get(problem.type)

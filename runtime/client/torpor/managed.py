@@ -420,9 +420,9 @@ def create_key(**arguments: object) -> Call[NewKey]:
 
 
 def migration_files(folder: Folder) -> dict[str, str]:
-    """What a node needs of a tool's folder, or of one file, by relative paths. It gets the names of
-    all files, so that it can reject a folder that it would understand only in part. Raises OSError,
-    and ValueError for a file that is not UTF-8."""
+    """Read a migration tool's folder, or one file, and return what the node needs of it by relative
+    paths. The node gets the names of all files, so that it can reject a folder that it would
+    understand only in part. Raises OSError, and ValueError for a file that is not UTF-8."""
     path = Path(folder)
     root, found = path.parent, [path]
     if path.is_dir():
@@ -453,7 +453,8 @@ def with_files(path: str, kind: type[T], folder: Folder, **arguments: object) ->
 
 
 def set_limits(app: str, **limits: Limit) -> Call[str]:
-    """Raises ValueError for 0, by which some would mean no limit and others nothing allowed."""
+    """Return the call that changes an application's limits. Raises ValueError for a limit of 0,
+    because it could mean either no limit or that nothing is allowed."""
     if any(isinstance(limit, int) and limit < 1 for limit in limits.values()):
         raise ValueError("a limit is at least 1, or 'none', or 'default'")
     words: dict[Limit, int] = {"none": 0, "default": -1}

@@ -53,7 +53,7 @@ LONGEST_PAUSE: Final = 1.0
 """Seconds between two rounds through all gateways. The pause doubles after each round, and a random
 part of it keeps clients apart."""
 AVOIDED: Final = 2.0
-"""For so many seconds, a gateway that has failed is tried last."""
+"""A gateway that has failed is tried last for this many seconds."""
 TRIES: Final = 10
 """How often ``atomically`` runs a transaction by default."""
 _FIRST_CONFLICT_PAUSE: Final = 0.005
@@ -87,10 +87,10 @@ class Failed:
 
     now: float
     sent: bool
-    """A byte of the request may have reached the gateway."""
+    """Whether any byte of the request may have reached the gateway."""
     why: str
     late: bool = False
-    """The timeout has ended the request."""
+    """Whether the request failed because of its timeout."""
 
 
 @frozen
@@ -204,14 +204,15 @@ def pauses(tries: int) -> Iterator[float | None]:
 
 
 def _information(problem: Problem) -> int:
-    """How much a problem says about the database. That one gateway is down says least."""
+    """Rank a problem by how much it says about the database. A report that one gateway is down
+    ranks lowest."""
     vague = ("unreachable", "broken", "stopping", "not-a-member")
     return vague.index(problem.type) if problem.type in vague else len(vague)
 
 
 def _read(call: Call[T], peer: str, answer: Answered) -> T:
-    """The result from a good answer. If the answer cannot be read, it does not come from a
-    gateway."""
+    """Read the result from a successful response. A response that cannot be read did not come from
+    a gateway."""
     try:
         return call.read(answer.body)
     except (ValueError, LookupError, TypeError, AttributeError):
@@ -221,7 +222,7 @@ def _read(call: Call[T], peer: str, answer: Answered) -> T:
 
 
 def _judged(call: Call[Any], peer: str, outcome: Answered | Failed) -> tuple[Problem, bool]:
-    """The problem that an outcome means, and whether the call may be sent again."""
+    """Return the problem for a failed outcome, and whether the call may be sent again."""
     unsure = call.writes
     if isinstance(outcome, Failed):
         if not outcome.sent:
@@ -268,5 +269,5 @@ def problem_of(answer: Answered, *, unsure: bool) -> Problem:
 
 
 def _seconds(text: str | None) -> float | None:
-    """The seconds of a Retry-After header; None when it is a date."""
+    """Return the seconds in a Retry-After header, or None if it has a date instead."""
     return float(text) if text is not None and text.isdecimal() and len(text) < 6 else None

@@ -35,7 +35,8 @@ class RowBuffer:
         pickle.dump(page, self._file)
 
     def load(self) -> bool:
-        """Move the next page from the file into :attr:`rows`. False if there is none."""
+        """Move the next page from the file into :attr:`rows`. Returns False if there is no further
+        page."""
         if self._file is None or not self._offsets:
             return False
         self._file.seek(self._offsets.popleft())

@@ -83,19 +83,20 @@ class _Seen:
 @define
 class _Transaction:
     begin: str | None
-    """The statement that opens it. None if a SAVEPOINT does."""
+    """The statement that opens the transaction, or None if a SAVEPOINT opens it."""
     implicit: bool = False
-    """Python's sqlite3 would not be in a transaction: there was no BEGIN, SAVEPOINT or DML."""
+    """Whether Python's sqlite3 would be outside a transaction here, because there was no BEGIN,
+    SAVEPOINT or DML."""
     open: bool = False
     wrote: bool = False
-    """It has written or taken the write lock, so it cannot be resumed."""
+    """Whether the transaction has written or taken the write lock. If so, it cannot be resumed."""
     history: list[_Seen] = field(factory=list[_Seen])
     characters: int = 0
     rows: int = 0
     verifiable: bool = True
-    """``history`` has all reads. Otherwise it has only the savepoints."""
+    """Whether ``history`` has all reads. If not, it has only the savepoints."""
     stale: bool = False
-    """It was resumed, and its earlier reads may no longer be true."""
+    """Whether the transaction was resumed although its earlier reads may no longer be true."""
     aborted: Problem | None = None
     in_doubt: Call[SessionStep] | None = None
 
@@ -129,7 +130,7 @@ class _Transaction:
 class Session:
     """One connection to one database. Its methods raise :class:`TorporError`.
 
-    ``create``: create the database if the first statement does not find it."""
+    With ``create``, the session creates the database if its first statement does not find it."""
 
     def __init__(self, database: str, *, consistency: Consistency | None, create: bool) -> None:
         self._database = database
@@ -144,7 +145,8 @@ class Session:
         self._transaction: _Transaction | None = None
         self._has_temporary = False
         self._cursor: weakref.ref[RowBuffer] | None = None
-        """Where the rest of the server's open cursor belongs, unless nobody will read it."""
+        """The buffer for the remaining rows of the server's open cursor. The reference is weak, so
+        rows that nobody will read are not fetched."""
 
     @property
     def in_transaction(self) -> bool:
@@ -155,7 +157,8 @@ class Session:
     def execute(
         self, sql: Sql, args: Arguments, begin: Sql | None
     ) -> Exchange[tuple[Rows | Written, RowBuffer]]:
-        """Run one statement. ``begin``: how to begin a transaction if there is none."""
+        """Run one statement. If no transaction is open, ``begin`` is the statement that begins
+        one."""
         if self._transaction is not None and sql.kind in (Kind.COMMIT, Kind.ROLLBACK):
             yield from (self.commit if sql.kind is Kind.COMMIT else self.rollback)()
             return Written(0), RowBuffer(())
@@ -184,7 +187,8 @@ class Session:
         return sum(result.rows_affected for result in results if isinstance(result, Written))
 
     def set_foreign_keys(self, enabled: bool) -> Exchange[None]:
-        """From the next statement on. Unlike the pragma, this also works inside a transaction."""
+        """Switch foreign keys on or off from the next statement on. Unlike the pragma, this also
+        works inside a transaction."""
         yield from self.drain()
         self._setup.append(f"PRAGMA foreign_keys = {int(enabled)}")
 
@@ -233,7 +237,7 @@ class Session:
             transaction = self._transaction
             if token is None or not _is_gone(error) or (transaction and transaction.aborted):
                 raise
-            # The session has expired with nothing to lose.
+            # The session has expired, but it held nothing that is lost, so try again.
             step = yield from self._attempt(batch, fetch)
         if step.error is not None:
             raise error_of(step.error)
@@ -241,7 +245,8 @@ class Session:
 
     def _attempt(self, batch: Sequence[Bound], fetch: int | None) -> Exchange[SessionStep]:
         if self._has_temporary and self._token is None:
-            # Reported once. Otherwise a name could silently mean a table of the main database.
+            # Report the loss once. Without an error, the name of a temporary table could silently
+            # refer to a table of the main database.
             self._has_temporary = False
             detail = "the session has expired with its temporary objects: create them again"
             raise TorporError(Problem(TEMPORARY_LOST, detail))
@@ -318,11 +323,12 @@ class Session:
     # The open cursor.
 
     def fetch(self, buffer: RowBuffer) -> Exchange[bool]:
-        """Append the next page, or the reason why there is none. False after the last one."""
+        """Append the next page to the buffer, or store the error that prevents this. Returns False
+        if no page is left, or if the request has failed."""
         if self._cursor is None or self._cursor() is not buffer:
             return False
         self._cursor, transaction = None, self._transaction
-        # This stays if the request is interrupted: the rows must not seem complete.
+        # This error remains if the request is interrupted, so that the rows do not seem complete.
         buffer.error = TorporError(Problem("broken", "the query was interrupted: run it again"))
         try:
             step = yield from self._send(self._call([], fetch=calls.PAGE))
@@ -349,7 +355,8 @@ class Session:
         self._cursor = None
 
     def discard(self, buffer: RowBuffer) -> Exchange[None]:
-        """Nobody will read these rows. End the session if it holds nothing else."""
+        """Discard the rows of a cursor that nobody will read. End the session if it holds nothing
+        else."""
         if self._cursor is not None and self._cursor() is buffer:
             self._cursor = None
             if self._transaction is None and not self._has_temporary:
@@ -358,7 +365,8 @@ class Session:
     # The end of a transaction.
 
     def commit(self) -> Exchange[None]:
-        """After :class:`MayHaveCommitted`, another call reports the outcome of the same commit."""
+        """Commit the transaction. After :class:`MayHaveCommitted`, another call reports the outcome
+        of the same commit."""
         transaction = self._transaction
         if transaction is None:
             return
@@ -435,8 +443,8 @@ class Session:
     def _send_within(
         self, transaction: _Transaction, call: Call[SessionStep], *, harmless: bool
     ) -> Exchange[SessionStep]:
-        """Send a step of a transaction. ``harmless``: the transaction can go on even if nobody
-        knows whether the step has run."""
+        """Send a step of a transaction. ``harmless`` means that the transaction can continue even
+        if it is unknown whether the step has run."""
         had_doubt, transaction.in_doubt = transaction.in_doubt is not None, None
         try:
             return (yield from self._send(call))
@@ -475,8 +483,10 @@ class Session:
         return evolve(step, results=step.results[skipped:]) if skipped else step
 
     def _send_creating(self, call: Call[SessionStep]) -> Exchange[SessionStep]:
-        """An ORM reads the schema before its first write, so a connection creates its database as
-        sqlite3 creates its file. Only at first: a read must not bring a dropped database back."""
+        """Send a call, and create the database if it is missing, as sqlite3 creates its file. An
+        ORM needs this, because it reads the schema before its first write. Once a step has
+        succeeded, the database is never created, because a read must not bring a dropped database
+        back."""
         try:
             return (yield call)
         except NoSuchDatabase as missing:
@@ -535,8 +545,9 @@ class TransactionSession(Session):
 
 
 def _within_transaction(statement: Statement) -> Bound:
-    """Raises :class:`SQLRefused` if its text would begin or end a transaction. It counts as a
-    write even if it only reads, because a transaction that has written is never resumed."""
+    """Prepare a statement for a :class:`TransactionSession`. Raises :class:`SQLRefused` if its text
+    would begin or end a transaction. The statement counts as a write even if it only reads, so that
+    the transaction is never resumed."""
     text, args = (statement, None) if isinstance(statement, str) else statement
     for sql in split(text):
         if sql.kind in (Kind.BEGIN, Kind.COMMIT, Kind.ROLLBACK):

@@ -49,11 +49,11 @@ class Sql:
     text: str
     kind: Kind
     verb: str
-    """In upper case. After WITH, that of the main statement."""
+    """The statement's verb, in upper case. After WITH, this is the verb of the main statement."""
     pragma: str = ""
     """The name of a pragma, in upper case."""
     deferred: bool = False
-    """A BEGIN that takes no lock."""
+    """Whether the statement is a BEGIN that takes no lock."""
 
     @property
     def controls_transaction(self) -> bool:
@@ -61,12 +61,12 @@ class Sql:
 
     @property
     def begins_implicitly(self) -> bool:
-        """Whether it begins a transaction on a DB-API connection without autocommit."""
+        """Whether the statement begins a transaction on a DB-API connection without autocommit."""
         return not self.controls_transaction and self.verb not in ("PRAGMA", "VACUUM")
 
     @property
     def needs_autocommit(self) -> bool:
-        """Whether it fails or has no effect inside a transaction."""
+        """Whether the statement fails or has no effect inside a transaction."""
         setting = self.kind is Kind.WRITE and self.pragma in _OUTSIDE_TRANSACTIONS
         return setting or self.verb in ("BEGIN", "VACUUM")
 

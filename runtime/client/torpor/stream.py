@@ -23,7 +23,7 @@ class Pages:
         self.columns: tuple[str, ...] = ()
         self.types: tuple[str, ...] = ()
         self.rows: deque[Row] = deque()
-        """Received, and not yet read."""
+        """The rows that were received and not yet read."""
         self._database = database
         self._consistency: Consistency | None = consistency
         self._size = size
@@ -43,7 +43,8 @@ class Pages:
         return self._call([self._query] if last is None else [], close=False)
 
     def receive(self, step: SessionStep) -> None:
-        """Raises :class:`~torpor.errors.TorporError` if the query has failed."""
+        """Take the response to :meth:`request`. Raises :class:`~torpor.errors.TorporError` if the
+        query has failed."""
         if self._last is None and step.results and isinstance(first := step.results[0], Rows):
             self.columns, self.types = first.columns, first.types
         self._last = step

@@ -10,7 +10,8 @@ from typing import Final, TypeAlias
 from attrs import frozen
 
 Progress: TypeAlias = Callable[[int], object]
-"""Is called before each piece is sent, with the number of bytes up to its end."""
+"""A callback that is called before each piece is sent, with the number of bytes up to the end of
+that piece."""
 
 IMPORT_S: Final = 3600.0
 """The default timeout of an import."""
@@ -27,7 +28,8 @@ class Upload:
 
     @classmethod
     def of(cls, path: str | os.PathLike[str], progress: Progress | None) -> Upload:
-        """Raises OSError, and ValueError if some of the database is in a log beside the file."""
+        """Describe the file at this path. Raises OSError, and ValueError if part of the database is
+        in a log beside the file."""
         file = Path(path).resolve()
         for log in (Path(f"{file}-wal"), Path(f"{file}-journal")):
             if log.exists() and log.stat().st_size:
@@ -36,8 +38,8 @@ class Upload:
         return cls(file, found.st_size, found.st_mtime_ns, progress)
 
     def pieces(self) -> Generator[bytes]:
-        """Raises ValueError before the last piece if the file has changed, so that no gateway gets
-        a mixture of two states."""
+        """Yield the file's contents in pieces. Raises ValueError before the last piece if the file
+        has changed, so that no gateway gets a mixture of two states."""
         sent = 0
         with self.path.open("rb") as file:
             while sent < self.size:

@@ -33,15 +33,15 @@ class Rows:
     """The result of a read. Iterate over it or index it to get rows as tuples."""
 
     columns: tuple[str, ...]
-    """A name may appear more than once."""
+    """The column names. A name may appear more than once."""
     types: tuple[str, ...]
-    """The declared types; "" for a column without one."""
+    """The declared type of each column, or "" for a column that has none."""
     rows: tuple[Row, ...]
     age_s: float | None = None
     """How old the answer may be, in seconds, if a hibernating database answered under
     ``max_stale``; otherwise None."""
     asleep: bool = False
-    """The database is hibernating, and answered with its newest rows."""
+    """Whether the database was hibernating, and answered with its newest rows."""
 
     def __len__(self) -> int:
         return len(self.rows)
@@ -72,11 +72,11 @@ class Written:
 
     rows_affected: int
     last_insert_id: int = 0
-    """0 unless an INSERT has inserted a row."""
+    """The rowid of the last inserted row. It is 0 unless an INSERT has inserted a row."""
     returned: Rows | None = None
     """The rows of RETURNING."""
     repeated: bool = False
-    """The write had already run with this idempotency key, and was not run again."""
+    """Whether the write had already run with this idempotency key, so that it was not run again."""
 
 
 @frozen
@@ -93,7 +93,7 @@ class Token:
 
     text: str = field(repr=False)
     expires_at: int | None
-    """Unix seconds, or None if it is valid until it is revoked."""
+    """When the token expires, in Unix seconds. None means that it is valid until it is revoked."""
 
 
 @frozen
@@ -101,7 +101,8 @@ class Info:
     """What the directory knows of a database."""
 
     id: str
-    """Differs from the id of every earlier or later database of the same name."""
+    """The database's id, which differs from that of every earlier or later database of the same
+    name."""
     hibernating: bool
 
 
@@ -110,13 +111,13 @@ class HistoryEntry:
     """One entry of a database's log. Requests that were committed together share it."""
 
     position: str
-    """Such as ``"3.1042"``."""
+    """The entry's position in the log, such as ``"3.1042"``."""
     time: float
-    """Unix seconds, by the leader's clock."""
+    """The entry's time in Unix seconds, by the leader's clock."""
     statements: list[str]
-    """The beginnings of their texts, without arguments."""
+    """The beginning of each statement's text, without arguments."""
     keys: list[str]
-    """The ids of the API keys that have sent them."""
+    """The ids of the API keys that sent the requests."""
     requests: list[str]
     """The ids of the requests, as in the gateways' logs."""
 
@@ -126,11 +127,11 @@ class History:
     """One page of a database's log."""
 
     entries: tuple[HistoryEntry, ...]
-    """Newest first."""
+    """The entries, newest first."""
     gaps: tuple[str, ...]
     """The ranges that could not be searched."""
     next_cursor: str | None
-    """None on the last page."""
+    """The cursor for the next page, or None on the last page."""
 
 
 @frozen
@@ -140,9 +141,9 @@ class Forked:
     database: str
     id: str
     position: str
-    """The position of the source that it has copied."""
+    """The position in the source's history that the fork has copied."""
     expires_at: int | None
-    """Unix seconds, or None if it stays."""
+    """When the fork expires, in Unix seconds. None means that it never expires."""
 
 
 @frozen
@@ -154,7 +155,7 @@ class Restored:
     undo: str
     """A restore to this position brings back all that the database had before."""
     repeated: bool
-    """An earlier request with the same idempotency key had already done it."""
+    """Whether an earlier request with the same idempotency key had already done the restore."""
 
 
 @frozen
@@ -173,7 +174,7 @@ class Schema:
     tables: tuple[Table, ...]
 
     def __getitem__(self, name: str) -> Table:
-        """Raises KeyError."""
+        """Return the table with this name. Raises KeyError if there is none."""
         for table in self.tables:
             if table.name == name:
                 return table
@@ -184,8 +185,8 @@ class Schema:
 
 
 def json_of(arguments: Arguments) -> list[Any] | dict[str, Any]:
-    """Arguments in the gateway's format. Raises TypeError and ValueError for what SQLite cannot
-    store."""
+    """Convert arguments to the gateway's format. Raises TypeError or ValueError for a value that
+    SQLite cannot store."""
     if arguments is None:
         return []
     if isinstance(arguments, Mapping):
@@ -196,7 +197,8 @@ def json_of(arguments: Arguments) -> list[Any] | dict[str, Any]:
 
 
 def stored(value: Any) -> Value:
-    """What SQLite stores for this value. Raises TypeError, and ValueError for a large integer."""
+    """Return what SQLite stores for this value. Raises TypeError for an unsupported type, and
+    ValueError for an integer beyond 64 bits."""
     if value is None or isinstance(value, str):
         return value
     if isinstance(value, int):
@@ -221,8 +223,8 @@ def json_value(value: Value) -> Any:
 
 
 def rows_of(members: Mapping[str, Any], *, tagged: bool) -> Rows:
-    """Read rows from a result in the format ``rows``. ``tagged``: whether a value may be an object;
-    if not, nothing searches for them."""
+    """Read rows from a result in the format ``rows``. ``tagged`` says whether a value may be an
+    object. If it is false, the rows are not searched for objects."""
     rows = cast("list[list[Any]]", members["rows"])
     return Rows(
         tuple(members["columns"]),
@@ -246,14 +248,14 @@ def result_of(members: Mapping[str, Any], *, tagged: bool) -> Rows | Written:
 
 
 def as_rows(result: Rows | Written) -> Rows:
-    """The rows of a statement, also if it has written."""
+    """Return the rows of a statement, even if it was a write."""
     if isinstance(result, Written):
         return Rows((), (), ()) if result.returned is None else result.returned
     return result
 
 
 def as_written(result: Rows | Written) -> Written:
-    """The effect of a statement, also if it has only read."""
+    """Return the effect of a statement, even if it was a read."""
     return result if isinstance(result, Written) else Written(0, returned=result)
 
 

@@ -22,7 +22,8 @@ from torpor.policy import Failed
 from torpor.version import __version__
 
 CONNECT_S: Final = 5.0
-"""Seconds for a connection, so that a dead machine does not use up the time of the whole call."""
+"""The timeout for connecting, in seconds. It keeps a dead machine from using up the time of the
+whole call."""
 KEPT_S: Final = 3.0
 """Seconds for which an idle connection is kept. A gateway worker that is being replaced closes idle
 connections after five seconds. The client closes them earlier, so that this never happens just when
@@ -35,10 +36,10 @@ class Wire:
     """The connection settings of a client."""
 
     app: str | None
-    """The gateway rejects the key of another application. None accepts any."""
+    """The expected application. The gateway rejects a key of any other one. None accepts all."""
     key: str
     tls: ssl.SSLContext | None
-    """For gateways at https addresses."""
+    """The TLS context for gateways at https addresses."""
     connections: int
     schema: int | Literal["any"] | None
 
@@ -73,8 +74,8 @@ def wire(
     connections: int,
     schema: int | Literal["any"] | None = None,
 ) -> Wire:
-    """Raises ValueError for a key in the wrong format. Loading the system's certificates takes 50
-    ms, so it is only done when TLS is used."""
+    """Build a client's connection settings. Raises ValueError for a key in the wrong format.
+    Loading the system's certificates takes 50 ms, so that is done only if TLS is used."""
     if not _KEY.fullmatch(key):
         raise ValueError("a key is printable ASCII without spaces")
     if tls is None and any(peer.startswith("https://") for peer in peers):
@@ -96,5 +97,5 @@ def failed(error: httpx.RequestError, now: float) -> Failed:
 
 
 def late(now: float) -> Failed:
-    """The answer had begun, but did not end in time."""
+    """Return the failure for a response that had begun, but did not end in time."""
     return Failed(now, sent=True, why="the answer did not end in time", late=True)

@@ -34,27 +34,32 @@ ALONE_AFTER_S: Final = 2.0
 SATURATED_S: Final = 0.001
 """The worker is saturated when a callback has waited this long for the event loop."""
 PER_ITERATION: Final = 4
-"""Requests that begin in each loop iteration, of an application that has a queue."""
+"""The number of requests that an application with a queue may begin in each loop iteration."""
 QUEUE_TIMEOUT_S: Final = 0.5
-"""How long a request may wait. It is long enough for a burst, because some clients never retry."""
+"""How long a request may wait in a queue. This is long enough for a burst, because some clients
+never retry."""
 REJECTIONS: Final = 1_000
-"""The most requests that the queues reject in a second of CPU time, which takes a tenth of it."""
+"""The maximum number of requests that the queues reject in a second of CPU time. So many rejections
+take a tenth of that second."""
 ITERATION_S: Final = 0.02
-"""The most that one iteration counts towards that timeout. A longer one means that the worker was
-stopped or held up, and not that the application sends too much."""
+"""The maximum time that one loop iteration counts towards QUEUE_TIMEOUT_S. A longer iteration means
+that the worker was stopped or delayed, and not that the application sends too much."""
 HEAVY: Final = 0.1
 """The fraction of time that one kind of heavy work of an application may take."""
 BURST_S: Final = 0.5
-"""The credit that can be saved up. No single job is charged more."""
+"""The seconds of heavy work that an application can save up as credit. No single job is charged
+more than this, and no pause between large requests is longer."""
 SMALL: Final = 1_024
-"""A body of this many bytes takes less than a millisecond, whatever is in it."""
+"""A body of up to this many bytes takes less than a millisecond to process, whatever it contains. A
+request with a longer body is called large."""
 STEPS_S: Final = 0.005
-"""After this much of a loop iteration, an application's large requests wait for the next."""
+"""When an application's large requests have used this many seconds of a loop iteration, the others
+wait for a later iteration."""
 BODIES: Final = 512 << 20
 """The most bytes that the large requests of one application may have together."""
 _ACCOUNTS: Final = 10_000
 ANONYMOUS: Final = ""
-"""The application of all requests without a key. Their queue holds up no other request."""
+"""All requests without a key count as this application, so their queue delays no other request."""
 
 Work = Literal["file"]
 
@@ -64,14 +69,15 @@ class _Queue:
     """The requests of one application on a saturated worker."""
 
     begun: int = 0
-    """How many have begun in this loop iteration."""
+    """The number of requests that have begun in this loop iteration."""
     waiting: deque[tuple[float, asyncio.Future[None]]] = Factory(
         deque[tuple[float, asyncio.Future[None]]]
     )
-    """Each with its deadline, in the scheduler's queue time."""
+    """The waiting requests, each with its deadline in the scheduler's queue time."""
     in_transaction: deque[asyncio.Future[None]] = Factory(deque[asyncio.Future[None]])
     rejections: float = 0.0
-    """How many it may reject now."""
+    """The number of requests that this queue may reject now. A fraction carries over to the next
+    iteration."""
 
     def __bool__(self) -> bool:
         return bool(self.waiting or self.in_transaction)
@@ -110,9 +116,15 @@ class _Heavy:
 
 
 class Scheduler:
-    """``limit``: requests in flight for each application. ``cpu_short``: whether the machine's CPU
-    is saturated. ``clock``: in seconds. uvloop's own stands still during an iteration.
-    ``cpu_clock``: the CPU time of the loop's thread."""
+    """Decides when the requests of each application run on one worker.
+
+    Args:
+        limit: The maximum number of requests in flight for each application.
+        cpu_short: Returns whether the machine's CPU is saturated.
+        clock: Returns the time in seconds. uvloop's own clock would not do, because it stands still
+            during an iteration.
+        cpu_clock: Returns the CPU time of the loop's thread, in seconds.
+    """
 
     def __init__(
         self,
@@ -130,13 +142,15 @@ class Scheduler:
         self._last = ANONYMOUS
         """The application of the latest request."""
         self._last_at = self._other_at = -math.inf
-        """When that request came, and when the latest one of any other application did."""
+        """When the latest request arrived, and when the latest request of any other application
+        arrived."""
         self._probing = False
         """Whether :meth:`_next_iteration` waits for the event loop."""
         self._probed_at = -math.inf
-        """When it was last scheduled."""
+        """When :meth:`_next_iteration` was last scheduled."""
         self._queue_time = 0.0
-        """A clock that runs while there are queues, by at most ITERATION_S in each iteration."""
+        """The queue time: a clock that runs only while there are queues, and advances by at most
+        ITERATION_S in each iteration."""
         self._cpu_time = cpu_clock()
         """The CPU clock when the queues last advanced."""
         self._queues: dict[str, _Queue] = {}
@@ -149,11 +163,12 @@ class Scheduler:
         return self._clock() - other_at > ALONE_AFTER_S
 
     def admit(self, app: str, in_transaction: bool = False) -> asyncio.Future[None] | None:
-        """Returns None if a request may begin. Otherwise it must await the returned future before
-        any work, even an error, and that may raise :class:`ApiError` (``busy``).
+        """Return None if a request may begin now, and otherwise a future. The caller must await
+        the future before any work, even an error response. It may raise :class:`ApiError`
+        (``busy``).
 
-        ``in_transaction``: the request continues an open transaction, which may hold a write lock.
-        It goes before the application's other requests, and is never rejected.
+        Set ``in_transaction`` if the request continues an open transaction, which may hold a write
+        lock. Such a request goes before the application's other requests, and is never rejected.
         """
         now = self._clock()
         if app != ANONYMOUS:
@@ -195,7 +210,9 @@ class Scheduler:
             self._probe(now)
 
     async def yield_if_large(self, app: str, given: bytes | str) -> None:
-        """Call before each step whose time grows with the size of ``given``."""
+        """Yield to other applications if ``given`` is large and this application has used its share
+        of the loop iteration. Call this before each step whose time grows with the size of
+        ``given``."""
         if len(given) <= SMALL:
             return
         steps = self._steps.get(app)
@@ -207,7 +224,9 @@ class Scheduler:
             await steps.waiting[-1]
 
     def _stepped(self, app: str) -> None:
-        """If other applications are active, they get the loop for as long as this one had it."""
+        """Schedule the application's next large request. If this step was long and other
+        applications are active, they first get the loop for as long as the step took, up to
+        BURST_S."""
         took = time.monotonic() - self._steps[app].began
         pauses = took > STEPS_S and not self._alone(app)
         self._loop.call_later(min(took, BURST_S) if pauses else 0, self._next_step, app)
@@ -224,22 +243,25 @@ class Scheduler:
         self._loop.call_soon(self._stepped, app)
 
     def enter(self, app: str) -> None:
-        """Count a request in, until :meth:`leave`. Raises :class:`ApiError`."""
+        """Count a request as in flight until :meth:`leave`. Raises :class:`ApiError` (``busy``) if
+        the application has reached its limit."""
         count = self._in_flight.get(app, 0)
-        if count >= self._limit and app != ANONYMOUS:  # their connections are shed anyway
+        # Requests without a key have no limit here, because their connections are shed anyway.
+        if count >= self._limit and app != ANONYMOUS:
             raise ApiError(
                 "busy", f"this application has {count} requests in flight here: send fewer"
             )
         self._in_flight[app] = count + 1
 
     def hold(self, app: str, size: int) -> None:
-        """Count more bytes of a request's body, until :meth:`leave`. Raises :class:`ApiError`."""
+        """Count ``size`` more bytes of a request's body until :meth:`leave`. Raises
+        :class:`ApiError` (``busy``) if the application's bodies would exceed BODIES."""
         if self._held[app] + size > BODIES:
             raise ApiError("busy", f"this application's requests here have {BODIES} bytes already")
         self._held[app] += size
 
     def release(self, app: str, held: int) -> None:
-        """These bytes no longer count."""
+        """Stop counting ``held`` bytes that :meth:`hold` has counted."""
         if held:
             self._held -= Counter({app: held})
 
@@ -285,14 +307,14 @@ class Scheduler:
 
 @define
 class Slots:
-    """``limit`` slots for long requests, such as exports. As many again are reserved for
-    applications that hold none."""
+    """Limits long requests, such as exports, to ``limit`` slots. The same number of further slots
+    is reserved for applications that hold none."""
 
     limit: int
     _taken: Counter[str] = Factory(Counter[str])
 
     def take(self, app: str) -> bool:
-        """False: no slot is free for this application."""
+        """Take a slot, and return whether one was free for this application."""
         if self._taken.total() >= self.limit * (1 if app in self._taken else 2):
             return False
         self._taken[app] += 1

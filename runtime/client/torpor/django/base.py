@@ -36,8 +36,8 @@ _CONVERTERS: Final = {
 
 
 class _Cursor(dbapi.Cursor):
-    """Takes parameters in Django's form, ``%s``, and converts values by the declared type of their
-    column, as Django has sqlite3 do."""
+    """A cursor that takes parameters in Django's form, ``%s``. It converts values by the declared
+    type of their column, as sqlite3 does with Django's converters."""
 
     _converters: tuple[Any, ...] = ()
 

@@ -1,4 +1,5 @@
-"""Django's compilers. They write patterns of SQL in place of its functions in Python."""
+"""Django's SQL compilers. They emit the SQL of ``patterns`` in place of the functions that Django
+implements in Python."""
 
 # Django carries no annotations.
 # pyright: basic, reportGeneralTypeIssues=false, reportOptionalMemberAccess=false, reportArgumentType=false
@@ -28,7 +29,8 @@ def _is_sum(node: Any) -> bool:
 
 
 def _of_dates(node: Any) -> bool:
-    """Whether this is a date, or a sum with one. Django's own backend gives a date then."""
+    """Whether the expression is a date, or a sum that contains a date. Django's own backend returns
+    a date for those."""
     if _is_sum(node):
         return _of_dates(node.lhs) or _of_dates(node.rhs)
     return _type_of(node) == "DateField"
@@ -51,7 +53,8 @@ class SQLCompiler(compiler.SQLCompiler):
         return made(pattern, *map(self.compile, node.get_source_expressions()))
 
     def _counted(self, node: Any, dates: bool) -> Expression:
-        """In microseconds. Of a duration that is added to a date, only whole days count."""
+        """Compile an expression to its value in microseconds. If a duration is added to a date,
+        only its whole days count."""
         if _is_sum(node):
             sides = (self._counted(side, dates) for side in (node.lhs, node.rhs))
             return made(f"{{0}} {node.connector} {{1}}", *sides)

@@ -29,7 +29,8 @@ class DatabaseOperations(SQLiteOperations):
     compiler_module = "torpor.django.compiler"
 
     def _local(self, sql: str, params: Any, tzname: str | None) -> Expression:
-        """In whole seconds. Raises NotSupportedError."""
+        """Convert a stored time to the zone ``tzname``, in whole seconds. Raises NotSupportedError
+        if a conversion is needed and times are not stored in UTC."""
         if not (tzname and settings.USE_TZ) or tzname == self.connection.timezone_name:
             return made(patterns.SECONDS, (sql, params))
         if self.connection.timezone_name != "UTC":
@@ -84,7 +85,8 @@ class DatabaseOperations(SQLiteOperations):
         return made("({0} - {1})", *(made(patterns.MICROSECONDS, side) for side in (lhs, rhs)))
 
     def _quote_params_for_last_executed_query(self, params: Iterable[Any]) -> tuple[str, ...]:
-        """For the log. Django's own backend asks the database to quote each value."""
+        """Quote the parameters for Django's query log without a request. Django's own backend has
+        the database quote each value."""
         return tuple(map(self._quoted, params))
 
     def _quoted(self, value: Any) -> str:
@@ -94,6 +96,6 @@ class DatabaseOperations(SQLiteOperations):
             return repr(value)
 
     def _references_graph(self, table_name: str) -> list[str]:
-        """This table, and all that refer to it, directly or not."""
+        """Return this table and all tables that refer to it, directly or indirectly."""
         with self.connection.cursor() as cursor:
             return [name for (name,) in cursor.execute(_REFERRING, [table_name]).fetchall()]

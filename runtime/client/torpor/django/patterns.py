@@ -53,12 +53,12 @@ FRACTION: Final = "substr({0}, instr({0} || '.', '.'))"
 MICROSECONDS: Final = (
     f"(unixepoch({SECONDS}) * 1000000 + CAST(round(({FRACTION}) * 1e6) AS INTEGER))"
 )
-"""Since 1970, of a date or a time."""
+"""Converts a date or a time to microseconds since 1970."""
 MOMENT: Final = (
     "(datetime({0} / 1000000 - ({0} %% 1000000 < 0), 'unixepoch') || "
     "replace(printf('.%%06d', ({0} %% 1000000 + 1000000) %% 1000000), '.000000', ''))"
 )
-"""The other way round."""
+"""Converts microseconds since 1970 to a time as text."""
 DAY: Final = "date({0} / 1000000, 'unixepoch')"
 WHOLE_DAYS: Final = "({0} - ({0} %% 86400000000 + 86400000000) %% 86400000000)"
 
@@ -87,15 +87,15 @@ _STEP: Final = 3 * 86400
 
 
 def made(pattern: str, *arguments: Expression) -> tuple[str, tuple[Any, ...]]:
-    """The pattern with these expressions in its places."""
+    """Return the pattern with its placeholders replaced by these expressions."""
     used = [arguments[int(number)] for number in re.findall(r"\{(\d)}", pattern)]
     sql = pattern.format(*(f"({expression})" for expression, _ in arguments))
     return sql, tuple(value for _, values in used for value in values)
 
 
 def local(moment: Expression, zone: str) -> Expression:
-    """A moment in UTC as the clocks of this zone show it, in whole seconds. Raises
-    ZoneInfoNotFoundError."""
+    """Convert a time in UTC to the local time of this zone, in whole seconds. Raises
+    ZoneInfoNotFoundError for an unknown zone."""
     seconds = made(SECONDS, moment)
     if fixed := re.fullmatch(r"(?:UTC)?([+-])(\d\d?)(?::?(\d\d))?", zone):
         sign, hours, minutes = fixed.groups("0")
@@ -105,7 +105,8 @@ def local(moment: Expression, zone: str) -> Expression:
 
 @cache
 def _offsets(name: str) -> str:
-    """As JSON: from which moment on the zone is how many seconds ahead of UTC."""
+    """Return the zone's offsets from UTC in seconds as JSON, each with the time from which it
+    applies."""
     zone = ZoneInfo(name)
 
     def ahead(second: int) -> int:

@@ -29,7 +29,7 @@ T = TypeVar("T")
 
 
 class _Client(Client):
-    """Lets other tasks run while it waits. It must be used in a greenlet."""
+    """A client that lets other tasks run while it waits. It must be used in a greenlet."""
 
     def __init__(self, app: str, peers: Sequence[str], key: str, *, timeout: float) -> None:
         super().__init__(app, peers, key, timeout=timeout)
@@ -43,14 +43,15 @@ class _Client(Client):
 
 
 class _StreamingCursor(dbapi.Cursor):
-    """For ``AsyncConnection.stream``, which fetches in a greenlet."""
+    """The cursor for ``AsyncConnection.stream``, which fetches its rows in a greenlet."""
 
     async def _async_soft_close(self) -> None:
         """SQLAlchemy calls this after a statement."""
 
 
 class _BufferedCursor(_StreamingCursor):
-    """SQLAlchemy fetches its rows outside a greenlet, where no request can be made."""
+    """A cursor that buffers all rows, because SQLAlchemy fetches them outside a greenlet, where no
+    request can be made."""
 
     def execute(self, operation: str, parameters: Any = None) -> Self:
         super().execute(operation, parameters)

@@ -49,7 +49,8 @@ class TorporDialect(SQLiteDialect):
         return cast("DBAPIModule", dbapi)
 
     def create_connect_args(self, url: URL) -> tuple[list[Any], dict[str, Any]]:
-        """Raises ArgumentError."""
+        """Convert the URL to the arguments of ``connect``. Raises ArgumentError if the URL is
+        invalid."""
         options = [
             (name, value) for name, values in url.normalized_query.items() for value in values
         ]
@@ -113,18 +114,20 @@ class TorporDialect(SQLiteDialect):
         try:
             dbapi_connection.commit()
         except dbapi.Error:
-            # SQLAlchemy takes the transaction for ended, and would return it to the pool like this.
+            # SQLAlchemy assumes that the transaction has ended, and would return the connection to
+            # the pool with the transaction still open.
             with contextlib.suppress(dbapi.Error):
                 dbapi_connection.rollback()
             raise
 
     def do_ping(self, dbapi_connection: Any) -> bool:
-        """A pragma begins no transaction, and so takes no lock."""
+        """Ping with a pragma, which begins no transaction and so takes no lock."""
         dbapi_connection.execute("PRAGMA user_version")
         return True
 
     def is_disconnect(self, e: Any, connection: Any, cursor: Any) -> bool:
-        """A connection that has lost only its transaction can begin another one."""
+        """Whether the connection is unusable after this error. One that has lost only its
+        transaction can begin another."""
         problem = e.problem if isinstance(e, dbapi.Error) else None
         return problem is not None and problem.type == TEMPORARY_LOST
 
