@@ -39,11 +39,11 @@ settings.register_profile("long", settings.get_profile("ci"), derandomize=False,
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "ci"))
 
 MARK = "TORPOR_TEST_SESSION"
-"""In the environment of this process, and so of the programs that tests start, their children
-included."""
+"""An environment variable that marks this process, the programs that tests start, and their
+children."""
 
 PRIVATE_NETWORK = "TORPOR_TEST_PRIVATE_NETWORK"
-"""In the environment of a pytest that runs in a network namespace of its own."""
+"""An environment variable that marks a pytest which runs in a network namespace of its own."""
 
 TIMEOUT_S = 5.0
 """Seconds in which a process that was signalled may still do so after the last test."""
@@ -102,7 +102,8 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection() -> Generator[None, object, object]:
-    """What is imported and collected stays until the end, so the garbage collector skips it."""
+    """Keep the garbage collector away from imported modules and collected tests, because they stay
+    until the end."""
     gc.disable()
     try:
         return (yield)
@@ -293,7 +294,8 @@ def _ours(temporary: str) -> Iterator[psutil.Process]:
 
 
 def _ancestors() -> set[int]:
-    """Whoever started this run may have named its directory, in `--basetemp` for example."""
+    """Return the pids of this process's ancestors. Their command lines may name this run's
+    directory, for example in `--basetemp`."""
     return {process.pid for process in psutil.Process().parents()}
 
 

@@ -108,12 +108,12 @@ class Node(SpawnedNode):
     keys: dict[str, str]
     """An API key for each application."""
     cable: network.Cable | None = None
-    """Its network namespace, if it has one of its own."""
+    """The node's network namespace, if it has one of its own."""
     app: str = APP
     """The application that its methods use by default."""
     peer: str = ""
     traps: list[object] = field(factory=list[object])
-    """Those of :meth:`trap` that are still set. Clear the list to remove them."""
+    """The traps from :meth:`trap` that are still set. Clear the list to remove them."""
     _lines: list[Line] = field(factory=list[Line])
     _log_offset: int = 0
 
@@ -147,7 +147,7 @@ class Node(SpawnedNode):
             self.settings[section] = self.settings.get(section, {}) | values
         write_settings(self.config, self.settings)
 
-    # Its processes.
+    # The node's processes.
 
     async def start(self, *arguments: str, start: Start | None = None) -> None:
         """Start the node, and return once it serves. Raises ``NodeDidNotStart``."""
@@ -195,7 +195,7 @@ class Node(SpawnedNode):
         ]
 
     def workers(self) -> list[psutil.Process]:
-        """Its gateway workers."""
+        """Return the processes of the node's gateway workers."""
         return children(self.pid, "runtime.gateway.worker")
 
     def leftovers(self) -> list[str]:
@@ -203,11 +203,11 @@ class Node(SpawnedNode):
         texts = (" ".join(argv) for process, argv in _command_lines() if process.pid != os.getpid())
         return [text for text in texts if str(self.directory) in text]
 
-    # Its log.
+    # The node's log.
 
     @property
     def lines(self) -> list[Line]:
-        """All that it has logged up to this moment, in all its starts."""
+        """All lines that the node has logged so far, in all its starts."""
         with self.log.open("rb") as log:
             log.seek(self._log_offset)
             *complete, _ = log.read().split(b"\n")
@@ -268,7 +268,7 @@ class Node(SpawnedNode):
         for line in [line for line in self.lines if line.get("event") != "rqlited"][-_SHOWN_LINES:]:
             print(json.dumps(line)[:_SHOWN_WIDTH])
 
-    # Its gateway.
+    # The node's gateway.
 
     @property
     def key(self) -> str:

@@ -12,7 +12,7 @@ from runtime.machine.ports import Range, can_bind
 from runtime.spawned import PortBlock
 
 _ALL = range(15_000, 32_000)
-"""Below the ports of outgoing connections."""
+"""The ports for tests, which lie below the ephemeral ports of outgoing connections."""
 _SIZE = len(_ALL) // int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
 _WORKER = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
 _OWN = _ALL[_WORKER * _SIZE :][:_SIZE]

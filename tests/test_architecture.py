@@ -51,7 +51,7 @@ it."""
 
 NAMELESS = re.compile(r"utils?|helpers?|managers?|base|common|misc")
 NAMED_BY_DJANGO = ROOT / "runtime" / "client" / "torpor" / "django" / "base.py"
-"""It looks for a file of this name."""
+"""Django looks for a file of this name."""
 
 
 def modules(*packages: str) -> list[Path]:

@@ -60,7 +60,7 @@ def _files() -> Iterator[Path]:
 
 @cache
 def _rows() -> dict[str, re.Match[str]]:
-    """Number → its row."""
+    """Return the row of each rule, by the rule's number."""
     rows: dict[str, re.Match[str]] = {}
     for page in shown.PAGES:
         for line in page.read_text("utf-8").splitlines():
@@ -126,7 +126,7 @@ def test_states_are_those_that_the_reading_order_explains() -> None:
         assert row["state"].partition(":")[0] in STATES, f"{number}: {row['state']}"
 
 
-def test_nothing_is_here_that_no_test_shows() -> None:
+def test_every_implemented_rule_is_cited_by_a_test_or_scenario() -> None:
     citations = shown.cited()
     unshown = [n for n, row in _rows().items() if row["state"] == "here" and not citations.get(n)]
     assert not unshown, f"said to be here, and no test's name or scenario cites them: {unshown}"

@@ -1,4 +1,4 @@
-"""Whoever asks for the time, entropy, a file or a socket in here fails."""
+"""Makes any request for the time, entropy, a file or a socket fail within a block."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class Touched(AssertionError):
 
 @contextmanager
 def tripwires() -> Iterator[None]:
-    """Whoever asks for the time, entropy, a file or a socket in here fails."""
+    """Make any request for the time, entropy, a file or a socket fail within a block."""
 
     def wire(name: str) -> object:
         def touched(*_args: object, **_more: object) -> None:

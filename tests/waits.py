@@ -21,7 +21,7 @@ from tests.launcher import POLL_INTERVAL, WAIT_TIMEOUT, Node
 
 T = TypeVar("T")
 View: TypeAlias = dict[str, Any]
-"""What ``torpor inspect`` or ``torpor nodes`` shows of one database or node."""
+"""One database as ``torpor inspect`` shows it, or one node as ``torpor nodes`` shows it."""
 
 
 def until(holds: Callable[[], T]) -> T:

@@ -32,11 +32,12 @@ class Ablation:
     invariant: str
     """The number of the rule that it protects, or a short name if that rule has no number."""
     off: str
-    """What happens once it is off, in words."""
+    """A description of what happens when the guard is off."""
     switch: Callable[[], Switch]
     """Returns a context manager within which the guard is disabled."""
     proof: str | UnitTest | Search
-    """What fails without the guard. A string is the name of a stored scenario."""
+    """The scenario, test or search that fails without the guard. A string is the name of a stored
+    scenario."""
 
     def __str__(self) -> str:
         return f"{self.invariant} {self.off}"

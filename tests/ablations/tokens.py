@@ -47,7 +47,7 @@ TOKENS: Final[tuple[Ablation, ...]] = (
         "P24",
         "a revocation needs no majority",
         replaced(tokens, "has_majority", always),
-        UnitTest("test_tokens", "test_P24_without_a_majority_nothing_is_revoked"),
+        UnitTest("test_tokens", "test_P24_tokens_are_not_revoked_without_a_majority"),
     ),
     Ablation(
         "P24",

@@ -72,7 +72,8 @@ async def halts(node: Node) -> str:
 
 
 def as_new_peer(node: Node) -> None:
-    """All that the machine keeps is its secret, which its node.yaml names."""
+    """Delete the node's data, so that it starts as a new peer. It keeps only the cluster secret, in
+    a file that its node.yaml names."""
     kept = node.directory / SECRET
     shutil.copy(node.data / DIRECTORY / SECRET, kept)
     shutil.rmtree(node.data)
@@ -145,7 +146,8 @@ async def test_P77_two_secret_rotations_under_load_lock_out_a_retired_machine(
         written, over, since = list[int](), trio.Event(), [len(node.lines) for node in nodes]
 
         async def write(node: Node) -> None:
-            """Without a key or a retry, so every failure shows."""
+            """Write and read rows until the test is over. The writes have no idempotency key and no
+            retry, so every failure shows."""
             while not over.is_set():
                 written.append(n := len(written))
                 await node.execute("users", "INSERT INTO t VALUES (?)", [n])

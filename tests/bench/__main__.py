@@ -159,7 +159,8 @@ async def _query(directory: Path, given: Any, console: Console) -> list[Figure]:
 
 
 def _failures(error: Exception) -> Iterator[Exception]:
-    """What failed, if nothing else did."""
+    """Yield the benchmark's failures in this error, or nothing if it also contains other
+    exceptions."""
     if isinstance(error, _FAILURES):
         yield error
     elif isinstance(error, ExceptionGroup):

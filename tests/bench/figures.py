@@ -14,17 +14,17 @@ from attrs import Factory, frozen
 from rich.table import Table
 
 _SMALL: Final = 10.0
-"""Below it, decimals are shown."""
+"""Values below this are shown with decimals."""
 
 
 class BenchFailed(Exception):
-    """What was to be measured did not happen. One line."""
+    """The operation that was to be measured did not happen. The message is one line."""
 
 
 @frozen
 class Objective:
-    """At most ``most``, or at least ``least``, of the value or of its ratio to what it stands
-    beside."""
+    """A target for a figure: at most ``most``, or at least ``least``. It applies to the value, or
+    to the value's ratio to its baseline."""
 
     most: float | None = None
     least: float | None = None
@@ -121,6 +121,6 @@ def table(figures: Sequence[Figure], beside: str) -> Table:
 
 
 def _measure(value: float, unit: str) -> str:
-    """As a person reads it."""
+    """Format a value with its unit for people."""
     number = f"{value:,.0f}" if value >= _SMALL or value == round(value) else f"{value:.2f}"
     return f"{number} {unit}".strip()

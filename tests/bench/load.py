@@ -38,7 +38,8 @@ _TICK_S: Final = 0.001
 
 @frozen
 class Target:
-    """What to send where. ``headers`` are complete lines. A response must contain ``expected``."""
+    """The request that a load sends, and its URL. ``headers`` are complete lines. A response must
+    contain ``expected``."""
 
     url: str
     body: str
@@ -61,7 +62,7 @@ class Target:
 
 @define
 class Result:
-    """What the generator has measured."""
+    """The measurements of one run of the load generator."""
 
     latencies: list[float] = Factory(list[float])
     """Milliseconds for each request that was served."""
@@ -86,7 +87,7 @@ class Result:
 
 
 class _Connection(asyncio.Protocol):
-    """Has one request in flight at a time."""
+    """A connection that has one request in flight at a time."""
 
     def __init__(self, pool: _Pool) -> None:
         self._pool = pool

@@ -24,7 +24,7 @@ _POLL_INTERVAL: Final = 0.05
 
 
 def name_of(number: int) -> str:
-    """One of many databases."""
+    """Return the name of the database with this number."""
     return f"d{number}"
 
 
@@ -41,8 +41,8 @@ class Measured:
     client: httpx.AsyncClient
 
     async def timed(self, node: int, what: str, database: str, sql: str) -> float:
-        """One request to the gateway of a node: milliseconds until it was answered. A read
-        waits until the database is awake. Raises :class:`BenchFailed`."""
+        """Send one request to a node's gateway, and return the milliseconds until its response. A
+        read waits until the database is awake. Raises :class:`BenchFailed`."""
         began = time.perf_counter()
         reply = await self.send(node, what, database, sql)
         took = (time.perf_counter() - began) * 1e3
@@ -82,7 +82,8 @@ class Measured:
         )
 
     async def put_to_sleep(self, database: str, within: float, *, sealed: bool = False) -> None:
-        """As an operator does it. Returns once every node knows that the database sleeps."""
+        """Put the database to sleep, as an operator would. Returns once every node knows that the
+        database sleeps."""
         await self.phase(database, "active", within)
         for _ in range(TRIES):
             await node_rpc(self.nodes[0], "sleep", app=APP, name=database)

@@ -19,7 +19,7 @@ from tests.bench.figures import Figure, Objective
 from tests.bench.measured import Measured
 
 BOUNDS: Final = {"create": 3, "hibernation": 3, "asleep": 0, "wake": 2}
-"""Broadcasts, all nodes together."""
+"""The most broadcasts that all nodes together may send."""
 DATABASES: Final = 3
 PHASE_TIMEOUT: Final = 60.0
 ASLEEP: Final = 5.0
@@ -70,7 +70,7 @@ def _listed(types: Counter[str]) -> str:
 
 
 async def _sent(ours: Measured) -> Sent:
-    """By all nodes together since they began."""
+    """Count the messages that all nodes together have sent since they started."""
     total: Sent = {"broadcast": Counter(), "direct": Counter()}
     for status in await ours.rpc_all("status"):
         for way, types in status["sent"].items():

@@ -111,7 +111,7 @@ def test_shell_completes_table_names_keywords_and_dot_commands() -> None:
 
 @contextmanager
 def at_a_terminal(node: Node, typed: str, tmp_path: Path) -> Iterator[str]:
-    """What is shown to somebody who types this."""
+    """Type this text into the shell at a terminal, and return what the shell shows."""
     out = io.StringIO()
     where = Target(APP, "notes", node.gateway, node.key)
     connection = dbapi.connect(

@@ -33,7 +33,8 @@ def _one_at_a_time() -> Iterator[None]:
 
 @contextmanager
 def running(directory: Path, *arguments: str) -> Iterator[dict[str, str]]:
-    """It runs until the block ends, and then ends by Ctrl-C. Gives what it says to export."""
+    """Run ``torpor up`` until the block ends, and then stop it with Ctrl-C. Yields the variables
+    that it prints for export."""
     command = [*TORPOR, "up", "--dir", str(directory), *arguments]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         try:
@@ -66,7 +67,7 @@ def test_R66_tenants_example_runs_with_fifty_tenants(tmp_path: Path) -> None:
     assert said.endswith(f"staging has 16700 cents\n49 tenants have {49 * 16700} cents\n")
 
 
-def test_R66_up_keeps_its_data_between_runs(tmp_path: Path) -> None:
+def test_R66_torpor_up_keeps_its_data_between_runs(tmp_path: Path) -> None:
     place = tmp_path / "home"
     with up(place) as client:
         client.database("first").execute("CREATE TABLE t (a)")
@@ -82,7 +83,7 @@ def test_R66_up_keeps_its_data_between_runs(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-def test_R66_up_keeps_its_number_of_nodes_between_runs(tmp_path: Path) -> None:
+def test_R66_torpor_up_keeps_its_number_of_nodes_between_runs(tmp_path: Path) -> None:
     place = tmp_path / "home"
     for count, arguments in enumerate((["--nodes", "3"], []), 1):
         with up(place, *arguments) as client:
@@ -101,7 +102,7 @@ def test_R66_up_keeps_its_number_of_nodes_between_runs(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-def test_up_without_its_key_file_does_not_configure_an_empty_key(tmp_path: Path) -> None:
+def test_torpor_up_without_its_key_file_does_not_configure_an_empty_key(tmp_path: Path) -> None:
     place = tmp_path / "home"
     with up(place):
         pass
@@ -156,7 +157,9 @@ def test_local_data_folder_is_used_only_if_it_holds_a_node_store(tmp_path: Path)
     assert f"no node serves {own};" in error_of_command("status", **there)
 
 
-def test_up_rejects_a_copied_or_unusable_directory_with_a_one_line_error(tmp_path: Path) -> None:
+def test_torpor_up_rejects_a_copied_or_unusable_directory_with_a_one_line_error(
+    tmp_path: Path,
+) -> None:
     settings = tmp_path / "copy" / "node1" / "node.yaml"
     settings.parent.mkdir(parents=True)
     settings.write_text(f"node:\n  data_dir: {tmp_path}/original/node1/data\n")

@@ -73,7 +73,8 @@ def says(
 
 @define
 class Played:
-    """What the conversation did. ``sent``: to whom; ``pauses``: how long."""
+    """The record of one call: the gateways that it was ``sent`` to, the lengths of its ``pauses``,
+    and its outcome."""
 
     sent: list[str] = field(factory=list)
     pauses: list[float] = field(factory=list)

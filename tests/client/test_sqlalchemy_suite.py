@@ -31,7 +31,7 @@ from tests.waits import until_asleep
 SUITE = Path(__file__).parent / "sqlalchemy_suite"
 ROOT = Path(__file__).parents[2]
 PASSED = 1165
-"""At least: some depend on the version of Python."""
+"""The minimum number of tests that must pass. The exact number depends on the version of Python."""
 
 
 @pytest.mark.real

@@ -1,4 +1,4 @@
-"""What tests do to real nodes: faults, and the requests that several tests send."""
+"""Actions of tests on real nodes: faults, and the requests that several tests send."""
 
 from __future__ import annotations
 

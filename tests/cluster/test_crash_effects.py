@@ -79,7 +79,7 @@ async def struck(nodes: list[Node], kind: str) -> AsyncGenerator[None]:
 
 
 async def insisted(do: Callable[[], Awaitable[bool]]) -> None:
-    """Again and again, as a careful client does."""
+    """Retry until it succeeds, as a careful client does."""
     with trio.fail_after(WITHIN):
         while True:
             with contextlib.suppress(httpx.HTTPError, Rejected, Unreachable, NodeDidNotStart):
@@ -89,7 +89,7 @@ async def insisted(do: Callable[[], Awaitable[bool]]) -> None:
 
 
 async def started(node: Node) -> None:
-    """As an init system does: again, if it ended at once."""
+    """Start the node, and start it again if it exits at once, as an init system would."""
 
     async def serves() -> bool:
         await node.start()
@@ -115,7 +115,7 @@ async def written(node: Node, database: str, *rows: int) -> None:
 
 
 async def healed(nodes: list[Node], database: str) -> None:
-    """All these nodes are its members, and serve it."""
+    """Wait until all these nodes are members of the database, and serve it."""
     peers = {node.peer for node in nodes}
 
     async def whole() -> bool:

@@ -162,7 +162,8 @@ async def begun(node: Node) -> list[int]:
 
 
 async def patiently(nodes: list[Node], n: int, before: list[int]) -> list[int]:
-    """As :func:`served`, by clients that try again: what was on its way to a leader that stalls is answered by nobody, and ends by its own timeout."""
+    """Like :func:`served`, but with clients that retry. A request that was on its way to a stalled
+    leader gets no response, and ends by its own timeout."""
     with trio.fail_after(SERVED_WITHIN):
         for place, node in enumerate(nodes):
             while (

@@ -73,7 +73,7 @@ class Client:
             over.set()
 
     async def check(self, node: Node) -> None:
-        """Every write has happened exactly once."""
+        """Check that every write has happened exactly once."""
         read = {"sql": "SELECT n FROM t ORDER BY n", "consistency": "strong"}
         found = await self.post(node, "database/query", database="users", **read)
         assert [row["n"] for row in found["items"]] == self.written

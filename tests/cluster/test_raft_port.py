@@ -101,7 +101,7 @@ async def test_attacker_gets_nothing_from_any_open_port(tmp_path: Path) -> None:
                 return client(file)
 
             def processes() -> set[psutil.Process]:
-                """Those that serve the ports."""
+                """Return the processes that serve the nodes' ports."""
                 relays = [children(member_node.pid, relay_server.__name__) for member_node in nodes]
                 others = [[psutil.Process(n.pid), *n.workers(), *n.rqliteds()] for n in nodes]
                 return {process for group in (*relays, *others) for process in group}

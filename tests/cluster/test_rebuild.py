@@ -21,8 +21,8 @@ pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 
 async def written(node: Node, enough: int, meanwhile: Callable[[], object]) -> list[int]:
-    """What was acknowledged, of writes one after the other: ``enough`` before ``meanwhile`` has
-    happened, and as many after it."""
+    """Send ``enough`` writes in sequence, call ``meanwhile``, and send as many again. Returns the
+    numbers of the acknowledged writes."""
     acknowledged: list[int] = []
     for n in range(2 * enough):
         if n == enough:
@@ -40,8 +40,8 @@ async def keep_querying(node: Node) -> None:
 
 
 def lose_replica(node: Node, *, kills: bool = True) -> None:
-    """Its directory is deleted, at one moment, and its rqlited dies, or goes on with what it has
-    open."""
+    """Remove the replica's directory atomically. With ``kills`` its rqlited dies too; otherwise it
+    continues with the files that it has open."""
     running = node.rqliteds("shop_users")
     (node.data / "shop_users").rename(node.directory / "gone")
     for process in running if kills else ():

@@ -135,7 +135,7 @@ async def in_console(node: Node) -> tuple[str, str]:
 
 
 def kill_the_first(node: Node, dead: list[Node]) -> None:
-    """Its machine dies, unless another one has."""
+    """Kill this node, unless another one was killed already."""
     if not dead:
         dead.append(node)
         node.kill()

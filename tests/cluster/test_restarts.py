@@ -103,7 +103,7 @@ def running(directory: Path) -> Counter[str]:
 
 
 async def readiness(node: Node, kind: str) -> dict[str, Any]:
-    """What ``/readyz`` says, once it is of this problem's type, or ``ready``."""
+    """Wait until ``/readyz`` responds with this status or problem type, and return the response."""
     async with node.client() as client:
         with trio.fail_after(20):
             while True:  # the worker learns of it a moment after the log
@@ -132,7 +132,7 @@ async def test_P61_syncing_node_is_healthy_but_not_ready(tmp_path: Path) -> None
 
 
 async def torpor(node: Node, command: str) -> str:
-    """What ``torpor`` says to an operator."""
+    """Run a ``torpor`` command on this node, and return its output."""
     done = await trio.run_process(
         [sys.executable, "-m", "runtime.cli.torpor", "--data-dir", str(node.data), command],
         capture_stdout=True,

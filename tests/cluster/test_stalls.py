@@ -57,8 +57,8 @@ def hanging_disk(process: psutil.Process) -> Generator[None]:
 
 
 async def request_from_all(nodes: list[Node], first: int) -> dict[int, bool]:
-    """Each gateway gets one request of each kind, all at the same time. The number of each write,
-    and whether it was acknowledged."""
+    """Send one request of each kind to each gateway, all at the same time. Returns whether each
+    write was acknowledged, by the write's number."""
     written: dict[int, bool] = {}
 
     async def one(node: Node, n: int) -> None:

@@ -166,7 +166,7 @@ def platform(node: Node, method: str, path: str, key: str = "", **options: Any) 
     return send(node, key or node.key, method, f"organizations/{node.app}/{path}", **options)
 
 
-def test_R91_of_concurrent_creations_of_one_name_exactly_one_succeeds(three: list[Node]) -> None:
+def test_R91_exactly_one_of_concurrent_creations_of_one_name_succeeds(three: list[Node]) -> None:
     def create(node: Node) -> int:
         return platform(node, "POST", "databases", json={"name": "raced"}).status_code
 

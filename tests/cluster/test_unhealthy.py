@@ -192,7 +192,8 @@ async def test_P79_busy_databases_adopt_the_new_address_of_a_member(tmp_path: Pa
         written = dict.fromkeys(("a", "b", "c", "d"), 1)
 
         async def write() -> None:
-            """With a key, since the members may stop while it is being committed."""
+            """Write a row to each database. The write has an idempotency key, because the members
+            may stop while it is being committed."""
             for database in written:
                 key = f"row-{written[database]}"
                 await one.execute(database, "INSERT INTO t VALUES (1)", key=key)

@@ -93,7 +93,7 @@ async def torpor(node: Node, *arguments: str) -> tuple[int, str]:
 
 
 async def until_up(nodes: list[Node], versions: list[str]) -> None:
-    """Until all nodes are up, with these versions, and none is syncing."""
+    """Wait until all nodes are up with these versions, and none is syncing."""
     wanted = {node.peer: (True, version) for node, version in zip(nodes, versions, strict=True)}
     with trio.fail_after(60):
         for node in nodes:

@@ -60,7 +60,8 @@ class Site:
         blocking(until_asleep, self.cluster, database, sealed=True)
 
     def state(self, database: str) -> tuple[str, int]:
-        """It changes with a wake, even if the database hibernates again."""
+        """Return the database's phase and epoch. A wake changes them, even if the database
+        hibernates again."""
         found = blocking(inspected, self.cluster[0], database)
         return found["phase"], found["epoch"]
 

@@ -17,7 +17,7 @@ from tests.launcher import Node
 from tests.pages.blocks import ROOT, Block
 
 TOOLS: Final = Path(sys.prefix) / "examples"
-"""What ``configs/example-tools.sh`` has installed."""
+"""The folder in which ``configs/example-tools.sh`` installs the examples' packages."""
 GO: Final = {"GOTOOLCHAIN": "local", "GOFLAGS": "-mod=readonly -buildvcs=false"}
 
 
@@ -58,7 +58,7 @@ class Project:
 
 
 def project(directory: Path, node: Node) -> Project:
-    """Its programs use the gateway and the admin key of ``node``."""
+    """Set up an example project, whose programs use the gateway and the admin key of ``node``."""
     lock = ROOT / "specs/examples/package-lock.json"
     installed = TOOLS / "installed.json"
     assert installed.exists(), "run `make test-tools`"

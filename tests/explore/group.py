@@ -30,7 +30,7 @@ class Group:
     runs: tuple[int, ...]
     """The run of its process, or 0."""
     ids: tuple[str, ...]
-    """Its node id, where it has data."""
+    """The Raft node id of each node that has data."""
     voters: frozenset[int] = frozenset()
     applied: tuple[int, ...] = ()
     """The last entry of the log that its data has."""
@@ -69,7 +69,8 @@ class Group:
         return tuple(sorted(self.ids[voter] for voter in self.voters))
 
     def bootstrap(self, node: int, ids: dict[int, str]) -> Group:
-        """Its directory is written, unless it has one. ``ids``: the first voters, by their node."""
+        """Write the node's directory, unless it has one. ``ids`` has the node ids of the first
+        voters, by node."""
         first = not any(self.ids)
         return evolve(
             self,
@@ -89,7 +90,8 @@ class Group:
         )
 
     def ready(self, node: int) -> Group:
-        """Its first strong read has passed: it is a voter, and has everything."""
+        """Record that the node's first strong read has passed, so it is a voter and has the whole
+        log."""
         return evolve(self, voters=self.voters | {node}, applied=_put(self.applied, node, self.log))
 
     def without(self, node: int, node_ids: tuple[str, ...]) -> Group | None:

@@ -66,7 +66,7 @@ class ReplicaBefore(NamedTuple):
 
 
 class NodeBefore(NamedTuple):
-    """What the checks need of a node's state before a step."""
+    """The part of a node's state before a step that the checks need."""
 
     replicas: dict[str, ReplicaBefore]
     records: dict[str, Record]

@@ -130,7 +130,7 @@ def authenticate(scope: Any, app: str) -> None:
 
 
 def rest(connection: socket.socket) -> bytes:
-    """All that comes until the other side ends."""
+    """Read all bytes until the other side ends the connection."""
     got = b""
     try:
         while data := connection.recv(1 << 16):
@@ -141,7 +141,7 @@ def rest(connection: socket.socket) -> bytes:
 
 
 def answer(connection: socket.socket) -> bytes:
-    """One answer with a length."""
+    """Read one response that has a Content-Length."""
     got = b""
     while b"\r\n\r\n" not in got:
         data = connection.recv(1 << 16)

@@ -95,7 +95,8 @@ HISTORY: dict[str, tuple[str, dict[str, Any]]] = {
 }
 """The node answers these, and its stand-in has no history."""
 NO_TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-"""For clients of plain HTTP. Without it, each of them would load the system's certificates."""
+"""A TLS context for clients of plain HTTP. Without it, each of them would load the system's
+certificates."""
 
 
 databases: dict[str, str] = {}
@@ -188,7 +189,7 @@ class Rqlited:
 
 @contextmanager
 def rqliteds(directory: Path, *names: str, plain: bool = False) -> Iterator[dict[str, Rqlited]]:
-    """Started, one for each name; killed at the end."""
+    """Start one rqlited for each name, and kill them at the end."""
     running = {name: Rqlited(directory / name, plain=plain) for name in names}
     try:
         for rqlited in running.values():
@@ -224,7 +225,8 @@ class FakeEngine:
     host: GatewayHost | None = None
 
     def managed(self, frame: Operate | Audited) -> None:
-        """It has no history. tests/migrations/test_undo.py has real nodes for that."""
+        """Respond to a management operation. This engine has no history, so it rejects all but
+        imports. tests/migrations/test_undo.py tests history on real nodes."""
         assert self.host is not None
         if isinstance(frame, Operate):
             self.frames.append(frame)
@@ -268,7 +270,8 @@ class FakeEngine:
             self.host.send(frame.worker, Names(frame.request, names))
 
     def _import(self, frame: Operate) -> Operated | Answer:
-        """It has no history: an import ends in ``imported``, and reaches no rqlited."""
+        """Respond to a step of an import. The import is only noted in ``imported``, and reaches no
+        rqlited."""
         given = json.loads(frame.arguments)
         key = given["app"], given["name"]
         if frame.operation == "import stage":

@@ -153,7 +153,7 @@ SPACE = (
 
 
 class Attacker:
-    """``rng``: of a seed."""
+    """Generates hostile SQL from a seeded random number generator."""
 
     def __init__(self, rng: random.Random) -> None:
         self._rng = rng
@@ -163,7 +163,7 @@ class Attacker:
         )  # fmt: skip
 
     def statements(self, number: int) -> Iterator[str]:
-        """This many, none twice."""
+        """Generate this many distinct statements."""
         seen: set[str] = set()
         makers, weights = zip(*self._statements, strict=True)
         while len(seen) < number:

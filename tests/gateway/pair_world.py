@@ -23,7 +23,7 @@ SECRET = bytes(range(32))
 
 USERS = ("one", "users")
 GREETING = link.HEADER.pack(0, link.Kind.HELLO, 0)
-"""What a gateway sends first to another one that it trusts."""
+"""The first frame that a gateway sends to another gateway that it trusts."""
 
 
 def call_frame() -> bytes:

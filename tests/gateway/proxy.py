@@ -32,14 +32,14 @@ BATCH = "/db/execute"
 
 @define(eq=False)
 class Fault:
-    """What happens to the next request whose target begins with ``target``."""
+    """A fault for the next request whose target begins with ``target``."""
 
     response: Response | None = None
     """Replaces rqlited's response."""
     forwarded: bool = True
     """Whether rqlited gets the request."""
     hold: Literal["", "request", "response"] = ""
-    """Which of the two waits for ``release``."""
+    """Whether the request or the response is held until ``release``."""
     target: str = BATCH
     held: trio.Event = Factory(trio.Event)
     release: trio.Event = Factory(trio.Event)

@@ -19,7 +19,7 @@ _NOW = dt.datetime.now(dt.UTC)
 
 @frozen
 class Pem:
-    """What somebody who renews writes."""
+    """A certificate and its key, as a renewal writes them."""
 
     certificate: bytes
     key: bytes
@@ -34,7 +34,7 @@ class Pem:
 
 @frozen
 class Authority:
-    """Vouches for certificates of 127.0.0.1."""
+    """A certificate authority that signs certificates for 127.0.0.1."""
 
     key: ec.EllipticCurvePrivateKey = field(factory=lambda: ec.generate_private_key(ec.SECP256R1()))
 
@@ -43,11 +43,11 @@ class Authority:
         return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "test authority")])
 
     def trusting(self) -> ssl.SSLContext:
-        """What a client of the test has."""
+        """Return a client context that trusts this authority."""
         return ssl.create_default_context(cadata=self.certificate())
 
     def certificate(self) -> str:
-        """Its own, in PEM."""
+        """Return the authority's own certificate, in PEM."""
         builder = self._builder(self._name, self.key.public_key(), 3650)
         builder = builder.add_extension(
             x509.BasicConstraints(ca=True, path_length=None), critical=True

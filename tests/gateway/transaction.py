@@ -12,8 +12,8 @@ from tests.gateway.gateway_world import kind_of, post
 
 @define
 class Transaction:
-    """Its first step begins with BEGIN. It keeps its token after its session has ended, so that a
-    test can see what happens to a late step."""
+    """A transaction over HTTP, whose first step begins with BEGIN. It keeps its token after its
+    session has ended, so that a test can see what happens to a late step."""
 
     client: httpx.AsyncClient
     token: str | None = None

@@ -36,11 +36,11 @@ class Machine:
     journal: Journal
     restart_delay: float = 0.5
     lost: bool = False
-    """It is never restarted."""
+    """Whether the machine is lost for good, so that it is never restarted."""
 
     @property
     def gateway(self) -> str:
-        """Its address, also while no node serves."""
+        """The URL of the machine's gateway, even while no node serves there."""
         return f"http://{self.node.settings['gateway']['listen']}"
 
     async def supervise(self) -> None:

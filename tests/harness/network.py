@@ -114,7 +114,7 @@ class Cable:
         return statistics.median(map(float, subprocess.check_output(probe).split()))
 
     def processes(self) -> list[psutil.Process]:
-        """All that run on this machine, orphans included."""
+        """Return all processes that run on this machine, including orphans."""
         its = Path(f"/proc/{self.keeper}/ns/net").readlink()
         found: list[psutil.Process] = []
         for pid in psutil.pids():

@@ -158,7 +158,7 @@ async def test_recovery_of_a_serving_database_that_cannot_be_repaired_keeps_ever
 
 
 @pytest.mark.long
-async def test_only_node_with_the_last_writes_cannot_be_retired_and_recovery_uses_its_replica(
+async def test_sole_node_with_the_last_writes_cannot_be_retired_and_recovery_uses_its_replica(
     tmp_path: Path,
 ) -> None:
     async with cluster(tmp_path, 5, database={"replication_factor": 3}) as nodes:

@@ -33,7 +33,7 @@ TOOLS = sorted(path.name for path in FOLDERS.iterdir() if path.is_dir())
 
 
 def run(file: Path, statements: Sequence[Statement]) -> Outcome:
-    """One request under the write lock."""
+    """Run the statements as one request under the write lock."""
     with replica_with_sandbox(file) as (_, sandbox):
         return sandbox.write(Request([*statements], seconds=60)).outcomes[0]
 
@@ -95,7 +95,7 @@ def numbered(*texts: str, baseline: str = "") -> Plan:
 
 
 def migrate(file: Path, plan: Plan, number: int = 0) -> Outcome:
-    """To the schema with this number, or to the newest."""
+    """Migrate the file to the schema with this number, or to the newest schema."""
     return run(file, [plan.statement(number or plan.last, DATABASE)])
 
 
@@ -116,7 +116,8 @@ def rejected(file: Path, plan: Plan) -> str:
 
 
 def rehearsed(file: Path, plan: Plan, *, runs: bool = True, seconds: float = 60) -> Finding:
-    """Without ``runs``, this is what a status reads."""
+    """Rehearse the plan, and check that the file is unchanged. Without ``runs``, the finding is the
+    one that a status reads."""
     before = file.read_bytes()
     finding = Rehearsal(Task(plan, runs, seconds), LIMITS).run(DATABASE, [os.open(file, os.O_RDWR)])
     assert file.read_bytes() == before

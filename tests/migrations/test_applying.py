@@ -34,7 +34,8 @@ from tests.migrations.sandbox import (
 from tests.page_file.replica import Replica, replica_with_sandbox
 
 UNMARKED = ("golang-migrate", "sqlx")
-"""Their files do not show the tool, so its table is kept only where it exists."""
+"""The tools that cannot be recognized from their files. The table of such a tool is kept only where
+it exists."""
 ROWS = """INSERT INTO users VALUES (1, 'a@x'), (2, 'b@x');
     INSERT INTO orders VALUES (10, 1, 5), (11, 2, 6)"""
 MIGRATED_ORDERS = [(10, 1, 6), (11, 2, 7)]

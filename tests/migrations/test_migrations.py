@@ -189,7 +189,8 @@ def hold(transaction: Transaction, holds: Callable[[], object]) -> None:
 
 
 def plain(sql: str, *scripts: str) -> list[tuple[Any, ...]]:
-    """What SQLite gives after these migrations. Its foreign keys are off by default."""
+    """Return the rows that plain SQLite gives after these migrations. Its foreign keys are off by
+    default."""
     with closing(sqlite3.connect(":memory:")) as database:
         database.executescript("".join(scripts))
         return database.execute(sql).fetchall()

@@ -56,7 +56,7 @@ INSERT = "INSERT INTO t (name) VALUES ('later')"
 
 @pytest.fixture
 def clients(three: list[Node]) -> Iterator[list[Client]]:
-    """One for each node."""
+    """Yield one client for each node."""
     made = [Client(node.app, [node.gateway], node.key) for node in three]
     yield made
     for client in made:
@@ -92,7 +92,8 @@ def write_story(clients: list[Client], name: str) -> Written:
 
 
 def sleep(three: list[Node], name: str) -> dict[str, Any]:
-    """With a seal. On a busy machine a member may stop too late for one: then it sleeps again."""
+    """Put the database to sleep with a seal. On a busy machine a member may stop too late for a
+    seal, and then the database is woken and put to sleep again."""
     for _ in range(2):
         blocking(node_rpc, three[0], "sleep", app=three[0].app, name=name)
         with suppress(AssertionError):
@@ -590,7 +591,8 @@ def test_H4_restores_under_load_keep_every_acknowledged_write_in_some_generation
     empty = database.position()
 
     def write(number: int) -> dict[str, tuple[float, float]]:
-        """Each row, and when its request began and ended."""
+        """Write rows until the test is over. Returns when the request for each row began and
+        ended."""
         done: dict[str, tuple[float, float]] = {}
         own = clients[number % 3].database("load")
         while not over.is_set():

@@ -96,7 +96,7 @@ class Attack:
             say("ready")
 
     async def noise(self) -> None:
-        """100 connections that send what is no handshake."""
+        """Open 100 connections that send garbage instead of a handshake."""
         for size in range(100):
             stream = await trio.open_tcp_stream("127.0.0.1", self.port)
             await stream.send_all(os.urandom(1 + size * 40))
@@ -104,7 +104,7 @@ class Attack:
         await trio.sleep_forever()
 
     async def outsider(self) -> None:
-        """Without the secret (the caller gave a wrong one)."""
+        """Try to connect without the cluster's secret. The caller has given a wrong one."""
         host = host_of(self.secret)
         async with host.run(listen_addrs=HERE):
             try:
@@ -117,7 +117,7 @@ class Attack:
             await trio.sleep_forever()
 
     async def garbage(self) -> None:
-        """With the secret: everything that is no frame, on every protocol."""
+        """Connect with the secret, and send malformed frames on every protocol."""
         host = host_of(self.secret)
         junk = [
             b"\xff" * 10,
@@ -158,7 +158,7 @@ class Attack:
             await trio.sleep_forever()
 
     async def streams(self) -> None:
-        """300 streams, held; half of them never even say what for."""
+        """Open 300 streams and hold them. Half of them never name a protocol."""
         host = host_of(self.secret)
         opened: list[Any] = []
         async with host.run(listen_addrs=HERE):
@@ -180,7 +180,7 @@ class Attack:
             await trio.sleep_forever()
 
     async def connections(self) -> None:
-        """250 connections of one peer, held."""
+        """Open 250 connections as one peer, and hold them."""
         host = host_of(self.secret)
         async with host.run(listen_addrs=HERE):
             made = 0
@@ -194,7 +194,7 @@ class Attack:
             await trio.sleep_forever()
 
     async def crowd(self) -> None:
-        """40 peers that nobody knows, one connection each."""
+        """Connect as 40 unknown peers, with one connection each."""
         async with trio.open_nursery() as nursery:
 
             async def one(task_status: trio.TaskStatus[None]) -> None:
@@ -212,7 +212,7 @@ class Attack:
             say("ready")
 
     async def flood(self) -> None:
-        """Signed broadcasts, ten in a frame, as fast as they go."""
+        """Send signed broadcasts, ten in a frame, as fast as possible."""
         host = host_of(self.secret)
         key, me = host.get_private_key(), host.get_id()
         ready = time.time_ns()
@@ -257,7 +257,7 @@ class Attack:
             await trio.sleep_forever()
 
     async def deaf(self) -> None:
-        """It takes streams and reads none of them."""
+        """Accept streams, and read none of them."""
         host = host_of(self.secret)
 
         async def never(_stream: Any) -> None:
@@ -270,7 +270,7 @@ class Attack:
             await trio.sleep_forever()
 
     async def torrent(self) -> None:
-        """Direct messages, as fast as they go."""
+        """Send direct messages as fast as possible."""
         host = host_of(self.secret)
         message = word("torrent")
         frames = (struct.pack("!I", len(message)) + message) * 100

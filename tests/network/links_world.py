@@ -101,7 +101,8 @@ class Three:
 
     @property
     def urls(self) -> dict[tuple[str, str], str]:
-        """For a gateway: a name for each member, by which its rqlited is queried."""
+        """Return a database name for each member, under which a gateway queries that member's
+        rqlited."""
         return {("one", f"m{n}"): link.member.url for n, link in enumerate(self.links)}
 
     async def ends(self) -> tuple[Link, str]:
@@ -110,7 +111,7 @@ class Three:
         return leader, f"m{(self.links.index(leader) + 1) % 3}"
 
     async def leader(self) -> Link:
-        """Asked until all that answer agree on one that lives."""
+        """Poll the members until all that respond agree on a live leader."""
         async with httpx.AsyncClient(timeout=1) as client:
             with trio.fail_after(60):
                 while True:

@@ -88,13 +88,13 @@ class Station:
         return True
 
     async def until(self, seen: Callable[[], Any]) -> None:
-        """Until it is so; checked whenever something arrives."""
+        """Wait until the condition holds. It is checked whenever something arrives."""
         with trio.fail_after(WITHIN):
             while not seen():
                 await self._news.wait()
 
     def senders_of(self, word: str) -> list[str]:
-        """Senders of a word."""
+        """Return the peers that have sent this word."""
         return [
             event.sender
             for event in self.inputs
@@ -112,13 +112,13 @@ class Station:
         )
 
     async def counts(self, counter: str) -> None:
-        """Until a counter of the network is above zero."""
+        """Wait until a counter of the network is above zero."""
         with trio.fail_after(WITHIN):
             while not self.network.counters[counter]:  # noqa: ASYNC110 (there is no event for it)
                 await trio.sleep(0.05)
 
     async def loses(self, peer: str) -> None:
-        """Until there is no connection to a peer."""
+        """Wait until there is no connection to this peer."""
         with trio.fail_after(WITHIN):
             while peer in self.network.connected():  # noqa: ASYNC110 (there is no event for it)
                 await trio.sleep(0.05)
@@ -134,7 +134,7 @@ class Station:
 
 
 def station(directory: Path, name: str, *bootstrap: Station, secret: bytes = SECRET) -> Station:
-    """Not started yet; its port is chosen."""
+    """Return a station that has a port, but is not started yet."""
     place = directory / name
     place.mkdir()
     identity.mint(place)
@@ -145,7 +145,7 @@ def station(directory: Path, name: str, *bootstrap: Station, secret: bytes = SEC
 
 @asynccontextmanager
 async def stations(directory: Path, count: int) -> AsyncGenerator[list[Station]]:
-    """So many that are connected, each with the first."""
+    """Start this many stations, and connect each one to the first."""
     made: list[Station] = []
     async with trio.open_nursery() as nursery:
         for number in range(count):

@@ -30,7 +30,8 @@ async def create(node: Node, database: str) -> None:
 
 
 async def check(node: Node, database: str) -> None:
-    """It has what :func:`create` has made, and all of it can be written. This changes it."""
+    """Check that the database has everything that :func:`create` has made, and that all of it can
+    be written. This changes the database."""
     assert await node.rows(database, "PRAGMA foreign_keys") == [{"foreign_keys": 0}]
     assert await node.rows(database, "PRAGMA user_version") == [{"user_version": 7}]
     assert await node.rows(database, NEAREST) == [{"rowid": 18}, {"rowid": 16}]

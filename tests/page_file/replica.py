@@ -104,7 +104,7 @@ class Sandbox:
         return self.run(Run("", [*requests], self._replica.position))
 
     def batches(self, reply: Reply, after: Position) -> list[list[batch.Sql]]:
-        """What a writer at this position would send for the last reply."""
+        """Return the batches that a writer at this position would send for the last reply."""
         at = [Position(after.epoch, after.batches + n) for n in range(len(self._stages) + 1)]
         stages = [batch.stage(at[n], n, edits) for n, edits in enumerate(self._stages)]
         return [*stages, batch.Batch((), reply.changes).statements(at[-1])]

@@ -22,11 +22,13 @@ EXAMPLES: Final = [
 ]
 """The pages about the programs in ``specs/examples``."""
 BUCKET_PAGE: Final = "specs/guide/cluster-backup.md"
-"""Its commands need a bucket, and a cluster to lose: ``tests/history/bucket/test_real_nodes.py``."""
+"""This page's commands need a bucket, and a cluster to lose, so
+``tests/history/bucket/test_real_nodes.py`` runs them."""
 EXTRACT_PAGE: Final = "specs/guide/extract.md"
-"""Its commands need a node that has stopped, and a bucket: ``tests/history/bucket/test_extract.py``."""
+"""This page's commands need a stopped node and a bucket, so
+``tests/history/bucket/test_extract.py`` runs them."""
 MACHINES_PAGE: Final = "specs/guide/three-machines.md"
-"""Its commands need four machines: ``tests/wheels/hosts.py``."""
+"""This page's commands need four machines, which ``tests/wheels/hosts.py`` provides."""
 
 _FENCED: Final = re.compile(r"^( *)```(\S*)[^\n]*\n(.*?)^\1```$", re.MULTILINE | re.DOTALL)
 _SETTING: Final = re.compile(r"`([a-z]+)\.([a-z_]+): ([^`\n]+)`")
@@ -35,7 +37,7 @@ _YAML_FILE: Final = re.compile(r"<<END\n(.*?)^END$", re.MULTILINE | re.DOTALL)
 
 @frozen
 class Block:
-    """``line``: where it begins on its page."""
+    """A code block of a page. ``line`` is the line on which it begins."""
 
     page: str
     line: int
@@ -47,8 +49,9 @@ class Block:
 
     @property
     def kind(self) -> str:
-        """Its language; of YAML, whether it is a scenario or settings; of Python, whether it is a
-        test; on a page about an example, whether it runs the example or quotes it."""
+        """The kind of the block, which is usually its language. YAML is a scenario or settings, and
+        Python may be a test. On a page about an example, a block either runs the example or quotes
+        it."""
         if self.page in EXAMPLES:
             return "example" if self.language == "sh" else "excerpt"
         if self.language == "yaml":

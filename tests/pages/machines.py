@@ -36,7 +36,8 @@ PYTHON: Final = f"""#!/bin/sh
 exec {sys.executable} "$@"
 """
 SETTINGS: Final = "--set gateway.listen=127.0.0.1:0 --set discovery.health_check_interval=1s"
-"""In reality each machine has its own port 9443. And nobody wants to wait for heartbeats."""
+"""The settings that differ from the pages. Here the machines cannot each have port 9443, and tests
+should not wait long for heartbeats."""
 RUN: Final = """
 import ast, asyncio, os, sys
 code = compile(sys.argv[1], "page", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
@@ -68,7 +69,7 @@ class Machines:
         return re.sub(shown, lambda found: self.values[found[0]], text)
 
     def place(self, number: int) -> Path:
-        """Where Torpor is installed on a machine."""
+        """Return the folder in which Torpor is installed on a machine."""
         return self.directory / f"127.0.0.{number}" / "torpor"
 
     async def add(self, block: Block, *settings: str) -> None:
@@ -103,8 +104,8 @@ class Machines:
             self.values["torpor_join_…"] = re.findall(r"--token (\w+)", said)[0]
 
     async def run(self, text: str, *, python: bool = False, **environment: str) -> str:
-        """What is printed when this is typed on the first machine, and each question is answered
-        with yes."""
+        """Run the text on the first machine, answer each question with yes, and return the
+        output."""
         typed = self.here(text)
         program = (
             [sys.executable, "-c", RUN, typed] if python else ["bash", "-ec", COMMANDS + typed]
@@ -124,7 +125,7 @@ class Machines:
 
 @asynccontextmanager
 async def machines(directory: Path) -> AsyncGenerator[Machines]:
-    """No machine yet."""
+    """Yield a set of machines that is still empty."""
     ports = {name: str(free_port()) for name in ("4001", "8443", "9345", "4002", "8081")}
     environment = os.environ | {"PYTHONPATH": str(ROOT)}
     await trio.run_process(["bash", "-ec", CERTIFICATE], cwd=directory, capture_stderr=True)
@@ -138,7 +139,7 @@ async def machines(directory: Path) -> AsyncGenerator[Machines]:
 
 
 async def _printed(file: Path, until: str) -> str:
-    """All that a machine has printed, as soon as this is there."""
+    """Wait until a machine has printed this text, and return all its output."""
     said = ""
     with trio.move_on_after(START_WITHIN):
         while until not in said or not said.endswith("\n"):

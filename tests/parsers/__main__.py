@@ -18,7 +18,7 @@ with atheris.instrument_imports(include=["runtime", "protocol", "jwt"]):
 
 SIZE = 8 << 10
 SLOWDOWN = 3
-"""Of instrumented code."""
+"""The factor by which instrumented code is slower."""
 
 
 def main(name: str, minutes: float) -> None:

@@ -20,7 +20,7 @@ OPEN, CLOSE = "«".encode(), "»".encode()
 _PIECE = re.compile(rb"%b(.{0,200}?)%b" % (OPEN, CLOSE), re.DOTALL)
 
 SECONDS, SECONDS_PER_BYTE = 0.2, 20e-6
-"""Of CPU time. The costliest linear inputs take about a tenth of this."""
+"""The bound on a parser's CPU time. The costliest linear inputs take about a tenth of it."""
 MEMORY, MEMORY_PER_BYTE = 1 << 20, 200
 
 

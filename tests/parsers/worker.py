@@ -28,7 +28,7 @@ from runtime.sql import lexer
 from runtime.sql.messages import Failure, Outcome, Request, Result, State, encode
 
 CONFIG = WorkerConfig({}, body_bytes=32 << 20, sql_bytes=1 << 20)
-"""With the default settings of a node."""
+"""A worker's configuration with the default settings of a node."""
 KEY = "key"
 _RESULT = Result(b'"cols":[],"affected_row_count":0,"last_insert_rowid":null', b"")
 _UNUSED: Any = None
@@ -62,14 +62,14 @@ class _Past:
 
 
 class _Unconnected(Exchange):
-    """Its response goes nowhere."""
+    """An exchange without a connection, which discards its response."""
 
     async def write(self, body: bytes, *, last: bool = False) -> None:
         pass
 
 
 class Worker:
-    """Its methods raise :class:`ApiError`."""
+    """The parts of a gateway worker that parse requests. Its methods raise :class:`ApiError`."""
 
     def __init__(self) -> None:
         self.loop = asyncio.new_event_loop()

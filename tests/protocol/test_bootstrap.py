@@ -222,7 +222,7 @@ def test_P10_fork_to_an_existing_name_is_rejected_even_by_a_node_that_missed_it(
     assert not record(world).generation.origin.history
 
 
-def test_P10_of_two_forks_to_one_name_one_succeeds() -> None:
+def test_P10_exactly_one_of_two_forks_to_one_name_succeeds() -> None:
     world = formed()
     requests = {peer: order(world, peer, expires=int(peer[1])) for peer in ("p1", "p2")}
     world.run(5 * SECOND)

@@ -73,7 +73,7 @@ DOTS = st.lists(st.builds(Dot, st.sampled_from(["aa", "bb"]), st.integers(1, 12)
 
 
 @given(DOTS)
-def test_P20_context_covers_exactly_what_was_seen(dots: list[Dot]) -> None:
+def test_P20_causal_context_contains_exactly_the_added_dots(dots: list[Dot]) -> None:
     context = Context()
     for dot in dots:
         context.add(dot)

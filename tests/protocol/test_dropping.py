@@ -51,7 +51,7 @@ def test_R8_sleeping_database_is_dropped_without_being_started() -> None:
     assert not world.incarnations()
 
 
-def test_R8_nothing_is_dropped_without_a_majority_of_the_members() -> None:
+def test_R8_database_is_not_dropped_without_a_majority_of_its_members() -> None:
     world = created()
     world.partition("p1")
     assert drop(world, "p1") == "members-unheard"

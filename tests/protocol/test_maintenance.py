@@ -60,7 +60,7 @@ def test_R68_sleeping_database_moves_off_a_decommissioning_node_without_a_wake()
     assert not world.events("woken")
 
 
-def test_R68_without_another_machine_nothing_moves_and_nothing_is_woken() -> None:
+def test_R68_decommission_without_a_spare_machine_moves_and_wakes_no_database() -> None:
     world = created(3, hibernation_timeout=5 * SECOND)
     world.run(15 * SECOND)
     all_asleep(world)

@@ -44,7 +44,7 @@ LIFE, STEPS = recorded()
 BEGINNING = len(Writer().begin(HEADER, recording.checkpoint(Node(Solo().config))))
 
 
-def test_recording_reads_back() -> None:
+def test_recording_returns_the_inputs_and_effects_that_were_written() -> None:
     segment = recording.read(LIFE)
     assert (segment.header, segment.torn, len(segment)) == (HEADER, 0, len(STEPS))
     for step, (fed, wanted) in zip(segment.steps(), STEPS, strict=True):

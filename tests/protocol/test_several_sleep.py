@@ -241,7 +241,7 @@ def test_P31_live_member_that_does_not_vote_keeps_the_others_awake() -> None:
     assert not world.events("sleep committed"), world.story()
 
 
-def test_P31_without_a_leader_among_the_voters_there_is_no_commit() -> None:
+def test_P31_sleep_is_not_committed_without_a_leader_among_the_voters() -> None:
     world = created()
     world.crash("p3")
     world.run(2 * SECOND)

@@ -95,7 +95,7 @@ def test_P24_revocation_waits_for_every_live_node() -> None:
     assert generations(world) == [1, 1, 1]
 
 
-def test_P24_without_a_majority_nothing_is_revoked() -> None:
+def test_P24_tokens_are_not_revoked_without_a_majority() -> None:
     world = created()
     world.partition("p3")
     answer = revoke(world, "p3")

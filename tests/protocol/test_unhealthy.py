@@ -87,7 +87,7 @@ def test_node_is_not_unhealthy_for_failing_to_reach_unreachable_peers() -> None:
     assert "until a majority of the nodes is healthy" in message_with(world, "p1")
 
 
-def test_P78_only_replica_needs_no_raft_ports() -> None:
+def test_P78_database_with_one_replica_needs_no_raft_ports() -> None:
     world = Several(3, 1, replace_after=REPLACE_AFTER)
     world.run(2 * SECOND)
     block(world, "12", "13", "21", "23", "31", "32")

@@ -102,7 +102,8 @@ class Group:
                         return member
 
     async def insert(self, n: int, member: int = 0) -> None:
-        """It waits while the member knows no leader: rqlited has then not taken the write."""
+        """Insert a row through this member. Retry while the member knows no leader, because rqlited
+        has then not accepted the write."""
         statements = "CREATE TABLE IF NOT EXISTS t (n)", f"INSERT INTO t VALUES ({n})"
         with trio.fail_after(WITHIN):
             async with self.runs[member].client() as client:
@@ -115,7 +116,8 @@ class Group:
                     await trio.sleep(0.02)
 
     async def rows(self, member: int = 0, level: str = "strong") -> list[int]:
-        """Asked until there is an answer: a leader may just be gone."""
+        """Query the rows, and retry until there is a response, because the leader may just have
+        failed."""
         with trio.fail_after(WITHIN):
             async with self.runs[member].client() as client:
                 while True:

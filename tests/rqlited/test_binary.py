@@ -28,7 +28,8 @@ def program(path: Path, text: str) -> Path:
 
 
 def rqlited(path: Path, version: str, usage: str = USAGE) -> Path:
-    """It says this of itself, and can do nothing else: whatever starts it is seen to fail."""
+    """Write a fake rqlited that prints this version and usage. It can do nothing else, so any
+    attempt to start it fails visibly."""
     said = (
         f"case $1 in -version) echo 'rqlited {version} {FULL}' ;; -h) cat <<'END' >&2 ;; "
         f"*) exit 9 ;; esac\n{usage}END\n"

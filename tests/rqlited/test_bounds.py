@@ -64,7 +64,7 @@ async def test_P37_member_is_stopped_before_the_disk_is_full_and_restarts_when_t
 NUMBERS = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c {})"
 WRITE = f"CREATE TABLE big AS {NUMBERS.format('LIMIT 3000')} SELECT zeroblob(10000) FROM c"
 READ = f"{NUMBERS.format('')} SELECT count(DISTINCT printf('%d %100000d', x, 1)) FROM c"
-"""Its temporary file grows until it is ended."""
+"""A read whose temporary file grows until the read is stopped."""
 
 
 async def take(run: Run, how: str) -> None:
@@ -122,7 +122,7 @@ async def test_P37_no_snapshot_is_taken_while_the_disk_is_full(
         assert (await run.until_ended()).cause == "disk"
 
 
-async def test_P37_only_replica_stays_readable_on_a_full_disk(tmp_path: Path) -> None:
+async def test_P37_database_with_one_replica_stays_readable_on_a_full_disk(tmp_path: Path) -> None:
     Disk.left = 1 << 30
     disk = Disk(tmp_path, RESERVE)
     async with world(tmp_path, reserve=disk) as w:

@@ -29,7 +29,7 @@ pytestmark = [
 
 
 async def errors_of(run: Run, endpoint: str, *statements: str) -> str:
-    """What rqlited itself says to statements that nobody validated: its errors, or nothing."""
+    """Send statements to rqlited without validation, and return its errors, or an empty string."""
     async with run.client() as client:
         reply = await client.request(
             "POST", endpoint, 10, json.dumps([[sql] for sql in statements]).encode()

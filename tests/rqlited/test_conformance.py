@@ -154,7 +154,7 @@ class RealGroup:
         return tuple([await getattr(self, f"_{verb}")(*words) for verb, *words in steps])
 
     def _leaders(self) -> dict[int, str | None]:
-        """What each running member has logged last."""
+        """Return the leader that each running member has logged last."""
         worlds = enumerate(self.group.worlds)
         return {
             k: run.leader for k, member_world in worlds for run in member_world.supervisor.running()

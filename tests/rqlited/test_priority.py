@@ -33,7 +33,8 @@ async def test_all_threads_of_rqlited_have_lower_priority_than_the_node(tmp_path
 
 
 def behind(run: Run, wanted: int = priority.HEAVY) -> bool:
-    """By its threads, or by its session where threads could not come back."""
+    """Whether the rqlited's priority is ``wanted`` steps below ours. Either its threads are
+    lowered, or its session where threads could not be raised again."""
     session = Path(f"/proc/{run.supervisor.pids()[run.spec.incarnation]}/autogroup")
     own = os.getpriority(os.PRIO_PROCESS, 0)
     by_session = {int(session.read_text().split()[-1]) - own} if session.exists() else None

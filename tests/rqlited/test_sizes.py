@@ -26,7 +26,7 @@ MIB = 1 << 20
 
 
 def replicas(*incarnations: str, app: str = "app") -> dict[str, Any]:
-    """What the engine says of databases that have a replica here."""
+    """Return the engine's entries for databases that have a replica here."""
     record = SimpleNamespace(creation=SimpleNamespace(app=app))
     return {key: SimpleNamespace(internal=NAME, record=record) for key in incarnations}
 

@@ -24,7 +24,7 @@ pytestmark = pytest.mark.real
 
 
 async def snapshot(w: World, run: Run) -> Path:
-    """What is there of it."""
+    """Take a snapshot, and return its directory."""
     assert (await w.supervisor.snapshot(INCARNATION, 10)).ok
     (made,) = run.files.rqlite.glob("rsnapshots/*/meta.json")
     return made.parent

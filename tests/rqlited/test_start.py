@@ -27,7 +27,7 @@ def listener(port: int) -> socket.socket:
 
 
 def listing(directory: Path) -> dict[Path, tuple[int, bytes]]:
-    """Everything below it: when it changed, and what it holds."""
+    """List everything below a directory, with its modification time and its contents."""
     found = sorted(directory.rglob("*"))
     return {
         path: (path.stat().st_mtime_ns, path.read_bytes() if path.is_file() else b"")

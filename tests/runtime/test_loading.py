@@ -28,7 +28,7 @@ print(json.dumps([[name for name, module in sys.modules.items() if module is not
 
 
 def loaded(program: str) -> tuple[set[str], Any]:
-    """All modules after this program, and what it ``said``."""
+    """Run the program, and return the modules that it has loaded and the value of its ``said``."""
     command = [sys.executable, "-c", program + TELL]
     done = subprocess.run(command, cwd=REPOSITORY, capture_output=True, text=True, check=True)
     modules, said = json.loads(done.stdout)

@@ -29,7 +29,7 @@ def plan(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) ->
     return answer
 
 
-def test_R64_plan_is_near_what_real_nodes_needed(plan: Any) -> None:
+def test_R64_capacity_plan_is_close_to_the_measured_needs_of_real_nodes(plan: Any) -> None:
     answer = plan("--size 12KiB")
     usual = answer["needs"][needs.ALL]
     assert usual["cores"] == pytest.approx(0.34, rel=0.2)

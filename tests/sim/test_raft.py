@@ -77,7 +77,7 @@ class Three:
         self.run(2)
 
 
-def test_all_three_become_voters_and_each_passes_a_strong_read() -> None:
+def test_all_three_members_become_voters_and_each_passes_a_strong_read() -> None:
     three = Three()
     assert sorted(three.ready) == ["a", "b", "c"]
     assert {member.voters for member in three.members.values()} == {

@@ -65,7 +65,7 @@ def rows_of(result: dict[str, Any]) -> list[tuple[Any, ...]]:
 
 
 class Database:
-    """Its requests go to the gateways of all nodes in turn."""
+    """A database whose requests go to the gateways of all nodes in turn."""
 
     def __init__(self, nodes: Sequence[Node], name: str, key: str = "") -> None:
         self.nodes, self.name, self.key = nodes, name, key
@@ -89,7 +89,7 @@ class Database:
         return json.loads(reply.content)
 
     def run(self, *steps: Step) -> list[tuple[Any, ...]]:
-        """Each in a request of its own. Returns the rows of the last one."""
+        """Run each step in a request of its own, and return the rows of the last one."""
         answers = [self.must("database/sql", format="rows", **query(step)) for step in steps]
         return rows_of(answers[-1])
 

@@ -44,7 +44,7 @@ def ok(step: int) -> Json:
 
 
 def transaction(*texts: str, begin: str = "BEGIN IMMEDIATE") -> Json:
-    """What ``batch()`` of libSQL's clients sends."""
+    """Return the request that ``batch()`` of libSQL's clients sends."""
     steps: list[Json] = [{"stmt": stmt(begin)}]
     steps += [{"stmt": stmt(sql), "condition": ok(n)} for n, sql in enumerate([*texts, "COMMIT"])]
     undo = {"stmt": stmt("ROLLBACK"), "condition": {"type": "not", "cond": ok(len(steps) - 1)}}

@@ -77,13 +77,14 @@ def statement(random: Random) -> Step:
 
 @define
 class Transaction:
-    """Its last write notes its id, so the table ``commits`` has the order of all that committed."""
+    """A transaction whose last write records its id, so the table ``commits`` has the order of all
+    transactions that committed."""
 
     id: str
     steps: list[Step]
     given: list[Any]
     committed: bool | None = None
-    """None: its client got an unknown outcome."""
+    """Whether the transaction has committed, or None if its client got an unknown outcome."""
 
 
 def given(result: dict[str, Any]) -> Any:

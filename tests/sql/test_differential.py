@@ -214,7 +214,8 @@ class Requests:
         return self._send("database/sql", sql=";".join(statements))
 
     def _by_sqlite(self, statements: list[str]) -> list[str] | str:
-        """As :meth:`_send`. An error ends a request, and rolls its transaction back."""
+        """Like :meth:`_send`, but on plain SQLite. An error ends a request, and rolls its
+        transaction back."""
         rows = []
         for sql in statements:
             result = by_sqlite(self.sqlite, sql)

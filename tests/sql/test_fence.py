@@ -28,7 +28,7 @@ class Member:
         self.replica, self.sandbox = replica, sandbox
 
     def prepare(self, *texts: str) -> Batches:
-        """What a writer on this member would send."""
+        """Return the batches that a writer on this member would send."""
         return self.sandbox.batches(self.sandbox.prepare(request(*texts)), self.replica.position)
 
     def apply(self, batches: Batches) -> bool:

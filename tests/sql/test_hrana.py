@@ -186,7 +186,7 @@ def test_a_stream_keeps_pragmas_temporary_tables_and_stored_texts(db: Database) 
     assert stream.baton is None
 
 
-def test_describe_runs_nothing(db: Database) -> None:
+def test_describe_request_does_not_run_its_statement(db: Database) -> None:
     stream = Stream(db)
     stream.run(TABLE)
 

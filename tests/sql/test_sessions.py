@@ -187,7 +187,7 @@ def test_statement_whose_effect_would_not_outlast_its_request_is_rejected(family
 
 @pytest.fixture
 def family(three: list[Node]):
-    """For tests that change nothing."""
+    """A database that is shared by the tests that change nothing."""
     with closing(Database(three, "family")) as database:
         database.run(
             *FAMILY,

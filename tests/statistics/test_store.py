@@ -19,7 +19,7 @@ def add(store: Store, app: str, name: str, ids: range, seconds: float = 1.0) -> 
 
 
 def statements(store: Store) -> Counter[str]:
-    """Their number, by APP/NAME."""
+    """Count the statements in the store, by APP/NAME."""
     return Counter(f"{app}/{name}" for (app, name, key), _ in store.tallies() if key)
 
 

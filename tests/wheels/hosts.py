@@ -77,7 +77,7 @@ class Host:
             )
 
     def printed(self, text: str = UP) -> str:
-        """All that its node has printed, as soon as this is there."""
+        """Wait until the host's node has printed this text, and return all its output."""
         log = self.home.with_suffix(".log")
         until(lambda: text in log.read_text() or not self.node or self.node.poll() is not None)
         assert text in log.read_text(), log.read_text()
@@ -109,7 +109,7 @@ def formed(*nodes: Host) -> None:
 
 @contextmanager
 def hosts(root: Path, addresses: dict[str, str]) -> Generator[list[Host]]:
-    """One for each name, with its address. All are in one /24."""
+    """Create one host for each name, with its address. All addresses are in one /24."""
     (network,) = {address.rpartition(".")[0] for address in addresses.values()}
     switch(network)
     tools = [shutil.which(name) or name for name in ("bash", "nsenter", "curl")]
@@ -180,8 +180,8 @@ def guide(root: Path) -> None:
 
 
 def compose(root: Path) -> None:
-    """What Docker would run for the instructions at the top of the file. The image, its user, the
-    volumes and the published ports are not tested."""
+    """Run the commands that Docker would run for the instructions at the top of compose.yaml. The
+    image, its user, the volumes and the published ports are not tested."""
     text = (ROOT / "configs/install/compose.yaml").read_text()
     services = yaml.safe_load(text)["services"]
     inits, ups, creates_key, logs_in = re.findall(r"^#   (.+)$", text, re.MULTILINE)

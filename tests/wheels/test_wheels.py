@@ -32,7 +32,7 @@ pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 DIST = REPOSITORY / "configs" / "install"
 UV = [sys.executable, "-m", "uv", "--no-config", "--quiet"]
-"""Without the override of pyproject.toml, which pip would not have either."""
+"""The command for uv without the override in pyproject.toml, which pip would not have either."""
 HAS_PINNED = (Path(sys.prefix) / PINNED).exists()
 """Otherwise this machine has its own rqlited, and the wheel has none."""
 FIRST_ROW = """
@@ -54,7 +54,8 @@ def run(*command: object, **options: Any) -> str:
 
 
 def bare(root: Path, **more: str) -> dict[str, Any]:
-    """Where a command runs, and its environment, which knows nothing of this folder."""
+    """Return a working directory and an environment for a command, which know nothing of this
+    checkout."""
     own = {} if HAS_PINNED else {VARIABLE: str(find_binary().path)}
     return {"cwd": root / "var/lib/torpor", "env": {"HOME": str(root), "PATH": ""} | own | more}
 

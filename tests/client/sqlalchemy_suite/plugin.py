@@ -31,8 +31,8 @@ _runs = itertools.count(1)
 
 @pytest.hookimpl(trylast=True)
 def pytest_sessionstart(session: pytest.Session) -> None:
-    """What some tests do in a second schema, whether there may be one or not, they do in ours under
-    its name."""
+    """Make ``main`` the suite's second schema. Some tests use a second schema even if the dialect
+    supports none."""
     started(session)
     for configuration in config.Config.all_configs():
         configuration.test_schema = "main"

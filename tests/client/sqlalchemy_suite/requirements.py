@@ -26,7 +26,7 @@ NOT_SQLITE: Final = [
     "parens_in_union_contained_select_w_limit_offset",
     "parens_in_union_contained_select_wo_limit_offset",
 ]
-"""What the suite takes for granted, and SQLite does not have."""
+"""The features that the suite assumes by default, and that SQLite lacks."""
 
 SQLITE: Final = [
     "savepoints",
@@ -86,7 +86,7 @@ SQLITE: Final = [
     "supports_bitwise_not",
     "supports_bitwise_shift",
 ]
-"""What not every database has, and SQLite does."""
+"""The optional features that SQLite has."""
 
 
 EVERY: Final = 200

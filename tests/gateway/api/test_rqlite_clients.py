@@ -30,7 +30,7 @@ T = TypeVar("T")
 
 
 class Listener:
-    """Where one node serves clients of rqlite."""
+    """The address at which one node serves clients of rqlite."""
 
     def __init__(self, node: Node, url: str) -> None:
         self.node = node

@@ -53,8 +53,8 @@ KNOWN = {
     "table_name": ("u", "t", "nope"),
     "queries": (["DELETE FROM t", "INSERT INTO t(a) VALUES (1)"], ["SELECT 1", {"sql": "SELECT ?", "args": [1]}], ["INSERT INTO t(a) VALUES (2)", "SELECT * FROM t"]),
 }  # fmt: skip
-"""What the document cannot know, so that not everything ends with an unknown name or at the
-parser."""
+"""Valid values that the OpenAPI document cannot know. Without them, nearly every generated request
+would fail with an unknown name or in the parser."""
 
 NOTHING_TO_SPOIL = ("/healthz", "/readyz")
 
@@ -117,7 +117,7 @@ async def test_R31_gateway_conforms_to_its_openapi_document(tmp_path: Path) -> N
 
 
 def explore(document: dict[str, Any], address: str, key: str) -> Counter[tuple[str, int]]:
-    """Path and status of every response."""
+    """Send generated requests for every operation, and count the responses by path and status."""
     answers: Counter[tuple[str, int]] = Counter()
     with requests.Session() as session:
         for result in schemathesis.openapi.from_dict(document).get_all_operations():

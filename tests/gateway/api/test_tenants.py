@@ -57,7 +57,7 @@ async def as_rqlite(node: Node, database: str, key: str, sql: str) -> int:
 
 
 async def new_key(nodes: list[Node], *options: str) -> str:
-    """As ``KEY=$(torpor key create …)`` gets it, once all nodes know it."""
+    """Create a key as ``KEY=$(torpor key create …)`` does, and wait until all nodes know it."""
     command = [sys.executable, "-m", "runtime.cli.torpor", "--data-dir", str(nodes[0].data)]
     done = await trio.run_process(
         [*command, "key", "create", "--app", APP, *options], capture_stdout=True

@@ -188,7 +188,7 @@ class Site:
         return self.http.request(method, path, headers=headers, **options).raise_for_status()
 
     def state(self) -> list[object]:
-        """What a request without the right to write must not change."""
+        """Return the state that a request without the right to write must not change."""
         of_database = ("schema", "settings", "bookmarks", "info")
         paths = [f"/v1/database/{name}?database={NAME}" for name in of_database]
         paths += ["/v1/database/list", "/v1/admin/key/list", "/v1/admin/migration/list"]
@@ -259,7 +259,8 @@ def outcome_of(status: int, text: str) -> str:
 
 
 def _credentials(node: Node, site: Site, secret: str) -> dict[str, str]:
-    """In the order in which they are tried: those that may change the database come last."""
+    """Return the credentials in the order in which they are tried. Those that may change the
+    database come last."""
 
     def key(scope: str, app: str = APP, **more: Any) -> str:
         return blocking(node_rpc, node, "key create", app=app, scope=scope, **more)["key"]

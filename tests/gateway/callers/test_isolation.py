@@ -116,7 +116,7 @@ async def ask(
 
 
 async def untouched(world: World) -> None:
-    """What is of one is there as it was, and nobody has asked the node for it but one."""
+    """Check that the rows and the tables of the application ``one`` are unchanged."""
     async with world.client("one") as one:
         assert (await post(one, "query", sql="SELECT v FROM t")).json()["items"] == [{"v": SECRET}]
         tables = (await post(one, "schema")).json()["tables"]

@@ -71,7 +71,7 @@ def new_scheduler(*, cpu_short: bool = True, cpu_share: float = 1.0) -> Schedule
 
 
 def held_up(scheduler: Scheduler, app: str, count: int = 100) -> list[asyncio.Future[None]]:
-    """Those of ``count`` requests that have to wait."""
+    """Admit ``count`` requests, and return the futures of those that have to wait."""
     return [waiter for _ in range(count) if (waiter := scheduler.admit(app)) is not None]
 
 

@@ -50,7 +50,7 @@ async def ok(_scope: Any, receive: Any, send: Any) -> None:
 
 
 def problem(said: bytes, status: int, kind: str) -> None:
-    """That a response is this problem, whole, and the last one."""
+    """Assert that the response is this problem, is complete, and is the connection's last."""
     head, _, body = said.partition(b"\r\n\r\n")
     assert head.startswith(f"HTTP/1.1 {status} ".encode()), said
     for line in (
@@ -252,7 +252,7 @@ def test_at_the_connection_limit_idle_connections_are_closed_and_busy_ones_are_k
 )
 def test_connections_with_incomplete_requests_do_not_lock_out_new_clients(half: bytes) -> None:
     async def refuse(_scope: Any, _receive: Any, send: Any) -> None:
-        """As it is done without a key: the body is not waited for."""
+        """Reject a request without waiting for its body, as the gateway does if there is no key."""
         headers = [(b"content-length", b"0")]
         await send({"type": "http.response.start", "status": 401, "headers": headers})
         await send({"type": "http.response.body", "body": b""})
@@ -391,7 +391,7 @@ def test_parse_error_during_a_streamed_response_is_sent_as_a_separate_response()
 
 
 UPGRADES = b"Connection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: AAMAAABk\r\n"
-"""As ``curl --http2`` sends it with every request."""
+"""The headers that ``curl --http2`` sends with every request."""
 
 
 @pytest.mark.parametrize("cut", [0, 30, len(UPGRADES), -40, -36, -1])

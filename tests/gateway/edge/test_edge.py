@@ -134,7 +134,7 @@ def test_repeated_headers_are_joined_and_trailers_are_ignored() -> None:
 
 
 class Nobody:
-    """Counts no connection."""
+    """An owner that counts no connection."""
 
     def __init__(self) -> None:
         self.budget = ParseBudget()

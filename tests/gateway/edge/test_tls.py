@@ -26,8 +26,8 @@ AUTHORITY = Authority()
 
 
 def served(world: World, **options: int) -> tuple[int, str, str | None]:
-    """What a new connection is shown: the serial number of the certificate, the version of TLS, and
-    the protocol."""
+    """Open a new connection, and return its certificate's serial number, its TLS version and its
+    protocol."""
     context = AUTHORITY.trusting()
     context.set_alpn_protocols(["h2", "http/1.1"])
     for name, value in options.items():

@@ -51,7 +51,7 @@ class Load:
     failures: list[str] = field(factory=list[str])
 
     def run(self, clients: int) -> None:
-        """In a thread, until ``stop``."""
+        """Run this many clients until ``stop``. Call it in a thread."""
 
         async def all_of_them() -> None:
             await asyncio.gather(*(self._client(kept=n % 2 == 0) for n in range(clients)))

@@ -51,7 +51,7 @@ pytestmark = pytest.mark.real
 
 @pytest.fixture
 def certificates(tmp_path: Path) -> list[Certificate]:
-    """Of the gateway of a node that is no member, of a member's, of a third one."""
+    """Return the certificates of three gateways: a non-member's, a member's and a third one."""
     return [certificate(tmp_path, name) for name in ("outside", "member", "third")]
 
 
@@ -90,7 +90,7 @@ async def test_R61_sql_error_of_a_member_is_passed_on_and_keeps_the_cached_route
         assert two.node_requests() == (1, 1), "the statement's fault is not the route's"
 
 
-async def test_nothing_is_sent_to_a_gateway_whose_certificate_its_node_has_not_signed(
+async def test_no_query_is_sent_to_a_gateway_whose_certificate_its_node_has_not_signed(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
     async with pair(certificates, rqlited.url) as two, two.outside.client() as client:
@@ -333,7 +333,7 @@ async def test_member_that_cannot_serve_is_tried_last_afterwards(
             assert len(third.engine.ways()) == 1
 
 
-async def test_R61_when_no_member_can_be_reached_each_is_named_with_its_cause(
+async def test_R61_error_names_each_member_and_its_cause_when_none_can_be_reached(
     rqlited: Rqlited, certificates: list[Certificate]
 ) -> None:
     async with pair(certificates, rqlited.url) as two, two.outside.client() as client:

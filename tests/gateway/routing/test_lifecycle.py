@@ -81,7 +81,7 @@ async def test_P30_a_query_during_the_drain_is_answered_and_the_vote_waits_for_i
 
 
 @pytest.mark.long
-async def test_however_many_queries_wait_the_node_gets_one_request(rqlited: Rqlited) -> None:
+async def test_node_gets_one_request_however_many_queries_wait(rqlited: Rqlited) -> None:
     async with gateway({("one", "users"): rqlited.url}, waiting_per_database=200) as world:
         world.engine.silent = True
         answers: list[httpx.Response] = []

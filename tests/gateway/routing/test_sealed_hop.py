@@ -80,7 +80,7 @@ async def test_P34_forwarded_stale_read_skips_a_member_that_is_down(
     assert two.node_requests() == (0, 0)
 
 
-async def test_when_no_member_can_be_reached_the_worker_requests_a_route_and_no_second_sealed_read(
+async def test_worker_requests_a_route_and_no_second_sealed_read_when_no_member_can_be_reached(
     two: Pair, tmp_path: Path
 ) -> None:
     named(two.outside, nobody([certificate(tmp_path, "gone")] * 3))

@@ -27,7 +27,7 @@ from torpor import (
 )
 
 CLIENTS: Final = 3
-"""At one time, for each database."""
+"""The number of concurrent clients of each database."""
 TIMEOUT: Final = 10.0
 RETRY_TIMEOUT: Final = 2.0
 """Seconds for a whole call, and for tries that certainly did nothing."""
@@ -42,7 +42,7 @@ OLD: Final = 10.0
 LIST: Final = 20.0
 """Seconds after which clients go on with a new list, so that each is soon read and judged."""
 PAGE: Final = 5_000
-"""Rows of one answer."""
+"""The number of rows in one response."""
 LOAD_INTERVAL: Final = (5.0, 40.0)
 LOAD_ROWS: Final = 4
 LOAD_ROW_BYTES: Final = 1_600_000

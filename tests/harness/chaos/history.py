@@ -20,7 +20,7 @@ Outcome: TypeAlias = Literal["acknowledged", "rejected", "unknown"]
 """A write has happened, has certainly not happened, or may happen now or later."""
 
 ACCOUNTS: Final = 5
-"""Of each bank. All begin with 0, and may be overdrawn."""
+"""The number of accounts in each bank. All begin with 0, and may be overdrawn."""
 
 
 @frozen
@@ -32,8 +32,8 @@ class Write:
     target: int = 0
     amount: int = 0
     position: int = 0
-    """Which row of its object it has become, from 1. Transfers return it. 0: it is not
-    known."""
+    """The position of this write's row in its object, counted from 1, or 0 if it is unknown.
+    Transfers return it."""
 
 
 @frozen

@@ -114,7 +114,8 @@ class Past:
         return self.chance.sample(items, min(count, len(items)))
 
     async def _positions(self, database: Database) -> list[str]:
-        """Those of all writes, newest first. No fault of a schedule may leave a gap."""
+        """Return the positions of all writes, newest first. A gap fails the run, because no fault
+        of a schedule may leave one."""
         client, found, cursor = database.gateways.all().database(database.name), list[str](), None
         while True:
             page = await client.history(cursor=cursor, limit=250, timeout=TIMEOUT)
@@ -159,7 +160,7 @@ class Past:
             )
 
     def _record(self, database: Database, noted: Noted, state: State) -> None:
-        """As a read of the bank, and of each list."""
+        """Record this state as one read of the bank, and one read of each list."""
         reads = {"bank": Read(len(state.moves), state.moves, state.balances)}
         for number in range(database.lists + 1):
             values = tuple(value for whose, value in state.appends if whose == number)
@@ -169,7 +170,7 @@ class Past:
             self.history.add(f"export at {noted.position}", done, "acknowledged")
 
     def _balances(self, database: Database, moves: Sequence[int]) -> tuple[int, ...]:
-        """What these transfers give, as their clients have sent them."""
+        """Return the balances that result from these transfers, as their clients sent them."""
         balances, made = [0] * (ACCOUNTS + 1), set(moves)
         for operation in (*self.history.certain, *self.history.unknown):
             did = operation.did

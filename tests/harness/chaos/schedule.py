@@ -46,12 +46,12 @@ WEIGHTS: Final[dict[Kind, int]] = {
     "disk": 2,
     "flip": 3,
 }
-"""Of the transient faults. Losses and joins have fixed times."""
+"""The relative frequencies of the transient faults. Losses and joins have fixed times."""
 TARGETS: Final[dict[Target, int]] = {"machine": 1, "node": 2, "worker": 1, "relay": 2, "rqlited": 4}
 SHORT_OR_LONG: Final = (3.0, 15.0)
 """The most seconds of a transient fault."""
 FIRST_LOSS: Final = 0.25
-"""So far into a short run, one machine is lost."""
+"""One machine is lost after this fraction of a short run."""
 LOSSES: Final = 300.0
 """Seconds between two such machines, and the latest time of the first."""
 JOIN_DELAY: Final = (10.0, 30.0)

@@ -24,7 +24,7 @@ BUCKET = "backups"
 class Seaweed:
     process: subprocess.Popen[bytes]
     environment: dict[str, str]
-    """What a client needs in its environment."""
+    """The environment variables that a client needs."""
     url: str = f"s3://{BUCKET}"
 
 

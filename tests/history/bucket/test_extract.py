@@ -36,7 +36,8 @@ from tests.pages.blocks import EXTRACT_PAGE, blocks
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 LARGE = "a" * 3_000_000
-"""Its transaction is staged. It may cause a snapshot, so it has a database of its own."""
+"""A value so large that its transaction is staged. It may cause a snapshot, so it has a database of
+its own."""
 EXPECTED = {
     "asleep": ["only in the snapshot"],
     "large": [LARGE],

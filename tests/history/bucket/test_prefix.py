@@ -86,7 +86,8 @@ def survey(prefix: Prefix, place: Path) -> tuple[dict[str, str], list[str]]:
 
 
 def restore(prefix: Prefix, place: Path, new: str = "d" * 32, **how: Any) -> rebuild.Prepared:
-    """What ``torpor init --from`` does, for the cluster ``new`` in the same bucket."""
+    """Restore from the bucket as ``torpor init --from`` does, into the cluster ``new`` in the same
+    bucket."""
     (place / "data").mkdir(exist_ok=True)
     successor = rebuild.Successor("peer", 3, Prefix(Objects(prefix.objects.url, new, SECRET)))
     request = rebuild.Request(Prefix(prefix.objects), **how)

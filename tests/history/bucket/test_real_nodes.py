@@ -68,7 +68,7 @@ async def numbers(node: Node, database: str) -> list[int]:
 
 
 def bytes_of(node: Node, incarnation: str) -> int:
-    """What a node has of a database's contents, wherever in its data directory."""
+    """Return how many bytes of a database's contents a node has, anywhere in its data directory."""
     return sum(
         size
         for folder, _, names in os.walk(node.data)
@@ -300,7 +300,8 @@ async def test_restore_rehearsal_does_not_write_to_the_bucket_and_a_real_restore
         users = (await inspected(new))["incarnation"]
 
         async def downloaded() -> bool:
-            """Without a query, so that the bucket does not stay the only copy."""
+            """Whether the history was downloaded. That must happen without a query, so that the
+            bucket does not remain the only copy."""
             return History(Directories(new.data).histories / users).timeline().head() is not None
 
         await eventually(downloaded)

@@ -134,7 +134,7 @@ def test_P30_no_query_enters_after_the_lease_has_expired() -> None:
     assert s.enter() is None
 
 
-def test_R41_use_is_reported_at_once_after_quiet_then_at_most_once_a_second() -> None:
+def test_R41_worker_reports_use_at_once_after_an_idle_period_then_at_most_once_a_second() -> None:
     s = Station()
     s.update(1, is_open=True)
     for _ in range(3):

@@ -21,10 +21,11 @@ from tests.gateway.proxy import behind_proxy
 from tests.gateway.transaction import Transaction, failure_of
 
 USERS_FULL = Full({"one-users": KEYED})
-"""By the incarnation that the keeper gives."""
+"""Marks the database ``users`` as full, under the incarnation that the fake engine gives it."""
 KEY = {"Idempotency-Key": "k"}
 GROWS = "INSERT INTO t(v) VALUES (zeroblob(5000))"
-"""It needs another page. A full database accepts a row that fits into a page that it has."""
+"""A write that needs another page. A full database still accepts a row that fits into a page that
+it has."""
 
 
 @pytest.fixture

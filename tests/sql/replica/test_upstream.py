@@ -109,7 +109,7 @@ def test_R37_request_that_times_out_waiting_for_a_slot_has_sent_nothing() -> Non
 
 
 class Silent(asyncio.Transport):
-    """Nobody reads what is written to it."""
+    """A transport that discards whatever is written to it."""
 
     def write(self, data: Any) -> None: ...
 

@@ -38,7 +38,7 @@ BY_PATH = {
     *("read a file", "create a file", "delete a file", "read the node's environment"),
     *("create a file in scratch", "write beside the outer file"),
 }
-"""What only Landlock denies to a sandbox in which SQLite opens files by name."""
+"""The actions that only Landlock denies to a sandbox in which SQLite opens files by name."""
 
 
 def default_limits(node: Path) -> Limits:

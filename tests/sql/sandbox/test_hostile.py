@@ -104,8 +104,8 @@ async def test_hostile_statements_do_no_harm(tmp_path: Path) -> None:
 
 
 def footprints(data: Path) -> set[str]:
-    """What is there that should not be: next to the databases, in the directory in which all of it
-    runs, and where temporary files are."""
+    """Return the files that should not exist: next to the databases, in the working directory, and
+    in the temporary directory."""
     strange = {path.name for path in data.iterdir()} - {"one", "one.log", "two", "two.log"}
     for top in (
         matching(data, "**/*"),
@@ -120,7 +120,7 @@ def footprints(data: Path) -> set[str]:
 async def send_all(
     world: World, client: httpx.AsyncClient, node: Rqlited, private: str
 ) -> Counter[str]:
-    """One after another. The responses, counted by their kind."""
+    """Send the hostile statements one after another, and count the responses by their kind."""
     counted: Counter[str] = Counter()
     for number, sql in enumerate(hostile()):
         if number % REST == 0:
