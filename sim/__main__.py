@@ -40,8 +40,10 @@ def _positive(text: str) -> int:
 
 
 def _nodes(text: str) -> int:
-    if _positive(text) > MAX_NODES:
-        raise argparse.ArgumentTypeError(f"expected at most {MAX_NODES} nodes, got {text}")
+    if not 2 <= _positive(text) <= MAX_NODES:
+        raise argparse.ArgumentTypeError(
+            f"expected 2 to {MAX_NODES} nodes, got {text}; for a single node, use --profile one"
+        )
     return int(text)
 
 
@@ -288,7 +290,7 @@ def _parser() -> argparse.ArgumentParser:
         type=_nodes,
         default=0,
         metavar="N",
-        help="the number of nodes (default: chosen by each seed)",
+        help=f"the number of nodes, from 2 to {MAX_NODES} (default: chosen by each seed)",
     )
     many.add_argument(
         "--kind",

@@ -336,14 +336,18 @@ class Quorums:
             )
 
     def _drop(self, machine: Site, state: NodeState, message: Dropped) -> None:
-        record = self._records.get(message.incarnation)
+        """Check a drop against the members that the database has now, which may be more or fewer
+        than at its creation (R8)."""
+        record = self._newest.get(message.incarnation)
         # A creation may be confirmed and dropped in one step. In that case no record of it was ever
         # durable.
         self._dropped.add(message.incarnation)
-        if record is None or len(record.members) == 1:
+        # A sole member prepares and commits the drop in one step. If it has lost its store, another
+        # node drops the database.
+        if record is None or len(record.joined) == 1:
             return
         self._prepared_last(machine, state, record)
-        self._drop_created(state, self._newest[message.incarnation])
+        self._drop_created(state, record)
 
     def _prepared_last(self, machine: Site, state: NodeState, record: Record) -> None:
         """Count a drop's coordinator as prepared if its own rqlited was the last to exit. The
@@ -359,9 +363,7 @@ class Quorums:
         agree again (R8). A majority of an older list of members counts if it did not know the newer
         list, which then never took effect (P6)."""
         prepared = [peers for key, peers in self._prepared.items() if key[0] == record.incarnation]
-        # A sole member prepares and commits the drop in one step.
-        alone = record.only(state.config.peer)
-        agreed = alone or any(_decide(peers, record) for peers in prepared)
+        agreed = any(_decide(peers, record) for peers in prepared)
         agreed |= any(
             incarnation == record.incarnation and _more_than_half(peers, members)
             for (incarnation, _, members), peers in self._prepared_under.items()

@@ -63,7 +63,7 @@ def scenario(seed: int, nodes: int = 0) -> Scenario:
     late = (
         names[-(len(names) // 2) :]
         if split
-        else tuple(sorted(rng.sample(names[1:], rng.choice((0, 0, 1, 2)))))
+        else tuple(sorted(rng.sample(names[1:], min(len(names) - 1, rng.choice((0, 0, 1, 2))))))
     )
     machines = Machines(
         names=names,

@@ -87,6 +87,28 @@ def test_R8_incomplete_drop_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     assert "R8" in broken(scenario)
 
 
+def test_R8_unprepared_drop_is_noticed_in_a_database_that_was_created_with_one_member(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """The check must count the members at the time of the drop, not those of the first record."""
+    scenario = Scenario(
+        "a database grows from one member to three, and is dropped",
+        lasts=20 * SECOND,
+        machines=Machines(("n1", "n2", "n3"), 3, 1, health_interval=SECOND),
+        workload=(Traffic("a/b", 3 * SECOND),),
+        faults=(
+            Fault("resize", "database", 4 * SECOND, "n1", "a/b", replicas=3),
+            Fault("drop", "database", 15 * SECOND, "n1", "a/b"),
+        ),
+        final_clients=(NOBODY,),
+    )
+    assert play(scenario).held
+    monkeypatch.setattr(dropping, "_stopped", lambda *_: True)
+    monkeypatch.setattr(dropping, "on_prepared", lambda *_: None)
+    monkeypatch.setattr(dropping, "_send_prepares", lambda *_: None)
+    assert "drops a_b, which only" in broken(scenario)
+
+
 def test_P23_inconsistent_api_keys_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     """The bugs are a revocation that is undone, a key whose scope differs between nodes, nodes that
     end with different keys, and a worker whose keys differ from those of its node."""

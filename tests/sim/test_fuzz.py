@@ -63,13 +63,14 @@ def test_every_fault_kind_is_enabled_by_some_seed_and_can_be_chosen_by_name() ->
     assert cluster.scenario(1, kinds=("held",)).story == "Enabled: held."
 
 
-@pytest.mark.parametrize("nodes", [3, 6, 9])
+@pytest.mark.parametrize("nodes", [2, 3, 6, 9])
 def test_number_of_nodes_may_be_chosen(nodes: int) -> None:
     for seed in range(1, 30):
         assert cluster.scenario(seed, nodes).machines.names == tuple(
             f"n{i}" for i in range(1, nodes + 1)
         )
         assert basic.together(seed, nodes).machines.count == nodes
+        assert fuzz.scenario(seed, "creations", nodes).machines.count == nodes
 
 
 @pytest.mark.parametrize("profile", fuzz.PROFILES)
@@ -147,6 +148,9 @@ def test_fuzz_command_rejects_invalid_options_and_prints_coverage(
 ) -> None:
     assert command("fuzz", "--profile", "one", "--nodes", "3").returncode == 2
     assert command("fuzz", "--nodes", "10").returncode == 2
+    single = command("fuzz", "--nodes", "1")
+    assert single.returncode == 2
+    assert "for a single node, use --profile one" in single.stderr
     done = command(
         "fuzz", "--seeds", "1", "--profile", "cluster", "--coverage", "--save", str(tmp_path)
     )
