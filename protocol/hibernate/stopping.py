@@ -116,7 +116,6 @@ def _is_clean(replica: Replica, exited: ProcessExited) -> bool:
 
 def on_exit(turn: Turn, replica: Replica, exited: ProcessExited) -> None:
     """Report the stop to the coordinator, or restart if a wake has arrived."""
-    replica.sleep.slept_at = turn.now
     gates.forget(turn, replica)
     if replica.stopping and not replica.sleep.wake_pending:
         clean = _is_clean(replica, exited)

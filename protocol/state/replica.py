@@ -195,9 +195,6 @@ class SleepState:
     sealed."""
     snapshot_index: int = -1
     """The applied index at the snapshot before the stop, or -1 if there was none (P34)."""
-    slept_at: int = 0
-    """When rqlited last stopped for a sleep. It is 0 if that was before the node's current process
-    began."""
     wake_pending: bool = False
     """Whether a wake came after SIGTERM. If so, rqlited starts again when its exit is observed
     (P32, P41)."""

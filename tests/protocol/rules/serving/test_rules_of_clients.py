@@ -213,16 +213,12 @@ def test_R39_background_wake_after_a_read_starts_all_members_if_there_is_room() 
     assert asleep(passes("behind"), FULL).replica.state == "hibernating"
 
 
-def test_staleness_counts_from_the_sleep_vote_and_sleep_time_from_the_exit() -> None:
+def test_staleness_counts_from_the_sleep_vote() -> None:
     trial = stopping(exits("stopped"), given(wal_empty=True), database(voted_at=ago(HOUR)))
     trial.take(
         record_update("hibernating", SLEEP, seal=Seal(SLEEP, trial.replica.sleep.snapshot_index))
     ).take(reads())
-    assert (
-        trial.first(fx.SealedCopy).current_at
-        == trial.replica.sleep.slept_at - HOUR
-        == trial.now - HOUR
-    )
+    assert trial.first(fx.SealedCopy).current_at == trial.now - HOUR
 
 
 def test_client_is_routed_only_to_members_that_have_sent_a_heartbeat() -> None:
