@@ -237,7 +237,7 @@ def _superseded(turn: Turn, work: CreationRound, to: Peer, higher: int) -> None:
     else:
         endings.end_creation(turn, work)
     for requester in sorted(work.requesters):
-        turn.send(requester, CreateSuperseded(work.attempt, work.app, work.name, higher))
+        turn.send(requester, CreateSuperseded(work.app, work.name, higher))
 
 
 def _denials(turn: Turn, work: CreationRound) -> dict[Peer, CreateResponse]:

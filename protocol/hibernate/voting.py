@@ -104,10 +104,7 @@ def _long_unused(turn: Turn, replica: Replica) -> bool:
 
 
 def _send_idle(turn: Turn, replica: Replica, idle: bool) -> None:
-    turn.send(
-        epochs.coordinator(turn, replica),
-        IdleUpdate(replica.incarnation, replica.epochs.promise.epoch, idle),
-    )
+    turn.send(epochs.coordinator(turn, replica), IdleUpdate(replica.incarnation, idle))
 
 
 def used(turn: Turn, replica: Replica, because: str) -> None:

@@ -1,8 +1,9 @@
 """All messages between nodes, one frozen class for each. Fields are positional on the wire.
 
-Each message names its attempt, incarnation or epoch, so a late, repeated or reordered one has no
-effect. The sender is never a field: it is the peer that signed. A *broadcast* goes to
-every node, a *direct* message to one. A node handles its messages to itself within the same step.
+A message that can decide something names its attempt, incarnation or epoch, so a late, repeated or
+reordered one has no effect. The sender is never a field: it is the peer that signed. A *broadcast*
+goes to every node, and any other message to one. A node handles its messages to itself within the
+same step.
 """
 
 from __future__ import annotations
@@ -35,9 +36,9 @@ Purpose = Literal["sleep", "wake", "rebuild", "replace", "rest", "drop", "reconf
 
 
 class KnownNode(NamedTuple):
-    """A node that the sender counts. ``store`` and ``life`` describe its newest known store, if any
-    (P62). ``joined`` means that its store may be whole, so that it may take part in decisions
-    (P61)."""
+    """A node that the sender counts as part of the cluster. ``store`` and ``life`` describe its
+    newest known store, if there is one (P62). ``joined`` means that its store may be whole, so that
+    it may take part in decisions (P61)."""
 
     peer: str
     store: str
@@ -46,7 +47,7 @@ class KnownNode(NamedTuple):
 
 
 class AwayNode(NamedTuple):
-    """A node that announced a planned stop, and in how many µs it expects to be back (R68)."""
+    """A node that has announced a planned stop. It expects to be back in ``left`` µs (R68)."""
 
     peer: str
     left: int
@@ -57,7 +58,7 @@ ConditionKind = Literal["rqlited", "disk", "raft-ports"]
 
 @frozen
 class Condition:
-    """Why a live node cannot host replicas (P78). ``reason`` is for people."""
+    """The reason why a live node cannot host replicas (P78). ``reason`` says it in words."""
 
     kind: ConditionKind
     reason: str
@@ -65,26 +66,32 @@ class Condition:
 
 @frozen
 class Heartbeat:
-    """Broadcast in every health interval, and sent directly to a peer that has just connected. Its
-    size depends on the number of nodes, never on the number of databases.
+    """A node broadcasts this in every health interval, and sends it to a peer that has just
+    connected. Its size depends on the number of nodes, never on the number of databases.
 
-    - ``store``, ``created``, ``life``, ``promised``, ``trail``, ``whole``: its store's identity
-      (P62).
-    - ``known``: the nodes that it counts. ``reachable``: those that are live for it. ``joining``:
-      those whose store was never whole. ``retired``: those that operators retired (P64).
-    - ``root``: the digest of its directory. ``syncing``: it promises nothing yet (P61).
-    - ``process``: a random id of this process. ``twin``: another one under the same peer id (P63).
-    - ``addresses``: its multiaddrs. ``gateway``: ``host:port`` for forwarded queries, or empty.
-      ``fingerprint``: the SHA-256 of that gateway's certificate, as a server and as a client.
-    - ``away``: it is stopping, and expects to be back within this many µs. ``awaited``: others that
-      have announced the same, and are not back. ``decommissioning``: it is leaving for good (R68).
-    - ``versions``: its release and protocol versions (P75). So that every release can read them, a
-      heartbeat only grows at its end, and the codec ignores further fields.
-    - ``room``: free slots for databases. ``zone``: its ``node.zone``. ``stored``: bytes of
-      replicas.
-    - ``host``, ``raft``: its Raft address (P79). ``unhealthy``: its own verdict (P78). ``blocked``:
-      the nodes to whose Raft port it cannot connect, as indexes into ``known``. ``spare``: the
-      bytes that it has for further replicas, after those that it has promised.
+    - ``store``, ``created``, ``life``, ``promised``, ``trail`` and ``whole`` identify the sender's
+      store (P62).
+    - ``known`` lists the nodes that the sender counts, and ``reachable`` those that are live for
+      it. ``joining`` lists those whose store was never whole, and ``retired`` those that operators
+      have retired (P64).
+    - ``root`` is the digest of the sender's directory. While it is ``syncing``, the sender promises
+      nothing (P61).
+    - ``process`` is a random id of the sender's process, and ``twin`` is the id of another process
+      under the same peer id (P63).
+    - ``addresses`` are the sender's multiaddrs. ``gateway`` is the ``host:port`` for forwarded
+      queries, or empty. ``fingerprint`` is the SHA-256 of the certificate that the gateway uses as
+      a server and as a client.
+    - If ``away`` is not 0, the sender is stopping, and expects to be back within that many µs.
+      ``awaited`` lists the other nodes that have announced a stop and are not back. A sender that
+      is ``decommissioning`` is leaving for good (R68).
+    - ``versions`` has the sender's release and protocol versions (P75). So that every release can
+      read them, a heartbeat only grows at its end, and the codec ignores further fields.
+    - ``room`` is the number of free slots for databases, and ``zone`` is the setting ``node.zone``.
+      The sender's replicas take ``stored`` bytes, and it has ``spare`` bytes for further replicas,
+      after those that it has promised.
+    - ``host`` and ``raft`` are the sender's Raft address (P79). ``unhealthy`` is its own verdict on
+      its health (P78). ``blocked`` lists the nodes to whose Raft port it cannot connect, as indexes
+      into ``known``.
     """
 
     cluster: str
@@ -121,15 +128,17 @@ class Heartbeat:
 
 @frozen
 class DecommissionOrder:
-    """Direct: an operator begins or cancels the decommissioning of the receiver (R68)."""
+    """An operator's node sends this to begin or cancel the decommissioning of the receiver
+    (R68)."""
 
     begin: bool
 
 
 @frozen
 class Twin:
-    """Broadcast, meant for ``peer``: ``process`` has sent a heartbeat under its id again, after
-    another process had. ``twin`` is the other process, as ``process`` names it (P63)."""
+    """A node broadcasts this to notify ``peer`` that two processes use its id: ``process`` has sent
+    a heartbeat again, after another process had sent one. ``twin`` is the other process, as
+    ``process`` names it (P63)."""
 
     peer: str
     process: str
@@ -138,8 +147,8 @@ class Twin:
 
 @frozen
 class RollbackNotice:
-    """Direct: the newest state of the receiver's store that the sender knows. If the store is
-    behind that, it was rolled back (P62)."""
+    """A node sends this to a peer, with the newest state of the peer's store that it knows. If the
+    store is behind that state, it was rolled back (P62)."""
 
     store: str
     life: int
@@ -157,23 +166,24 @@ class HighestPromise(NamedTuple):
 
 @frozen
 class LostPromisesRequest:
-    """Direct, to the other members: the sender's store was rolled back, so it requests their
-    highest promises for these incarnations (P62)."""
+    """A node whose store was rolled back sends this to the other members of these incarnations, to
+    request their highest promises (P62)."""
 
     incarnations: tuple[str, ...]
 
 
 @frozen
 class LostPromisesResponse:
-    """Direct: the highest promises, for the incarnations of which both nodes are members."""
+    """A member responds to a `LostPromisesRequest` with its highest promises, for the incarnations
+    of which both nodes are members."""
 
     promises: tuple[HighestPromise, ...]
 
 
 @frozen
 class KeepAsideOrder:
-    """Direct, from a member whose data directory was rolled back: it has served the database
-    without the receiver, which keeps its own past aside and is rebuilt (P71). ``join`` is the
+    """A member whose data directory was rolled back sends this to a member without which it has
+    served the database. The receiver sets its own past aside, and is rebuilt (P71). ``join`` is the
     receiver's join stamp in ``generation``."""
 
     incarnation: str
@@ -182,14 +192,15 @@ class KeepAsideOrder:
 
 
 class Entry(NamedTuple):
-    """One record of a leaf, without its contents. ``hash`` is the first 8 bytes of its digest."""
+    """One record of a leaf, without its contents. ``hash`` is the first 8 bytes of the record's
+    digest."""
 
     incarnation: str
     hash: bytes
 
 
 class SyncCursor(NamedTuple):
-    """Where a round of an exchange begins: at this leaf, and after this internal name."""
+    """The place where a round of an exchange begins: at this leaf, and after this internal name."""
 
     leaf: int = 0
     name: str = ""
@@ -200,12 +211,13 @@ SYNC_START: Final = SyncCursor()
 
 @frozen
 class SyncRequest:
-    """Direct: begins a round of anti-entropy. The receiver lists the leaves in which it differs.
+    """A node sends this to a peer to begin a round of anti-entropy. The receiver then lists the
+    leaves in which it differs.
 
-    ``leaves``: the non-empty leaves of the digest tree, ascending, each as one byte for its number
-    and 16 for its hash. ``keys``: the same for API keys. ``number``: identifies the round in all
-    its messages. The other fields describe the sender's store, as in a heartbeat. A sender whose
-    store is not whole also receives the promises of names (P61).
+    ``number`` identifies the round in all its messages. ``leaves`` has the non-empty leaves of the
+    digest tree in ascending order, each as one byte for its number and 16 for its hash. ``keys``
+    has the same for API keys. The other fields describe the sender's store, as in a heartbeat. A
+    sender whose store is not whole also receives the promises of names (P61).
     """
 
     number: int
@@ -222,9 +234,10 @@ class SyncRequest:
 
 @frozen
 class SyncPage:
-    """Direct: the sender's records in one leaf, with incarnations in (``after``, ``upto``]. An
-    empty ``upto`` means to the end. A missing one was dropped there, or never seen; the response to
-    a `SyncWant` says which (P20)."""
+    """A node responds to a `SyncRequest` with these pages. Each lists its records in one leaf whose
+    incarnations are in (``after``, ``upto``], where an empty ``upto`` means the end of the leaf. A
+    record that is missing was either dropped or never seen, and the response to a `SyncWant` says
+    which (P20)."""
 
     number: int
     page: int
@@ -236,8 +249,8 @@ class SyncPage:
 
 @frozen
 class SyncNames:
-    """Direct, to a node whose store is not whole: promises of names that it may have lost (P10,
-    P61)."""
+    """A node sends this page to a peer whose store is not whole. It has the promises of names that
+    the peer may have lost (P10, P61)."""
 
     number: int
     page: int
@@ -246,11 +259,13 @@ class SyncNames:
 
 @frozen
 class SyncDone:
-    """Direct: the round had ``pages`` pages, and all are sent. ``whole``: the sender's store is
-    whole, so a listening node may count this directory. ``known``: the nodes that the sender
-    counts; the receiver counts them too before it counts this answer. ``store`` and ``life``: the
-    sender's own; they show whether its store can ever have been whole (P61). ``rest``: where the
-    next round begins, or None if this was the last one."""
+    """A node sends this when it has sent all ``pages`` pages of a round.
+
+    If the sender's store is ``whole``, a syncing node may count this directory. Before it does so,
+    it adds the nodes in ``known`` to those that it counts. ``store`` and ``life`` show whether the
+    sender's store can ever have been whole (P61). The next round begins at ``rest``, which is None
+    if this round was the last.
+    """
 
     number: int
     pages: int
@@ -263,8 +278,9 @@ class SyncDone:
 
 @frozen
 class SyncWant:
-    """Direct: one batch of the differences in a page. ``want``: records to send. ``have``: records
-    that only the sender has. ``dropped``: listed ones that it has seen and no longer has (P20)."""
+    """A node responds to a `SyncPage` with its differences, in batches. It requests the records in
+    ``want``, and offers those in ``have``, which the page lacks. ``dropped`` lists the page's
+    records that it has seen and no longer has (P20)."""
 
     number: int
     batch: int
@@ -275,9 +291,9 @@ class SyncWant:
 
 @frozen
 class SyncRecords:
-    """Direct, in response to one batch: the records, those that the sender wants in return, and
-    those that are dropped. With ``number`` 0: records that the receiver wanted, or has in an older
-    version."""
+    """A node responds to a `SyncWant` with the requested records. It also lists the records that it
+    wants in return, and those that are dropped. If ``number`` is 0, the message has records that
+    the receiver wanted, or has in an older version."""
 
     number: int
     batch: int
@@ -288,7 +304,8 @@ class SyncRecords:
 
 @frozen
 class SyncKeys:
-    """Direct: all API keys in the leaves that differ, as the sender knows them (P23)."""
+    """A node sends this page with all the API keys that it knows in the leaves that differ
+    (P23)."""
 
     number: int
     page: int
@@ -297,15 +314,16 @@ class SyncKeys:
 
 @frozen
 class KeyUpdate:
-    """Broadcast: an API key was created or revoked (P23)."""
+    """A node broadcasts this when it has created or revoked an API key (P23)."""
 
     key: ApiKey
 
 
 @frozen
 class TokenGenerationRequest:
-    """Direct, to every known node: store this record, and respond with the token generation that
-    you have then. ``round`` identifies one revocation (P24)."""
+    """A node that revokes a database's tokens sends this to every known node. The receiver stores
+    the record, and responds with the token generation that it has then. ``round`` identifies one
+    revocation (P24)."""
 
     round: str
     record: Record
@@ -313,8 +331,8 @@ class TokenGenerationRequest:
 
 @frozen
 class TokenGenerationResponse:
-    """Direct: the token generation and the reserved one that the sender has stored. A syncing node
-    sends none (P24)."""
+    """A node responds to a `TokenGenerationRequest` with the token generation and the reserved
+    generation that it has stored. A syncing node does not respond (P24)."""
 
     round: str
     generation: int
@@ -323,8 +341,8 @@ class TokenGenerationResponse:
 
 @frozen
 class SyncLimits:
-    """Direct: the applications' limits in the leaves that differ. With number 0, a broadcast of
-    those that an operator has just changed (R69)."""
+    """A node sends this page with the applications' limits in the leaves that differ. With
+    ``number`` 0, it broadcasts the limits that an operator has just changed (R69)."""
 
     number: int
     page: int
@@ -336,8 +354,8 @@ class SyncLimits:
 
 @frozen
 class CreateRequest:
-    """Broadcast by the node whose client first used a name. It names the coordinator that it
-    expects (R40)."""
+    """A node broadcasts this when its client has used a name that it does not know. The attempt
+    names the coordinator that the node expects (R40)."""
 
     attempt: Attempt
     app: str
@@ -349,16 +367,18 @@ class CreateRequest:
 
 @frozen
 class CreateResponse:
-    """Direct, to the coordinator: what the sender knows about the name (P10), and its offer.
+    """A node responds to a `CreateRequest` by sending the coordinator what it knows about the name
+    (P10), and its offer.
 
-    - ``stance``: *known*: ``record`` is a living incarnation. *denied*: it knows none, and durably
-      promises the name to this attempt. *unsure*: it is syncing. *superseded*: it has promised the
-      name to attempt number ``higher``.
-    - ``creation``: one that is already stored for the name, last under the attempt ``stored``.
-    - ``room``: its free slots. Without an offer, ``shortage`` and ``error`` give the reason; an
-      unhealthy node has only the latter.
-    - ``life``: the number of the sender's store. ``known``: the other nodes that it counts. The
-      coordinator adds them to its own before it counts the response (P11).
+    - ``stance`` is *known* if ``record`` is a living incarnation of the name. It is *denied* if the
+      sender knows none, and durably promises the name to this attempt. It is *unsure* if the sender
+      is syncing, and *superseded* if the sender has promised the name to attempt number ``higher``.
+    - ``creation`` is a creation that the sender has already stored for the name, most recently
+      under the attempt ``stored``.
+    - ``room`` is the number of the sender's free slots. If there is no offer, ``shortage`` and
+      ``error`` give the reason. An unhealthy node sets only ``error``.
+    - ``life`` is the number of the sender's store, and ``known`` lists the other nodes that it
+      counts. The coordinator adds them to its own before it counts the response (P11).
     """
 
     attempt: Attempt
@@ -380,10 +400,10 @@ class CreateResponse:
 
 @frozen
 class CreateSuperseded:
-    """Direct, to the requesters: the name is promised to an attempt with the number ``higher``. If
-    that attempt creates nothing either, the next one needs a still higher number (P10)."""
+    """The coordinator sends this to the requesters if the name is promised to an attempt with the
+    number ``higher``. If that attempt creates nothing either, the next one needs a still higher
+    number (P10)."""
 
-    attempt: Attempt
     app: str
     name: str
     higher: int
@@ -391,7 +411,8 @@ class CreateSuperseded:
 
 @frozen
 class CreateFailed:
-    """Direct, to the requesters: this attempt has failed, and the name is free again."""
+    """The coordinator sends this to the requesters if the attempt has failed. The name is then free
+    again."""
 
     attempt: Attempt
     app: str
@@ -402,8 +423,8 @@ class CreateFailed:
 
 @frozen
 class FetchOrigin:
-    """Direct, to the chosen members: fetch this creation's origin from ``sources``, or from the
-    bucket. It is repeated until they have responded (H6)."""
+    """The coordinator sends this to the chosen members until they have responded. They fetch the
+    creation's origin from ``sources``, or from the bucket (H6)."""
 
     creation: Creation
     sources: tuple[str, ...]
@@ -411,7 +432,8 @@ class FetchOrigin:
 
 @frozen
 class OriginFetched:
-    """Direct: the sender holds the origin durably, unless there is an ``error``."""
+    """A member responds to a `FetchOrigin` with this. It holds the origin durably, unless there is
+    an ``error``."""
 
     incarnation: str
     error: str = ""
@@ -419,8 +441,9 @@ class OriginFetched:
 
 @frozen
 class StoreCreation:
-    """Direct, to every known node: store this creation durably. It is final once a majority has
-    (P11). ``attempt`` is the creation's own, unless another coordinator has resumed it."""
+    """The coordinator requests every known node to store this creation durably. The creation is
+    final once a majority has stored it (P11). ``attempt`` is the creation's own attempt, unless
+    another coordinator has resumed it."""
 
     creation: Creation
     attempt: Attempt
@@ -428,8 +451,9 @@ class StoreCreation:
 
 @frozen
 class CreationStored:
-    """Direct: the creation is stored, or rejected because the name is promised to attempt number
-    ``higher``. ``life`` and ``known`` are as in `CreateResponse`."""
+    """A node responds to a `StoreCreation` with this. It has either stored the creation, or
+    rejected it because the name is promised to attempt number ``higher``. ``life`` and ``known``
+    are as in `CreateResponse`."""
 
     incarnation: str
     attempt: Attempt
@@ -441,8 +465,8 @@ class CreationStored:
 
 @frozen
 class LookupRequest:
-    """Direct, to every known node: is there a database of this name? The response is its record, or
-    `LookupMiss`. Nothing is promised (R23)."""
+    """A node sends this to every known node, to find out whether a database of this name exists.
+    The response is the database's record, or a `LookupMiss`. Nothing is promised (R23)."""
 
     token: str
     internal: str
@@ -450,8 +474,8 @@ class LookupRequest:
 
 @frozen
 class LookupMiss:
-    """Direct: the sender has no record of the name. It is not ``sure`` if it has stored a creation
-    of it, which may have been committed elsewhere."""
+    """A node responds to a `LookupRequest` with this if it has no record of the name. It is not
+    ``sure`` if it has stored a creation of the name, which may have been committed elsewhere."""
 
     token: str
     sure: bool
@@ -462,7 +486,7 @@ class LookupMiss:
 
 @frozen
 class DropRequest:
-    """Direct, to a member: coordinate an operator's drop of this database (R8)."""
+    """An operator's node requests a member to coordinate the drop of this database (R8)."""
 
     incarnation: str
     until: int = 0
@@ -471,7 +495,8 @@ class DropRequest:
 
 @frozen
 class DropCheck:
-    """Direct, to the node that requested a drop: is the operator still waiting?"""
+    """A member responds to a `DropRequest` with this, to check that the operator is still
+    waiting."""
 
     incarnation: str
     until: int
@@ -480,7 +505,8 @@ class DropCheck:
 
 @frozen
 class PrepareDrop:
-    """Direct, to each member, under a promised epoch: stop rqlited and do not restart it (R8)."""
+    """The coordinator of a drop sends this to each member, under a promised epoch. The member stops
+    its rqlited, and does not restart it (R8)."""
 
     incarnation: str
     epoch: int
@@ -490,7 +516,7 @@ class PrepareDrop:
 
 @frozen
 class PrepareDropCheck:
-    """Direct, in response to a `PrepareDrop`: is this drop still under way?"""
+    """A member responds to a `PrepareDrop` with this, to check that the drop is still under way."""
 
     incarnation: str
     epoch: int
@@ -500,7 +526,8 @@ class PrepareDropCheck:
 
 @frozen
 class DropPrepared:
-    """Direct: the sender's rqlited has exited, and the drop is durably prepared there (R8)."""
+    """A member notifies the coordinator that its rqlited has exited, and that it has durably
+    prepared the drop (R8)."""
 
     incarnation: str
     epoch: int
@@ -508,8 +535,8 @@ class DropPrepared:
 
 @frozen
 class Dropped:
-    """Broadcast: this incarnation no longer exists. Its record is deleted, and its dot stays in the
-    context (P20)."""
+    """A node broadcasts this when it drops an incarnation, and sends it to a peer that has missed
+    the drop. The receiver deletes the record, whose dot stays in the context (P20)."""
 
     incarnation: str
 
@@ -519,7 +546,8 @@ class Dropped:
 
 @frozen
 class RecordUpdate:
-    """Broadcast: the new version of a record."""
+    """A node broadcasts this when it has written a new version of a record, and sends it to a peer
+    that needs the record."""
 
     record: Record
 
@@ -529,13 +557,16 @@ class RecordUpdate:
 
 @frozen
 class ReplicaStatus:
-    """Direct: the state of the sender's replica. It is the response to a request or a stale
-    message, and part of every rejection (P4).
+    """A member reports the state of its replica with this. It is the response to a request or to a
+    stale message, and part of every rejection (P4).
 
-    - ``promised``: its highest promised epoch. ``record``: the newest that it has.
-    - ``state``: its lifecycle state, or ``absent`` if it has no replica and can have none.
-    - ``slept``: the epoch of its current sleep or prepared drop (R8); 0 when awake.
-    - ``ready``: it has passed a strong read.
+    - ``promised`` is the highest epoch that the sender has promised, and ``record`` is the newest
+      record that it has.
+    - ``state`` is the replica's lifecycle state, or ``absent`` if the sender has no replica and can
+      have none.
+    - ``slept`` is the epoch of the replica's current sleep or prepared drop (R8). It is 0 while the
+      replica is awake.
+    - ``ready`` means that the replica has passed a strong read.
     """
 
     incarnation: str
@@ -548,23 +579,24 @@ class ReplicaStatus:
 
 @frozen
 class ReplicaStatusRequest:
-    """Direct, to members: requests their `ReplicaStatus`. A member sends it when it has stopped for
-    a sleep that no record confirms, or when it runs alone (P33)."""
+    """A member requests the `ReplicaStatus` of other members, for example when it has stopped for a
+    sleep that no record confirms, or when it runs alone (P33)."""
 
     incarnation: str
 
 
 @frozen
 class StoreMembers:
-    """Direct, to each member: store this new list of members, unless a newer epoch is promised
-    (P6)."""
+    """The Raft leader's node requests each member to store this new list of members. A member that
+    has promised a newer epoch rejects it (P6)."""
 
     record: Record
 
 
 @frozen
 class MembersStored:
-    """Direct: the new list is stored durably, or rejected with the sender's status (P4, P6)."""
+    """A member responds to a `StoreMembers` with this. It has either stored the list durably, or
+    rejected it and added its status (P4, P6)."""
 
     incarnation: str
     epoch: int
@@ -574,10 +606,10 @@ class MembersStored:
 
 @frozen
 class JoinRequest:
-    """Direct, to each other member: the sender has no usable data, and requests to join (P54).
+    """A member that has no usable data sends this to each other member, to request to join (P54).
 
-    ``token`` identifies the request. ``offer``: the sender's Raft address. Its
-    ``join`` is the join stamp of an incomplete replica, or 0.
+    ``token`` identifies the request. ``offer`` has the sender's Raft address, and its ``join`` is
+    the join stamp of an incomplete replica, or 0.
     """
 
     incarnation: str
@@ -589,10 +621,12 @@ class JoinRequest:
 
 @frozen
 class JoinOrder:
-    """Direct, in response to a `JoinRequest`: join as the member that this record names (P51, P53).
+    """The Raft leader's node responds to a `JoinRequest` with this. The receiver joins as the
+    member that the record names (P51, P53).
 
-    It is sent only after the receiver's former node id has left the Raft configuration. The replica
-    has caught up once it has applied ``index``, as the leader had then. It needs ``size`` bytes.
+    The order is sent only after the receiver's former node id has left the Raft configuration. The
+    replica has caught up once it has applied ``index``, as the leader had then. The replica needs
+    ``size`` bytes of disk.
     """
 
     record: Record
@@ -603,8 +637,9 @@ class JoinOrder:
 
 @frozen
 class CurrentRequest:
-    """Direct, to each member: is the database still asleep under the seal of this epoch? ``stamp``:
-    that of the newest members that the sender knows (P35)."""
+    """A member sends this to each other member, to check that the database is still asleep under
+    the seal of this epoch. ``stamp`` is that of the newest list of members that the sender knows
+    (P35)."""
 
     incarnation: str
     number: int
@@ -614,7 +649,8 @@ class CurrentRequest:
 
 @frozen
 class CurrentResponse:
-    """Direct, in response to a `CurrentRequest` of that ``number``."""
+    """A member responds to the `CurrentRequest` of this ``number``, and says whether it is still
+    asleep."""
 
     incarnation: str
     number: int
@@ -623,15 +659,16 @@ class CurrentResponse:
 
 @frozen
 class WakeProgress:
-    """Broadcast by a member whose slow start makes progress. It restarts all wake deadlines."""
+    """A member broadcasts this while its slow start makes progress. The receivers restart their
+    wake deadlines."""
 
     incarnation: str
 
 
 @frozen
 class ReplacementNeeded:
-    """Broadcast by the Raft leader's node: requests offers to replace a member (R44). ``size``:
-    bytes of disk that a new replica needs."""
+    """The Raft leader's node broadcasts this to request offers for a new replica (R44). That
+    replica needs ``size`` bytes of disk."""
 
     incarnation: str
     size: int = 0
@@ -639,8 +676,8 @@ class ReplacementNeeded:
 
 @frozen
 class ReplacementOffer:
-    """Direct, in response to a `ReplacementNeeded`. ``host``: that of the sender's Raft
-    port; ``room``: how many databases it could take, or 0."""
+    """A node that is not a member responds to a `ReplacementNeeded` with this. ``host`` is the host
+    of its Raft port. ``room`` is the number of databases that it could take, or 0."""
 
     incarnation: str
     host: str
@@ -649,8 +686,9 @@ class ReplacementOffer:
 
 @frozen
 class PreVoteRequest:
-    """Direct, to all members: the sender would start a Raft election. ``token`` identifies this
-    round. ``leader``: the member that it follows and suspects, or empty if it knows none."""
+    """A member sends this to all members before it starts a Raft election. ``token`` identifies the
+    round. ``leader`` is the member that the sender follows and suspects, or empty if it knows
+    none."""
 
     incarnation: str
     token: int
@@ -659,9 +697,10 @@ class PreVoteRequest:
 
 @frozen
 class PreVoteResponse:
-    """Direct, in response to a `PreVoteRequest`: the sender does not lead. ``votes``: its
-    rqlited is running. ``leader``: the member that it follows, or empty if it knows none or cannot
-    reach it. With ``token`` 0 it answers no request: the sender leaves the lead to others."""
+    """A member that does not lead responds to a `PreVoteRequest` with this. ``votes`` means that
+    its rqlited is running. ``leader`` is the member that it follows, or empty if it knows none or
+    cannot reach it. If ``token`` is 0, the message responds to no request, and says that the sender
+    leaves the lead to others."""
 
     incarnation: str
     token: int
@@ -674,8 +713,9 @@ class PreVoteResponse:
 
 @frozen
 class PromiseRequest:
-    """Direct, to each member: durably promise this epoch to the sender. ``stamp``: that of the
-    members that the sender knows. A member that knows newer ones rejects the request (P1)."""
+    """A coordinator requests each member to promise this epoch to it durably. ``stamp`` is that of
+    the list of members that the sender knows. A member that knows a newer list rejects the request
+    (P1)."""
 
     incarnation: str
     epoch: int
@@ -685,7 +725,8 @@ class PromiseRequest:
 
 @frozen
 class PromiseResponse:
-    """Direct: the epoch is granted or rejected, in both cases with the sender's status (P4)."""
+    """A member responds to a `PromiseRequest` by granting or rejecting the epoch. In both cases it
+    adds its status (P4)."""
 
     incarnation: str
     epoch: int
@@ -701,17 +742,18 @@ class PromiseResponse:
 
 @frozen
 class IdleUpdate:
-    """Direct, to the lowest eligible member: whether the database is idle at the sender, that is,
-    no query has passed its gates or reached rqlite directly for long enough."""
+    """A member notifies the lowest eligible member whether the database is idle on its node. The
+    database is idle if no query has passed its gates, or reached rqlited directly, for long
+    enough."""
 
     incarnation: str
-    epoch: int
     idle: bool
 
 
 @frozen
 class SleepProposal:
-    """Direct, to each member: close the gates, drain the queries in flight, then vote (P30)."""
+    """The coordinator proposes a sleep to each member. The member closes its gates, drains the
+    queries in flight, and then votes (P30)."""
 
     incarnation: str
     epoch: int
@@ -719,9 +761,10 @@ class SleepProposal:
 
 @frozen
 class SleepVote:
-    """Direct, to the coordinator: the sender's gates are closed and drained; or a veto, with its
-    reason and the sender's status. One veto forbids the sleep (P31). ``absent``: neither, because
-    the sender has no replica that a client could use."""
+    """A member responds to a `SleepProposal` with its vote. If the vote is ``granted``, the
+    member's gates are closed and drained. Otherwise it is a veto, with a reason and the member's
+    status, and one veto forbids the sleep (P31). A member that is ``absent`` neither grants nor
+    vetoes, because it has no replica that a client could use."""
 
     incarnation: str
     epoch: int
@@ -734,9 +777,13 @@ class SleepVote:
 
 @frozen
 class SealRequest:
-    """Direct, once all have voted. First with ``index`` -1, to the Raft leader's node: make a
-    strong read and return the applied index. Then with that index, to all: return a digest of the
-    data once it is applied (P34). ``thorough``: hash the rows, not the bytes of the file."""
+    """The coordinator sends this twice, once all members have voted (P34).
+
+    The first request has ``index`` -1, and goes to the Raft leader's node, which makes a strong
+    read and returns the applied index. The second has that index, and goes to all members, which
+    return a digest of their data once they have applied the index. If the request is ``thorough``,
+    they hash the rows instead of the bytes of the file.
+    """
 
     incarnation: str
     epoch: int
@@ -746,8 +793,8 @@ class SealRequest:
 
 @frozen
 class SealResponse:
-    """Direct, to the coordinator: the applied index (-1: unknown) and the digest of the data, which
-    is empty in response to the strong read (P34)."""
+    """A member responds to a `SealRequest` with its applied index, or -1 if that is unknown, and
+    with the digest of its data. The response to the first request has no digest (P34)."""
 
     incarnation: str
     epoch: int
@@ -758,9 +805,10 @@ class SealResponse:
 
 @frozen
 class SleepCommit:
-    """Direct, to each member: stop, if this process voted for this epoch and has promised no higher
-    one (P32). ``index``: the seal's applied index, or -1 for a sleep without a seal. ``conflict``:
-    there is none because no majority of the replicas has equal data (P38)."""
+    """The coordinator sends this to each member when the sleep is decided. The member stops if this
+    very process has voted for the epoch, and has promised no higher one (P32). ``index`` is the
+    seal's applied index, or -1 for a sleep without a seal. ``conflict`` means that there is no seal
+    because no majority of the replicas has equal data (P38)."""
 
     incarnation: str
     epoch: int
@@ -770,8 +818,8 @@ class SleepCommit:
 
 @frozen
 class SleepAbort:
-    """Direct, to each member: the sleep is aborted, so reopen the gates and fence its epoch (P3).
-    ``odd``: members whose data has diverged (P38)."""
+    """The coordinator sends this to each member when it aborts a sleep. The member reopens its
+    gates, and fences the epoch (P3). ``odd`` lists the members whose data has diverged (P38)."""
 
     incarnation: str
     epoch: int
@@ -781,7 +829,7 @@ class SleepAbort:
 
 @frozen
 class SleepReport:
-    """Direct, to the coordinator: the sender has observed the exit of its rqlited (P33, P34)."""
+    """A member notifies the coordinator that it has observed the exit of its rqlited (P33, P34)."""
 
     incarnation: str
     epoch: int
@@ -791,7 +839,8 @@ class SleepReport:
 
 @frozen
 class HistoryUploaded:
-    """Direct, to each member: the bucket has all writes up to here, so nobody need upload them."""
+    """A member notifies each other member that the bucket has all writes up to this position, so
+    that none of them uploads those writes again."""
 
     incarnation: str
     through: Position
@@ -799,8 +848,8 @@ class HistoryUploaded:
 
 @frozen
 class SleepRequest:
-    """Direct, to each member: let this database sleep early, once nobody has used it for ``idle``
-    µs. The sender needs its room, or an operator wants it."""
+    """A node requests each member to let this database sleep early, once nobody has used it for
+    ``idle`` µs. The sender needs the database's slot, or an operator wants the sleep."""
 
     incarnation: str
     idle: int
@@ -811,7 +860,8 @@ class SleepRequest:
 
 @frozen
 class WakeIntent:
-    """Broadcast by any node: end the sleep of this epoch, and no other (P40)."""
+    """Any node may broadcast this to wake a database. It ends the sleep of this epoch, and no other
+    (P40)."""
 
     incarnation: str
     epoch: int
@@ -822,7 +872,7 @@ class WakeIntent:
 
 @frozen
 class Goal:
-    """What the next generation shall be."""
+    """A description of the generation that a reconfiguration should begin."""
 
     origin: Origin | None = None
     """The contents of the next generation. None means the contents at the end of the current
@@ -847,7 +897,8 @@ class Goal:
 
 @frozen
 class RestoreRequest:
-    """Direct, to the coordinator, repeatedly: an operator waits for this restore or recovery."""
+    """An operator's node sends this to the coordinator, and repeats it for as long as the operator
+    waits for this restore or recovery."""
 
     incarnation: str
     goal: Goal
@@ -857,8 +908,9 @@ class RestoreRequest:
 
 @frozen
 class RestoreCheck:
-    """Direct, in response: is the operator still waiting? The response is valid ``until`` then (µs,
-    the sender's clock). ``working``: members are fetching or reading for it."""
+    """The coordinator responds to a `RestoreRequest` with this, to check that the operator is still
+    waiting. The response to the check is valid until ``until`` (µs, on the sender's clock).
+    ``working`` means that members are fetching or reading data for the restore."""
 
     incarnation: str
     key: str
@@ -868,7 +920,7 @@ class RestoreCheck:
 
 @frozen
 class RestoreFailed:
-    """Direct, to the operator's node: it cannot be done."""
+    """The coordinator notifies the operator's node that the restore or recovery cannot be done."""
 
     incarnation: str
     key: str
@@ -878,8 +930,9 @@ class RestoreFailed:
 
 @frozen
 class PrefetchRequest:
-    """Direct, to old and new members: fetch this generation's origin, if any, from ``sources``, and
-    offer an address. ``token`` identifies one stage of one coordinator, here and below."""
+    """The coordinator sends this to the old and the new members. The receiver fetches the
+    generation's origin, if it has one, from ``sources``, and offers an address. In all messages of
+    a reconfiguration, ``token`` identifies one stage of one coordinator."""
 
     record: Record
     token: str
@@ -889,7 +942,8 @@ class PrefetchRequest:
 
 @frozen
 class PrefetchResponse:
-    """Direct. ``has_log``: the sender would count in the fence. ``awake``: it runs the database."""
+    """A node responds to a `PrefetchRequest` with its address, or with an ``error``. ``has_log``
+    means that it would count in the fence, and ``awake`` that it runs the database."""
 
     incarnation: str
     token: str
@@ -901,8 +955,10 @@ class PrefetchResponse:
 
 @frozen
 class FenceRequest:
-    """Direct, to each member: store this fenced record, stop, promise ``epoch`` (0: a recovery has
-    none), and report. ``links``: if the generation was never bootstrapped, fetch its origin."""
+    """The coordinator sends this to each member. The member stores the fenced record, stops,
+    promises ``epoch``, and reports the end of its log. The epoch is 0 in a recovery, which has
+    none. If ``links`` is true and the generation was never bootstrapped, the member also fetches
+    its origin."""
 
     record: Record
     token: str
@@ -912,10 +968,12 @@ class FenceRequest:
 
 @frozen
 class FenceResponse:
-    """Direct: the sender's rqlited has exited for good, and its log ends at ``end`` (H5).
+    """A member responds to a `FenceRequest` when its rqlited has exited for good. Its log ends at
+    ``end`` (H5).
 
-    ``rejected``: it has promised a later epoch, or knows newer members. ``has_log``: it has lost
-    neither its log nor its promises, so it counts for the majority.
+    The request is ``rejected`` if the member has promised a later epoch, or knows a newer list of
+    members. ``has_log`` means that the member has lost neither its log nor its promises, so that it
+    counts for the majority.
     """
 
     incarnation: str
@@ -929,7 +987,8 @@ class FenceResponse:
 
 @frozen
 class AcceptRequest:
-    """Direct, to old and new members: fetch what ``successor`` needs, then accept it (H4)."""
+    """The coordinator sends this to the old and the new members. The receiver fetches what
+    ``successor`` needs, and then accepts it (H4)."""
 
     record: Record
     token: str
@@ -940,7 +999,8 @@ class AcceptRequest:
 
 @frozen
 class AcceptResponse:
-    """Direct. ``accepted``: durably. ``holds``: the sender can bootstrap the successor (H6)."""
+    """A node responds to an `AcceptRequest` with this. ``accepted`` means that it has durably
+    accepted the successor, and ``holds`` that it can bootstrap it (H6)."""
 
     incarnation: str
     token: str
@@ -952,8 +1012,9 @@ class AcceptResponse:
 
 @frozen
 class Reconfiguring:
-    """Direct: the sender is still at work. From a member it names the request's ``token``. From the
-    coordinator, with an empty one, it keeps the members from taking over."""
+    """A node sends this to say that it is still at work on a reconfiguration. A member sends it to
+    the coordinator, with the ``token`` of the request. The coordinator sends it with an empty
+    token, to keep the members from taking over."""
 
     incarnation: str
     token: str

@@ -46,7 +46,7 @@ from protocol.wire.messages import (
     StoreCreation,
     WakeIntent,
 )
-from protocol.wire.records import Attempt, Record, Version, join
+from protocol.wire.records import Record, Version, join
 from protocol.wire.rows import EpochPromise, NamePromise
 
 Switch = AbstractContextManager[Any]
@@ -412,8 +412,8 @@ def no_bytes(*_: object) -> bytes:
     return b""
 
 
-def give_way_to_nobody(attempt: Attempt, app: str, name: str, _higher: int) -> CreateSuperseded:
-    return CreateSuperseded(attempt, app, name, 0)
+def give_way_to_nobody(app: str, name: str, _higher: int) -> CreateSuperseded:
+    return CreateSuperseded(app, name, 0)
 
 
 @contextmanager

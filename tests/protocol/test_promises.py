@@ -101,7 +101,7 @@ def test_P2_coordinator_requests_one_above_the_highest_reported_epoch() -> None:
     status = ReplicaStatus(solo.db.incarnation, 9, "idle")
     solo.step(ip.Received, sender="p2", message=status)
     solo.wait(3 * SECOND)
-    effects = solo.step(ip.Received, sender="p2", message=IdleUpdate(solo.db.incarnation, 1, True))
+    effects = solo.step(ip.Received, sender="p2", message=IdleUpdate(solo.db.incarnation, True))
     requested = [
         message.epoch
         for message in answers(effects, PromiseRequest)
@@ -115,7 +115,7 @@ def test_P2_majority_wins_an_epoch_despite_one_rejection() -> None:
     solo.wait(2500 * MILLISECOND)
     replica = solo.node.state.replicas[solo.db.incarnation]
     for peer in ("p2", "p3"):
-        solo.step(ip.Received, sender=peer, message=IdleUpdate(replica.incarnation, 1, idle=True))
+        solo.step(ip.Received, sender=peer, message=IdleUpdate(replica.incarnation, idle=True))
     assert replica.epochs.round is not None
     epoch = replica.epochs.round.epoch
     for peer, granted in (("p2", False), ("p3", True)):
@@ -151,7 +151,7 @@ def test_message_of_an_unknown_node_is_ignored() -> None:
 def test_P5_epoch_superseded_during_its_promise_round_is_not_used() -> None:
     solo = with_another_member()
     solo.wait(3 * SECOND)
-    solo.step(ip.Received, sender="p2", message=IdleUpdate(solo.db.incarnation, 1, True))
+    solo.step(ip.Received, sender="p2", message=IdleUpdate(solo.db.incarnation, True))
     wanted = solo.db.promised
     assert solicit(solo, wanted + 3).granted, "p2 asks higher, before it answers"
     granted = PromiseResponse(
@@ -166,7 +166,7 @@ def test_P5_epoch_below_that_of_the_record_is_not_used() -> None:
     That record arrives first, and the promises for the old epoch arrive late."""
     solo = with_another_member()
     solo.wait(3 * SECOND)
-    solo.step(ip.Received, sender="p2", message=IdleUpdate(solo.db.incarnation, 1, True))
+    solo.step(ip.Received, sender="p2", message=IdleUpdate(solo.db.incarnation, True))
     wanted = solo.db.promised
     record: Record = solo.node.state.records[solo.db.incarnation]
     written = record.at(Version(1, wanted + 1, 0, "bb"), "active")
@@ -196,7 +196,7 @@ def test_P32_P5_coordinator_that_promised_a_higher_epoch_does_not_commit() -> No
     epoch, so no member could record the sleep."""
     solo = with_another_member()
     solo.wait(3 * SECOND)
-    solo.step(ip.Received, sender="p2", message=IdleUpdate(solo.db.incarnation, 1, True))
+    solo.step(ip.Received, sender="p2", message=IdleUpdate(solo.db.incarnation, True))
     epoch = solo.db.promised
     granted = PromiseResponse(
         solo.db.incarnation, epoch, True, ReplicaStatus(solo.db.incarnation, epoch, "idle")
@@ -215,7 +215,7 @@ def test_P32_sleep_vote_of_a_non_member_is_ignored() -> None:
     solo.heartbeat_from("p3")
     assert "p3" in solo.node.state.known
     solo.wait(3 * SECOND)
-    solo.step(ip.Received, sender="p2", message=IdleUpdate(solo.db.incarnation, 1, True))
+    solo.step(ip.Received, sender="p2", message=IdleUpdate(solo.db.incarnation, True))
     epoch = solo.db.promised
     granted = PromiseResponse(
         solo.db.incarnation, epoch, True, ReplicaStatus(solo.db.incarnation, epoch, "idle")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from protocol.wire import codec
-from protocol.wire.messages import IdleUpdate, SleepProposal
+from protocol.wire.messages import SleepProposal
 from sim.world import wire
 
 
@@ -20,8 +20,8 @@ def test_cached_codec_gives_the_same_results_as_the_codec() -> None:
 
 def test_cache_never_returns_the_bytes_of_a_freed_message_for_another() -> None:
     for epoch in range(wire.KEPT):
-        assert wire.encode(IdleUpdate("s-1-x", epoch, True)) == codec.encode(
-            IdleUpdate("s-1-x", epoch, True)
+        assert wire.encode(SleepProposal("s-1-x", epoch)) == codec.encode(
+            SleepProposal("s-1-x", epoch)
         )
 
 

@@ -99,7 +99,7 @@ def test_creation_attempts_rotate_through_the_eligible_coordinators() -> None:
 def test_P10_next_attempt_exceeds_every_attempt_that_superseded_this_one() -> None:
     trial = requested()
     for higher in (7, 4):
-        trial.take(comes("p1", ms.CreateSuperseded(FIRST, "myapp", "users", higher)))
+        trial.take(comes("p1", ms.CreateSuperseded("myapp", "users", higher)))
     assert next_attempt(trial) == (8, "p2")
 
 

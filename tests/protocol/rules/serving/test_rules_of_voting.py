@@ -62,11 +62,11 @@ ABORTED = sends("p1", ms.SleepAbort, SLEEP, "a veto")
 
 
 def test_P31_P54_sleep_coordinator_waits_for_each_live_member_that_has_a_replica() -> None:
-    second = sends("p2", ms.IdleUpdate, 1, True)
+    second = sends("p2", ms.IdleUpdate, True)
     assert set(first_idle().recipients(ms.ReplicaStatusRequest)) == {"p2", "p3"}
     for why in (down("p3"), database(absent={"p3"}), member("p3", raft=0)):
         assert "PromiseRequest" in first_idle(second, why).emitted
-    in_use = sends("p3", ms.IdleUpdate, 1, False)
+    in_use = sends("p3", ms.IdleUpdate, False)
     assert not first_idle(in_use, database(idle={"p1", "p3"})).take(second).emitted
     for sign in (
         in_use,
