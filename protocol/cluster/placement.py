@@ -7,10 +7,10 @@ Placement is a preference, so stale figures cost balance, never data.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from typing import Final, NamedTuple
 
-from protocol.ids import Peer
+from protocol.ids import Peer, derived
 from protocol.state.node import NodeState
 from protocol.wire.messages import CreateResponse
 from protocol.wire.records import Member
@@ -86,6 +86,29 @@ def _replicas(state: NodeState, peer: Peer) -> int:
         peer in repair.goal.members and not repair.record.member(peer) for repair in repairs
     )
     return state.catalog.per_node[peer] + created + moved
+
+
+def best(
+    state: NodeState,
+    incarnation: str,
+    rooms: Mapping[Peer, int],
+    others: Collection[Peer],
+    count: int,
+) -> list[Peer]:
+    """Return at most ``count`` nodes for further replicas of an existing database, the best first.
+
+    ``rooms`` has the free slots of each node that could take one, and ``others`` are the members
+    that stay. A hash breaks ties, so that nodes that choose at the same time spread their
+    replicas."""
+    free = sorted(rooms, key=lambda peer: derived(incarnation.encode(), peer), reverse=True)
+    chosen: list[Peer] = []
+    while free and len(chosen) < count:
+        # Rank again after each choice, because the chosen node's zone now has a replica.
+        chosen.append(
+            min(free, key=lambda peer: rank(state, peer, [*others, *chosen], rooms[peer]))
+        )
+        free.remove(chosen[-1])
+    return chosen
 
 
 def choose(

@@ -8,32 +8,34 @@ as long (P78), or if it has had no vote for too long.
 
 from __future__ import annotations
 
+from collections.abc import Collection, Mapping
+
 from attrs import evolve
 
 from protocol import limits
 from protocol.cluster import epochs, health, liveness, maintenance, placement
 from protocol.cluster.epochs import voteless
-from protocol.ids import Peer, derived
+from protocol.ids import Peer
 from protocol.inputs import Probed
 from protocol.planner import plan
-from protocol.planner.plan import Group
+from protocol.planner.plan import Group, Rank
 from protocol.state.replica import Replica
 from protocol.state.rounds import Backoff
 from protocol.turn import Turn
-from protocol.wire.messages import ReplacementOffer
 from protocol.wire.records import Member, Record, enough
 
 # --- the planner's input --------------------------------------------------------------------------
 
 
-def _group(turn: Turn, record: Record, dead: tuple[Peer, ...]) -> Group:
+def _group(turn: Turn, record: Record, lost: Collection[Peer]) -> Group:
     leaving = [peer for peer in record.peers if maintenance.is_decommissioning(turn, peer)]
-    return Group(record, turn.me, epochs.live(turn, record.peers), dead, leaving)
+    return Group(record, turn.me, epochs.live(turn, record.peers), lost, leaving)
 
 
 def awake(turn: Turn, replica: Replica) -> Group:
     """Describe an awake database's group, as the Raft leader's node knows it."""
     record, own, change = replica.record, replica.membership, replica.membership.change
+    step_begun = change is not None and change.step is not None
     group = evolve(
         _group(turn, record, lost(turn, replica)),
         voters=replica.process.voters,
@@ -43,35 +45,70 @@ def awake(turn: Turn, replica: Replica) -> Group:
             m for m in record.members if not m.raft and _expected(turn, replica, m.peer)
         ),
         request=change and change.request,
-        ranks=_ranks(turn, record),
         may_recruit=change is not None or not _roomless(turn, replica),
-        may_step_down=change is not None or not backs_off(turn, own.lead),
+        may_step_down=step_begun or not backs_off(turn, own.lead),
     )
+    group = evolve(group, ranks=_ranks(turn, group))
     if change is None or change.offers is None:
         return group
-    return evolve(group, offers=_ranked(turn, group, change.offers))
+    offers = {peer: offer for peer, offer in change.offers.items() if not record.member(peer)}
+    rooms = {peer: offer.room for peer, offer in offers.items() if offer.room}
+    # A candidate has no Raft port yet, and names one in its join request.
+    best = (Member(peer, offers[peer].host, 0) for peer in _best(turn, group, rooms))
+    return evolve(group, offers=tuple(best))
 
 
-def _ranks(turn: Turn, record: Record) -> dict[Peer, tuple[int, ...]]:
-    """Rank the members of a database that has too many, to choose which one leaves. Within a zone
-    this node leaves last, since it may be the leader."""
-    joined = [member.peer for member in record.joined] if len(record.joined) > record.wanted else []
-    ranks = {peer: placement.rank(turn.state, peer, joined) for peer in joined}
-    return {peer: (rank.same_zone, peer != turn.me, *rank) for peer, rank in ranks.items()}
+def asleep(
+    turn: Turn, record: Record, absent: Collection[Peer] = (), refused: Collection[Peer] = ()
+) -> Group:
+    """Describe a group that changes by a reconfiguration, as its coordinator knows it.
+
+    ``absent`` lists the members without a usable replica, and ``refused`` the nodes that could not
+    take a copy. No offers are requested: every other host is tried, until it refuses."""
+    joined = [member.peer for member in record.joined]
+    # An unhealthy member reports that it does not run. Its data may be intact, and needs no copy.
+    dataless = [
+        peer
+        for peer in joined
+        if peer in absent and (peer in refused or not health.condition(turn, peer))
+    ]
+    lost = [
+        peer
+        for peer in joined
+        if dead_for_most(turn, record, peer)
+        or health.replaceable(turn, peer, record)
+        or (peer in absent and peer in refused)
+    ]
+    group = evolve(
+        _group(turn, record, lost), dataless=dataless, joins=False, moved=bool(moved(turn, record))
+    )
+    rooms = {peer: 1 for peer in hosts(turn) if peer not in joined and peer not in refused}
+    # A new member names its address when it has fetched the data.
+    offers = tuple(Member(peer, "", 0) for peer in _best(turn, group, rooms))
+    return evolve(group, ranks=_ranks(turn, group), offers=offers)
 
 
-def _ranked(turn: Turn, group: Group, offers: dict[Peer, ReplacementOffer]) -> tuple[Member, ...]:
-    """Return candidates for the nodes that have offered room, the best one first. A hash breaks
-    ties, so that leaders that choose at the same time spread their replicas. A candidate has no
-    Raft port yet, and names one in its join request."""
-    record, leaving = group.record, {*group.dead, *group.decommissioning}
+def _ranks(turn: Turn, group: Group) -> dict[Peer, Rank]:
+    """Rank the members by their placement, if one of them may have to leave. Within a zone the Raft
+    leader leaves last, because it would have to step down."""
+    record, ranks = group.record, dict[Peer, Rank]()
+    if len(record.joined) <= record.wanted and not group.lost and not group.decommissioning:
+        return ranks
+    joined = [member.peer for member in record.joined]
+    for peer in joined:
+        rank, leads = placement.rank(turn.state, peer, joined), group.joins and peer == turn.me
+        ranks[peer] = (rank.avoided, rank.same_zone, not leads, rank.load)
+    return ranks
+
+
+def _best(turn: Turn, group: Group, rooms: Mapping[Peer, int]) -> list[Peer]:
+    """Return the best nodes for the group's vacancies. ``rooms`` has the free slots of each node
+    that could take a replica."""
+    record, leaving = group.record, {*group.lost, *group.decommissioning}
     stay = [
         member.peer for member in (*record.joined, *group.candidates) if member.peer not in leaving
     ]
-    peers = [peer for peer, offer in offers.items() if offer.room and not record.member(peer)]
-    peers.sort(key=lambda peer: derived(record.incarnation.encode(), peer), reverse=True)
-    peers.sort(key=lambda peer: placement.rank(turn.state, peer, stay, offers[peer].room))
-    return tuple(Member(peer, offers[peer].host, 0) for peer in peers)
+    return placement.best(turn.state, record.incarnation, rooms, stay, plan.vacancies(group))
 
 
 def _expected(turn: Turn, replica: Replica, candidate: Peer) -> bool:
@@ -183,21 +220,17 @@ def settled(turn: Turn, record: Record) -> bool:
 
 
 def lost(turn: Turn, replica: Replica) -> tuple[Peer, ...]:
-    """Return the members that are to be replaced. Only the Raft leader's node knows who has a vote.
-    Unhealthy members come last, since they may still run, and be needed for the replacement of the
-    others."""
+    """Return the members of an awake database that are to be replaced. Only the Raft leader's node
+    knows who has a vote."""
     record, waiting, waited = replica.record, voteless(replica), _waited(turn, replica)
     others = [member.peer for member in record.joined if member.peer != turn.me]
-    gone = [
+    return tuple(
         peer
         for peer in others
         if dead_for_most(turn, record, peer)
+        or health.replaceable(turn, peer, record)
         or (peer in waiting and waited >= _vote_timeout(replica, peer))
-    ]
-    unhealthy = [
-        other for other in others if other not in gone and health.replaceable(turn, other, record)
-    ]
-    return (*gone, *sorted(unhealthy, key=lambda peer: peer not in replica.membership.absent))
+    )
 
 
 def dead_for_most(turn: Turn, record: Record, peer: Peer) -> bool:
@@ -236,7 +269,7 @@ def short(turn: Turn, replica: Replica) -> bool:
     if _joining(turn, replica):
         return True
     group = _group(turn, record, dead_members(turn, record))
-    return plan.staying(group, group.dead) < record.wanted and any(
+    return plan.vacancies(group) > 0 and any(
         not record.counts(peer) and not leaves(turn, peer)
         for peer in health.healthy(turn, turn.state.known)
     )

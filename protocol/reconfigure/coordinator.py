@@ -105,16 +105,14 @@ def _may_coordinate(turn: Turn, replica: Replica) -> bool:
 
 def begin_recovery(turn: Turn, record: Record, goal: Goal, requester: Peer, until: int) -> None:
     """Begin a recovery. The members that are left stay, and live nodes fill the other places."""
-    state, members = turn.state, [*survivors(turn, record)]
-    free = {
-        peer
+    state, members = turn.state, survivors(turn, record)
+    rooms = {
+        peer: 1
         for peer in health.healthy(turn, state.known)
         if peer not in members and not maintenance.is_decommissioning(turn, peer)
     }
-    while free and len(members) < record.wanted:
-        members.append(min(free, key=lambda node: (placement.rank(state, node, members), node)))
-        free.remove(members[-1])
-    goal = evolve(goal, members=tuple(members))
+    added = placement.best(state, record.incarnation, rooms, members, record.wanted - len(members))
+    goal = evolve(goal, members=(*members, *added))
     _prefetch(turn, _new_round(turn, record, goal, requester, until))
 
 

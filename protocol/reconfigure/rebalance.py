@@ -50,7 +50,7 @@ def _degraded(turn: Turn) -> bool:
         observe.hosts(turn) != state.known
         or not liveness.eligible(turn, turn.me)
         or bool(state.unreplicated or state.incomplete)
-        or any(sleepers.next_members(turn, group.example) for group in asleep)
+        or any(sleepers.needs_change(turn, group.example) for group in asleep)
     )
 
 

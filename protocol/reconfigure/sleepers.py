@@ -1,10 +1,9 @@
 """Changes the members of hibernating databases, without a wake (P69, decision 0063).
 
 Each change is one reconfiguration (:mod:`protocol.reconfigure`): the next generation has the same
-contents and other members, and no rqlited starts. :func:`next_members` compares the members that a
-database has with those that it should have. Its coordinator queues the databases that differ, those
-with the fewest live members first, and runs a few reconfigurations at a time. After a failure it
-tries another node, or backs off.
+contents and other members, and no rqlited starts. :mod:`protocol.planner` chooses those members.
+The coordinator queues the databases that need a change, those with the fewest live members first,
+and runs a few reconfigurations at a time. After a failure it tries another node, or backs off.
 
 The coordinator cannot see that a live member has lost its replica, so that member reports it.
 
@@ -13,73 +12,20 @@ is done for an awake database too if it is *stranded*: its clients wait, as duri
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from itertools import islice
 
 from protocol import limits
-from protocol.cluster import epochs, health, liveness, maintenance, placement, replica_status
-from protocol.ids import Peer, derived
-from protocol.planner import observe
+from protocol.cluster import epochs, liveness, replica_status
+from protocol.ids import Peer
+from protocol.planner import observe, steps
 from protocol.reconfigure import coordinator
 from protocol.replica import admission
 from protocol.state.replica import Replica
 from protocol.state.rounds import Backoff, ReconfigurationRound
 from protocol.turn import Turn
 from protocol.wire.messages import Goal, PrefetchResponse, ReplicaStatus, WakeIntent
-from protocol.wire.records import Record, enough
-
-
-def next_members(
-    turn: Turn, record: Record, absent: Collection[Peer] = (), refused: Collection[Peer] = ()
-) -> tuple[Peer, ...]:
-    """Return the members of the next generation, or an empty tuple if nothing should or can be
-    changed now.
-
-    ``absent`` lists the members without a usable replica, and ``refused`` the nodes that could not
-    take a copy. At most one member leaves, and only for a replacement, unless there are too many
-    members."""
-    members = _joined(record)
-    live = epochs.live(turn, members)
-    # An unhealthy member reports that it does not run. Its data may be intact, and needs no copy.
-    unfit = [peer for peer in absent if peer in refused]
-    absent = [peer for peer in absent if peer in unfit or not health.condition(turn, peer)]
-    if not enough([peer for peer in live if peer not in absent], record):
-        return ()
-    free = [peer for peer in observe.hosts(turn) if peer not in members and peer not in refused]
-
-    def urgency(peer: Peer) -> tuple[bool, ...]:
-        return (
-            observe.dead_for_most(turn, record, peer),
-            peer in unfit,
-            health.replaceable(turn, peer, record),
-            maintenance.is_decommissioning(turn, peer),
-        )
-
-    def rank(peer: Peer) -> tuple[placement.Rank, str]:
-        """Rank a node for this database. A hash breaks ties, so that coordinators that choose at
-        the same time spread their replicas."""
-        place = placement.rank(turn.state, peer, members)
-        return place, derived(record.incarnation.encode(), peer)
-
-    leaver = max(
-        members, key=lambda peer: (urgency(peer), peer not in live, peer in absent, rank(peer))
-    )
-    replaced = any(urgency(leaver)) and bool(free)
-    if leaver not in live:
-        leaves = replaced or len(members) > record.wanted
-    else:
-        # The leaver has a good copy, so it stays while that copy is needed.
-        spare = len(members) + (len(free) if replaced else 0) > record.wanted
-        leaves = spare and len(live) == len(members)
-    if leaves:
-        members.remove(leaver)
-    while free and len(members) < record.wanted:
-        members.append(min(free, key=rank))
-        free.remove(members[-1])
-    rebuilds = any(peer in absent and peer not in refused for peer in live)
-    unchanged = members == _joined(record) and len(members) == len(record.members)
-    return () if unchanged and not rebuilds and not observe.moved(turn, record) else tuple(members)
-
+from protocol.wire.records import Record
 
 # --- as the coordinator ---------------------------------------------------------------------------
 
@@ -106,7 +52,7 @@ def _candidates(turn: Turn) -> Iterator[str]:
             sets.append((0, (incarnation,)))
     for _, alike in sorted(state.alike.items()):
         record = state.replicas[next(iter(alike))].record
-        if next_members(turn, record) and epochs.candidates(turn, _joined(record))[0] == turn.me:
+        if needs_change(turn, record) and epochs.candidates(turn, _joined(record))[0] == turn.me:
             sets.append((len(epochs.live(turn, _joined(record))), alike))
     for incarnation in sorted(state.troubled):
         replica = state.replicas[incarnation]
@@ -116,6 +62,12 @@ def _candidates(turn: Turn) -> Iterator[str]:
         yield from (
             incarnation for incarnation in incarnations if due(turn, state.replicas[incarnation])
         )
+
+
+def needs_change(turn: Turn, record: Record) -> bool:
+    """Return whether a hibernating database with this record needs a reconfiguration, even if all
+    its members have their replicas."""
+    return bool(steps.next_generation(observe.asleep(turn, record)))
 
 
 def _joined(record: Record) -> list[Peer]:
@@ -143,7 +95,8 @@ def _sleeps(replica: Replica) -> bool:
 def _goal(turn: Turn, replica: Replica) -> tuple[Peer, ...]:
     if epochs.coordinator(turn, replica) != turn.me:
         return ()
-    return next_members(turn, replica.record, replica.membership.absent, replica.membership.refused)
+    own = replica.membership
+    return steps.next_generation(observe.asleep(turn, replica.record, own.absent, own.refused))
 
 
 def advance(turn: Turn, _key: str = "") -> None:

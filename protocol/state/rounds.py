@@ -92,7 +92,7 @@ class SleepRound:
 
 @frozen
 class Step:
-    """One change of a database's members, as :mod:`protocol.planner.plan` decides it.
+    """One change of a database's members, as :mod:`protocol.planner.steps` decides it.
 
     ``kind`` is one of:
 

@@ -12,7 +12,7 @@ from protocol.hibernate import seal, voting, wake
 from protocol.ids import Peer
 from protocol.inputs import VotersRemoved
 from protocol.membership import change, join, stale, startup, unhealthy
-from protocol.planner import observe, plan
+from protocol.planner import observe, plan, steps
 from protocol.reconfigure import sleepers
 from protocol.replica import orphans
 from protocol.state.replica import Replica
@@ -150,7 +150,7 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
     Ablation(
         "R68",
         "a member leaves before the others have caught up",
-        replaced(plan, "_copying", never),
+        replaced(steps, "_copying", never),
         "decommission_slow_join",
     ),
     Ablation(
@@ -320,7 +320,7 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
     Ablation(
         "voter-joins-first",
         "candidates keep out the member without whose vote they cannot join",
-        replaced(plan, "_too_early", never),
+        replaced(steps, "_too_early", never),
         "candidates_before_their_turn",
     ),
     Ablation(
@@ -356,7 +356,7 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
     Ablation(
         "vote-after-data",
         "the second member has a vote before it has the data",
-        replaced(plan, "_copies_first", never),
+        replaced(steps, "_copies_first", never),
         "second_replica_fails",
     ),
     Ablation(

@@ -47,8 +47,8 @@ def polls(databases: int) -> int:
     world.run(15 * SECOND)
     assert len(world.state("p1").replicas) == databases
     assert set(world.states().values()) == {"hibernating"}
-    curable = sleepers.next_members
-    with patch.object(sleepers, "next_members", side_effect=curable) as poll:
+    curable = sleepers.needs_change
+    with patch.object(sleepers, "needs_change", side_effect=curable) as poll:
         world.run(10 * SECOND)
     return poll.call_count
 

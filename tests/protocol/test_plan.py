@@ -10,6 +10,7 @@ from typing import Any, get_args, get_type_hints
 import pytest
 
 from protocol.planner.plan import Group, plan, staying
+from protocol.planner.steps import next_generation, next_step
 from protocol.state.rounds import Step
 from protocol.wire.records import Member, Preference, enough
 from tests.protocol.rules.nodes.bench import ID, peers, record
@@ -38,14 +39,81 @@ def group(
         [peer for peer in listed.peers if peer not in unreachable],
         peers(dead),
         peers(decommissioning),
-        tuple(member.node_id(ID) for member in listed.joined if member.peer not in peers(voteless)),
-        peers(voteless),
+        voters=tuple(
+            member.node_id(ID) for member in listed.joined if member.peer not in peers(voteless)
+        ),
+        voteless=peers(voteless),
         **fields,
     )
 
 
 def digits(step: Step) -> str:
     return "".join(member.peer[1:] for member in step.members)
+
+
+def offered(nodes: str) -> tuple[Member, ...]:
+    return tuple(Member(peer, "host", 0) for peer in peers(nodes))
+
+
+@pytest.mark.parametrize("joins", [True, False], ids=["awake", "hibernating"])
+@pytest.mark.parametrize(
+    ("members", "facts", "offers", "expected"),
+    [
+        ("123", {}, "4", ("keep", "", "")),
+        ("123", {"down": "2"}, "4", ("keep", "", "")),
+        ("123", {"dead": "2"}, None, ("recruit", "", "")),
+        ("123", {"dead": "2"}, "", ("keep", "", "")),
+        ("123", {"dead": "2"}, "54", ("replace", "p2", "5")),
+        ("123", {"dead": "2", "wanted": 5}, "4", ("replace", "p2", "4")),
+        ("123", {"decommissioning": "2", "wanted": 5}, "45", ("add", "", "45")),
+        ("123", {"decommissioning": "2", "wanted": 5}, "456", ("replace", "p2", "456")),
+        ("123", {"down": "2", "wanted": 5}, "4", ("add", "", "4")),
+        ("12345", {"dead": "2", "decommissioning": "3", "wanted": 5}, "6", ("replace", "p2", "6")),
+        ("1234", {"dead": "2", "decommissioning": "3"}, "", ("remove", "p2", "")),
+        ("1234", {"down": "2", "decommissioning": "3"}, "", ("remove", "p3", "")),
+        ("1234", {"down": "2", "dataless": ("p3",)}, "", ("remove", "p2", "")),
+        ("1234", {"dataless": ("p3",)}, "", ("remove", "p3", "")),
+        (
+            "1234",
+            {"ranks": {"p1": (0,), "p2": (2,), "p3": (1,), "p4": (1,)}},
+            "",
+            ("remove", "p2", ""),
+        ),
+    ],
+)
+def test_R44_planner_chooses_the_same_nodes_for_awake_and_hibernating_databases(
+    members: str, facts: dict[str, Any], offers: str | None, expected: tuple[str, ...], joins: bool
+) -> None:
+    """The expected value is the action, the member that leaves, and the nodes that come."""
+    known = None if offers is None else offered(offers)
+    planned = plan(group(members, **facts, offers=known, joins=joins))
+    new_nodes = "".join(member.peer[1:] for member in planned.new_nodes)
+    assert (planned.action, planned.leaver, new_nodes) == expected
+
+
+@pytest.mark.parametrize(
+    ("members", "facts", "expected"),
+    [
+        ("123", {}, ""),
+        ("123", {"dead": "2"}, "136"),
+        ("123", {"dead": "2", "dataless": ("p3",)}, ""),
+        ("12345", {"dead": "23", "wanted": 5}, "12456"),
+        ("123", {"decommissioning": "2"}, "136"),
+        ("123", {"decommissioning": "2", "down": "2"}, "136"),
+        ("123", {"decommissioning": "2", "down": "3"}, ""),
+        ("1", {}, "167"),
+        ("123", {"dataless": ("p2",)}, "123"),
+        ("123", {"dataless": ("p2",), "down": "2"}, ""),
+        ("123", {"moved": True}, "123"),
+        ("123+4", {}, "123"),
+    ],
+)
+def test_P69_next_generation_loses_one_member_at_most_and_no_copy_that_is_needed(
+    members: str, facts: dict[str, Any], expected: str
+) -> None:
+    """p6 and p7 have room. An empty result means that no reconfiguration begins."""
+    hibernating = group(members, **facts, offers=offered("67"), joins=False)
+    assert next_generation(hibernating) == peers(expected)
 
 
 @pytest.mark.parametrize(
@@ -70,14 +138,14 @@ def digits(step: Step) -> str:
 def test_R44_joiner_gets_the_place_of_a_dead_member_or_a_free_one(
     members: str, facts: dict[str, Any], expected: str
 ) -> None:
-    step = plan(group(members, **facts, request=Member("p4", "hp4", 7044)), EPOCH)
+    step = next_step(group(members, **facts, request=Member("p4", "hp4", 7044)), EPOCH)
     assert step is not None
     assert (step.kind, digits(step)) == ("admit" if "4" in expected else "nominate", expected)
 
 
 @pytest.mark.parametrize(("wanted", "expected"), [(3, "123"), (4, "1234")])
 def test_R44_down_candidates_stay_listed_only_for_free_places(wanted: int, expected: str) -> None:
-    step = plan(group("123+45", wanted, down="45", offers=()))
+    step = next_step(group("123+45", wanted, down="45", offers=()))
     assert step is not None
     assert (step.kind, digits(step)) == ("nominate", expected)
 
@@ -86,17 +154,18 @@ def test_R44_down_candidates_stay_listed_only_for_free_places(wanted: int, expec
     ("members", "facts", "expected"),
     [
         ("123+4", {}, ""),
-        ("123+4", {"wanted": 2, "down": "2"}, ""),
+        ("123+4", {"wanted": 2, "down": "2"}, "p2"),
+        ("123+4", {"wanted": 2, "down": "2", "decommissioning": "3", "offers": ()}, ""),
         ("123+4", {"wanted": 2}, "p3"),
         ("12345", {"dead": "2", "voteless": "2", "decommissioning": "3"}, "p2"),
-        ("1234", {"down": "2"}, "p4"),
+        ("1234", {"down": "2"}, "p2"),
         ("321", {"wanted": 2}, "p2"),
     ],
 )
 def test_R9_removal_prefers_a_dead_member_spares_the_leader_and_ignores_candidates(
     members: str, facts: dict[str, Any], expected: str
 ) -> None:
-    step = plan(group(members, **facts))
+    step = next_step(group(members, **facts))
     assert step is not None
     assert (step.kind, step.leaver) == ("remove" if expected else "nominate", expected)
 
@@ -134,8 +203,7 @@ def test_R68_decommissioned_member_stays_until_one_more_could_join(
 def test_R44_planned_member_list_is_never_shorter_than_wanted(
     members: str, dead: str, offer: str, expected: str | None
 ) -> None:
-    offers = tuple(Member(peer, "host", 0) for peer in peers(offer))
-    step = plan(group(members, dead=dead, offers=offers))
+    step = next_step(group(members, dead=dead, offers=offered(offer)))
     assert (step and digits(step)) == expected
 
 
@@ -165,7 +233,7 @@ def all_groups() -> Iterator[Group]:
 def test_P5_P53_every_step_for_every_group_of_up_to_five_members_is_safe() -> None:
     kinds: Counter[str] = Counter()
     for case in all_groups():
-        if (step := plan(case, EPOCH)) is None:
+        if (step := next_step(case, EPOCH)) is None:
             continue
         kinds[step.kind] += 1
         after = case.record.of(step.members)

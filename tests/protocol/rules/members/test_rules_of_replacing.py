@@ -303,15 +303,20 @@ def test_R9_shrinking_removes_a_decommissioning_member_first_and_keeps_the_order
         (peer("p2", decommissioning=True), "p1 p5 p3 p4"),
         (DECOMMISSIONING, "p5 p2 p3 p4"),
         (both(DECOMMISSIONING, peer("p3", decommissioning=True), wanted(3)), "p1 p2 p5 p4"),
+        (down("p2"), "p1 p5 p3 p4"),
+        (database(absent={"p2"}), "p1 p5 p3 p4"),
+        (given(voters=lambda _, old: (*old[:3], old[4])), "p1 p2 p3 p5"),
     ):
         assert " ".join(seeks.when(why).replica.epochs.round.left.peers) == left
+    # A member that could serve does not leave while those that stay are incomplete, or no quorum.
+    leaving = peer("p5", decommissioning=True)
     seeks.unless(
         wanted(5),
-        database(absent={"p2"}),
-        given(voters=lambda _, old: (*old[:3], old[4])),
-        both(down("p2"), down("p3")),
+        both(leaving, database(absent={"p2"})),
+        both(leaving, given(voters=lambda _, old: (*old[:3], old[4]))),
+        both(leaving, down("p2"), down("p3")),
     )
-    seeks.even_if(down("p2"))
+    seeks.even_if(leaving, both(leaving, down("p2")))
 
 
 def test_shrinking_does_not_wait_for_the_leaving_member_to_be_a_voter() -> None:
