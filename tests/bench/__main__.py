@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import argparse
 import json
+import re
 import shutil
 import sys
 import tempfile
@@ -20,7 +21,7 @@ from protocol.limits import REPLICA_COUNTS, WHY_REPLICA_COUNTS
 from runtime.demo.baseline import BaselineFailed
 from runtime.rqlited.binary import RqlitedMissing, find_binary
 from runtime.spawned import NodeDidNotStart
-from tests.bench import figures
+from tests.bench import figures, tenants
 from tests.bench.failover import failover
 from tests.bench.figures import BenchFailed, Figure
 from tests.bench.idle import idle
@@ -120,12 +121,67 @@ def _parsed(arguments: Sequence[str] | None) -> Any:
     command.add_argument("--seconds", type=_at_least(1), default=15, help="(default: 15)")
     command.set_defaults(run=_idle, shown=("seconds",), beside="")
 
+    _add_tenants(commands.add_parser("tenants", help="many tenants, of which few are busy"))
+
     for command in commands.choices.values():
         command.add_argument("--json", action="store_true", help="one JSON object, nothing else")
     given: Any = parser.parse_args(arguments)
     if getattr(given, "rf", 1) not in REPLICA_COUNTS:
         parser.error(f"--rf: {WHY_REPLICA_COUNTS}")
     return given
+
+
+def _add_tenants(command: argparse.ArgumentParser) -> None:
+    command.add_argument("--case", choices=tenants.CASES, default="zipf", help="(default: zipf)")
+    command.add_argument(
+        "--tenants", type=_at_least(1), help="(default: 150; for rest 100, and for first 20)"
+    )
+    command.add_argument(
+        "--rate",
+        type=_at_least(1),
+        default=50,
+        help="requests a second; for overload, the high rate (default: 50)",
+    )
+    command.add_argument(
+        "--normal-rate",
+        type=_at_least(1),
+        default=50,
+        help="requests a second before and after an overload (default: 50)",
+    )
+    command.add_argument(
+        "--seconds",
+        type=_at_least(1),
+        help="that are measured (default: 45; for rest 15, for first 24, and for overload 60)",
+    )
+    command.add_argument(
+        "--warm-up",
+        type=_at_least(1),
+        default=30,
+        help="seconds of load before zipf is measured, and around an overload (default: 30)",
+    )
+    for option, meaning in (
+        ("--set", "a setting of all nodes"),
+        ("--against", "run again with this setting changed, and show the ratios"),
+    ):
+        command.add_argument(
+            option,
+            action="append",
+            type=_setting,
+            default=[],
+            metavar="SECTION.KEY=VALUE",
+            help=f"{meaning}; may be repeated",
+        )
+    command.add_argument(
+        "--keep", type=Path, metavar="DIR", help="keep the prepared cluster here, or reuse it"
+    )
+    shown = ("case", "tenants", "rate", "normal_rate", "seconds", "warm_up", "set", "against")
+    command.set_defaults(run=_tenants, shown=shown, beside="against")
+
+
+def _setting(text: str) -> str:
+    if not re.fullmatch(r"\w+\.\w+=.*", text):
+        raise argparse.ArgumentTypeError("write it as section.key=value")
+    return text
 
 
 def _at_least(least: int) -> Callable[[str], int]:
@@ -156,6 +212,15 @@ async def _scale(directory: Path, given: Any, console: Console) -> list[Figure]:
 
 async def _query(directory: Path, given: Any, console: Console) -> list[Figure]:
     return await query(directory, given.case or CASES, given.rounds, given.seconds, console)
+
+
+async def _tenants(directory: Path, given: Any, console: Console) -> list[Figure]:
+    case = tenants.CASES[given.case]
+    given.tenants, given.seconds = given.tenants or case.tenants, given.seconds or case.seconds
+    load = tenants.Load(given.tenants, given.rate, given.normal_rate, given.seconds, given.warm_up)
+    return await tenants.tenants(
+        directory, case, load, given.set, given.against, kept=given.keep, console=console
+    )
 
 
 def _failures(error: Exception) -> Iterator[Exception]:

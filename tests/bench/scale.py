@@ -9,47 +9,34 @@ an upper bound of its longest step: it includes several turns, and any wait for 
 
 from __future__ import annotations
 
-import os
 import shutil
 import sys
 import time
-from collections.abc import AsyncGenerator, Mapping, Sequence
+from collections.abc import AsyncGenerator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
-from typing import Any, Final, cast
+from typing import Final
 
-import cbor2
 import psutil
 import trio
 from rich.console import Console
 
-from protocol.effects import Write
-from protocol.ids import Dot, incarnation_id
-from protocol.wire import codec
-from protocol.wire.records import Record
-from protocol.wire.rows import Seen
 from runtime.demo.baseline import CREATE
 from runtime.loading import same_release
-from runtime.machine.directories import Directories
 from runtime.node.recorder import DIRECTORY as RECORDINGS
-from runtime.node.store import Store
 from runtime.spawned import command
 from runtime.spawned_cluster import formed, node_rpc
+from tests.bench.clones import MODEL, clone, link_replica
 from tests.bench.figures import BenchFailed, Figure, Objective
 from tests.bench.measured import Measured, eventually, measured
-from tests.launcher import APP, Node, joining
+from tests.launcher import Node, joining
 
 NODES: Final = 3
-MODEL: Final = "model"
 WITHIN: Final = 120.0
 FIRST_QUERY: Final = Objective(most=5)
 STEP: Final = Objective(most=100)
 JOIN: Final = Objective(most=10)
 LEFT_OUT: Final = Objective(most=0, binding=True)
-_STORE: Final = "0" * 16
-"""The store id under which the clones were created."""
-_LINKS: Final = 50_000
-"""Clones that share one set of files, by hard links. ext4 allows 65,000."""
 _POLL_S: Final = 0.02
 _TORPOR: Final = "runtime.cli.torpor"
 
@@ -66,7 +53,7 @@ async def scale(directory: Path, databases: int, window: float, console: Console
             for node in ours.nodes:
                 await node.stop()
             for node in ours.nodes:
-                _clone(node.data, databases - 1)
+                clone(node.data, databases - 1, link_replica)
                 shutil.rmtree(node.data / RECORDINGS)
         with console.status("a node starts"):
             for node in ours.nodes[1:]:
@@ -102,40 +89,6 @@ async def scale(directory: Path, databases: int, window: float, console: Console
         Figure("join", joined, "s", None, JOIN, "from the start until it knows all databases"),
         Figure("node_memory", memory, "MiB", note="resident"),
     ]
-
-
-def _clone(data: Path, count: int) -> None:
-    """Add ``count`` copies of the only database to the data directory of a stopped node."""
-    directories = Directories(data)
-    with Store(data) as store:
-        rows = store.rows()
-        record: Record = codec.decode_row(next(v for k, v in rows if k.startswith("record/")))
-        incarnation, internal = record.incarnation, record.creation.internal
-        own = [(k, cbor2.loads(v)) for k, v in rows if k.endswith((incarnation, internal))]
-        model = directories.replica(internal, incarnation)
-        marker, writes = model.marker.read_text(), list[Write]()
-        source = model
-        for number in range(1, count + 1):
-            name = f"tenant-{number:06d}"
-            new = incarnation_id(Dot(_STORE, number), f"{number:08x}")
-            renamed: dict[Any, Any] = {incarnation: new, internal: f"{APP}_{name}", MODEL: name}
-            for key, row in own:
-                kind, _, which = key.partition("/")
-                writes.append(Write(f"{kind}/{renamed[which]}", cbor2.dumps(_with(row, renamed))))
-            place = directories.replica(renamed[internal], new)
-            place.rqlite.mkdir(parents=True)
-            place.marker.write_text(marker.replace(incarnation, new))
-            copy = shutil.copy if number % _LINKS == 1 else os.link
-            copy(source.database, place.database)
-            copy(source.raft_log, place.raft_log)
-            source = place
-        store.write([*writes, Write(f"seen/{_STORE}", codec.encode(Seen(_STORE, count)))])
-
-
-def _with(value: Any, renamed: Mapping[Any, Any]) -> Any:
-    if isinstance(value, list):
-        return [_with(item, renamed) for item in cast("list[Any]", value)]
-    return renamed.get(value, value)
 
 
 async def _calm(nodes: Sequence[Node]) -> None:

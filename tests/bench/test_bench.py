@@ -147,3 +147,14 @@ async def test_benchmarks_behind_the_readmes_other_figures_run(
     code, report = await bench(tmp_path, *arguments.split())
     assert code == 0, report
     assert all(figure["value"] > 0 for figure in report["figures"].values())
+
+
+@pytest.mark.real
+@pytest.mark.long
+async def test_tenants_benchmark_wakes_its_clones_and_finds_their_writes(tmp_path: Path) -> None:
+    options = "--tenants 5 --rate 20 --warm-up 1 --seconds 3 --against database.wake_on=write"
+    code, report = await bench(tmp_path, "tenants", *options.split())
+    assert code == 0, report
+    figures = report["figures"]
+    assert (figures["failures"]["value"], figures["lost_writes"]["value"]) == (0, 0)
+    assert all(figures[name]["ratio"] > 0 for name in ("cores", "memory", "awake", "write_p50"))

@@ -1,0 +1,72 @@
+"""The schedule and the arithmetic of ``python -m tests.bench tenants``."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+import pytest
+
+from tests.bench.figures import Figure, broken
+from tests.bench.tenants import NONE_LOST, compared, failures, latencies
+from tests.bench.traffic import Request, Response, recovery, zipf_schedule
+
+
+def response(ms: float, failure: str = "", *, at: float = 0, row: int = 0) -> Response:
+    return Response(Request(at, 1, 0, row), ms, failure)
+
+
+def test_schedule_has_a_zipf_distribution_and_is_the_same_in_every_run() -> None:
+    requests = zipf_schedule(150, [(50, 100), (500, 50)])
+    assert requests == zipf_schedule(150, [(50, 100), (500, 50)])
+    in_first_phase = Counter(request.at < 100 for request in requests)
+    assert in_first_phase == pytest.approx({True: 5_000, False: 25_000}, rel=0.05)
+    by_tenant = Counter(request.tenant for request in requests)
+    assert set(by_tenant) == set(range(1, 151))
+    assert by_tenant[1] / by_tenant[4] == pytest.approx(4**1.2, rel=0.1)
+    by_gateway = Counter(request.gateway for request in requests)
+    assert by_gateway == pytest.approx(dict.fromkeys(range(3), 10_000), rel=0.05)
+    rows = [request.row for request in requests if request.row]
+    assert len(set(rows)) == len(rows) == pytest.approx(3_000, rel=0.05)
+
+
+def test_failures_are_counted_by_type_and_have_no_latency() -> None:
+    responses = [response(ms) for ms in range(200, 0, -1)] + [response(7, row=1)]
+    responses += [response(0, "busy"), response(0, "busy", row=2), response(9e3, "wake-timeout")]
+    assert {figure.name: figure.value for figure in latencies(responses)} == {
+        "read_p50": 100,
+        "read_p99": 198,
+        "write_p50": 7,
+        "write_p99": 7,
+    }
+    failed = failures("failures", responses, None)
+    assert failed.value == 3
+    assert failed.details == {"requests": 204, "types": {"busy": 2, "wake-timeout": 1}}
+
+
+@pytest.mark.parametrize(
+    ("unusual", "seconds"),
+    [
+        ([], 0),
+        ([response(10, "busy", at=90.5)], 1),
+        ([response(10, "busy", at=90.5), response(10, "busy", at=97.5)], 8),
+        ([response(1_200, at=93.5)], 0),
+        ([response(1_201, at=93.5)], 4),
+        ([response(30, at=95.5)] * 5, 0),
+        ([response(31, at=95.5)] * 5, 6),
+    ],
+)
+def test_recovery_lasts_until_the_last_second_with_a_failure_or_high_latency(
+    unusual: list[Response], seconds: int
+) -> None:
+    before = [response(10), response(10), response(600), response(9e3, "busy"), response(10)]
+    after = [response(10, at=90 + quarter / 4) for quarter in range(40)]
+    assert recovery(before, after + unusual, 90) == seconds
+
+
+def test_comparison_gives_ratios_and_fails_if_the_second_run_lost_a_write() -> None:
+    def run(cores: float, lost: int) -> list[Figure]:
+        return [Figure("cores", cores, ""), Figure("lost_writes", lost, "", None, NONE_LOST)]
+
+    figures = compared(run(0.5, 0), run(2, 1))
+    assert figures[0].ratio == 0.25
+    assert broken(figures) == ["lost_writes: 1, accepted is ≤ 0"]
