@@ -149,8 +149,19 @@ def on_visited(turn: Turn, visited: SealedReadServed) -> None:
 
 def on_behind(turn: Turn, replica: Replica) -> None:
     """Wake the database in the background after a read. No client waits for this wake, so it is
-    skipped if it would delay another start."""
-    if not admission.has_slack(turn):
+    skipped if it would delay another start, or could evict another database."""
+    if not admission.has_slack(turn) or not _has_spare_slots(turn, replica):
         return
     turn.decide("woken behind a read", replica, "its clients have come back", "R39")
     wake.request(turn, replica)
+
+
+def _has_spare_slots(turn: Turn, replica: Replica) -> bool:
+    """Return whether fewer than half of this node's slots are in use, and no other member's node
+    has reported that it is full. The other half is left to writes. If reads could fill a node, each
+    further one would cost a wake and a hibernation, which is a hundred times its own CPU time."""
+    state = turn.state
+    members = [state.peers[peer] for peer in replica.record.peers if peer in state.peers]
+    return 2 * state.load() < state.config.max_databases and not any(
+        member.full for member in members
+    )

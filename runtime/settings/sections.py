@@ -131,8 +131,8 @@ class DatabaseSettings:
         choice("query", "write"),
         "query",
         "A hibernating database answers reads at once, and must wake for writes. With `query`, a "
-        "read also wakes it a second later, because a write usually follows. With `write`, reads "
-        "never wake it.",
+        "read also wakes it a second later, because a write usually follows, but only while "
+        "fewer than half of `max_databases` are awake. With `write`, reads do not wake it.",
     )
     replace_after: float = setting(
         duration(1.0, 30 * 86400.0, zero="never"),

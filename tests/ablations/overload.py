@@ -5,11 +5,12 @@ from __future__ import annotations
 from typing import Final
 
 from protocol.config import Config
+from protocol.hibernate import current
 from protocol.replica import admission
 from protocol.state.replica import Replica
 from protocol.turn import Turn
 from tests.ablations.ablation import Ablation, UnitTest
-from tests.ablations.switches import nothing, replaced
+from tests.ablations.switches import always, nothing, replaced
 
 MANY: Final = 10_000
 
@@ -40,6 +41,12 @@ OVERLOAD: Final[tuple[Ablation, ...]] = (
         "a start without a quorum keeps its slot",
         replaced(admission, "_preempt", nothing),
         "crossed_starts",
+    ),
+    Ablation(
+        "spare-slots",
+        "a read wakes its database on a crowded node, and evicts another",
+        replaced(current, "_has_spare_slots", always),
+        "reads_evict_nothing",
     ),
     Ablation(
         "wake-cost",

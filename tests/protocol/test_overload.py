@@ -118,6 +118,22 @@ def test_background_wakes_leave_room_for_a_wake_that_a_client_waits_for() -> Non
     assert [start.internal[-2:] for start in solo.actions(fx.Start)] == ["d0", "d1", "d9"]
 
 
+@pytest.mark.parametrize(("slots", "woken"), [(1, 1), (4, 2), (5, 3)])
+def test_reads_wake_databases_only_while_fewer_than_half_of_the_slots_are_in_use(
+    slots: int, woken: int
+) -> None:
+    solo = Solo(Config("p1", replication_factor=1, max_databases=slots, wake_behind=SECOND))
+    for number in range(6):
+        solo.query(f"d{number}")
+        solo.wait(700 * SECOND)
+    solo.log = []
+    for view in solo.node.view():
+        solo.step(ip.SealedReadServed, incarnation=view.incarnation)
+        solo.wait(3 * SECOND)
+    assert len(solo.actions(fx.Start)) == woken
+    assert len(asleep(solo)) == 6 - woken
+
+
 @pytest.mark.parametrize("exist", [True, False], ids=["wakes", "creations"])
 def test_another_application_passes_a_full_queue(exist: bool) -> None:
     solo = with_databases(12 if exist else 0, starts=1)

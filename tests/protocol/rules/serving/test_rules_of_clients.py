@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from attrs import evolve
 
 from protocol import effects as fx
 from protocol import inputs as ip
@@ -211,6 +212,11 @@ def test_P35_wake_cancels_the_freshness_proof_and_notifies_all_waiting_readers()
 def test_R39_background_wake_after_a_read_starts_all_members_if_there_is_room() -> None:
     assert {"WakeIntent", "Start"} <= asleep(passes("behind")).emitted
     assert asleep(passes("behind"), FULL).replica.state == "hibernating"
+
+
+def test_R39_read_wakes_nothing_if_the_node_of_another_member_is_full() -> None:
+    full = node(peers=lambda _, old: old | {"p3": evolve(old["p3"], full=True)})
+    assert "WakeIntent" not in asleep(passes("behind"), full).emitted
 
 
 def test_staleness_counts_from_the_sleep_vote() -> None:
