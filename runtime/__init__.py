@@ -1,7 +1,8 @@
 """Runs the engine on real machines: feeds it inputs and executes its effects, with trio.
 
 Each feature has one folder, whose ``__init__.py`` says where to start reading. The folders are
-listed from the top down. Each imports only those below it, which ``make lint`` checks.
+listed from the top down. Each imports only those below it, which ``make lint`` checks. The one
+exception is a feature's ``operations.py``, which any folder may import.
 
 - ``demo/`` is ``make run``, and ``cli/`` is the command ``torpor``.
 - ``node/`` is the node process. It builds all other parts, and steps the engine.
@@ -23,6 +24,10 @@ The files beside this one are shared by several features:
 - ``service`` is what a feature gives to the node, and ``local_node`` is what it gets.
 - ``problems`` lists the ways in which a request can fail, and ``calls`` describes a request while
   it is served.
+- ``audit`` is the audit log, ``logs`` configures logging, and ``node_names`` gives peer ids names.
+- ``credentials`` has the keys of the cluster's CA and of tokens, and ``pins`` recognises a CA.
+- ``spawned`` and ``spawned_cluster`` run nodes in subprocesses, for ``torpor up`` and the tests.
+- ``compression``, ``durations``, ``histogram``, ``loading`` and ``rates`` are small utilities.
 
 ``console/`` has the files of the web console. ``client/`` is a distribution of its own, with the
 package ``torpor``.

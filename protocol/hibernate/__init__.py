@@ -7,4 +7,9 @@
 - ``current`` proves, without a wake, that a hibernating replica is up to date for a read.
 
 :mod:`protocol.local.hibernation` holds a member's state in all this.
+
+A wake begins when a query finds no open gate (:mod:`runtime.gateway.routing.queues`), and its
+worker requests the database (:mod:`protocol.dispatch.requests`). After ``wake``,
+:mod:`protocol.replica` starts rqlited and has a leader elected, and :mod:`protocol.local.gates`
+lets the query in.
 """

@@ -1,8 +1,9 @@
 """The history of databases: each member's Raft log, archived, with checkpoints (decision 0059).
 
 ``operations`` declares what users can do with history, and ``feature`` adds its services to a node.
-To follow a restore or a fork, start with ``handlers/past.py``. To learn how history is stored,
-read from the ground up:
+To follow a restore or a fork, start with ``handlers/past.py``. The request gets there through
+:mod:`runtime.gateway.api.management` and :mod:`runtime.admin.control`, and a restore goes on in
+:mod:`protocol.reconfigure`. To learn how history is stored, read from the ground up:
 
 - ``segment`` is the file format, and ``timeline`` plans over the names of those files.
 - ``commands`` decodes the entries of a Raft log, and ``replay`` applies them to a file.
@@ -10,7 +11,8 @@ read from the ground up:
   it. ``cut_off`` keeps the writes that a rollback has cut off.
 - ``peers`` reads the histories of other nodes, ``transfer`` copies their segments, and ``search``
   finds writes in them.
-- ``service`` is the node's interface to all of these.
+- ``service`` is the node's interface to all of these. ``errors`` lists its failures, and ``locks``
+  has a lock for each history.
 - ``leftovers`` deletes dropped databases, and replicas that were set aside, after the retention.
 - ``bucket/`` keeps an encrypted copy outside the cluster.
 - ``handlers/`` has what users do with history: restore, fork, import, undrop, erase and recover.

@@ -1,6 +1,7 @@
 """Operating system resources of a node, apart from the decisions on how to use them.
 
-- Disk: ``directories`` (layout), ``reserve`` (free space), ``quota`` (size limits).
+- Disk: ``directories`` (layout), ``reserve`` (free space), ``quota`` (size limits), ``uploads``
+  (the files of imports).
 - Files: ``state_files`` (small files beside the store), ``file_stat`` (whether a file has changed).
 - Processes: ``processes`` (identify, measure, kill); ``landlock``, ``seccomp`` and
   ``confined_start`` (confinement).

@@ -6,6 +6,7 @@
   ``setup`` makes the data directory of a new node.
 - ``store`` keeps what must survive a restart, and ``version_file`` says which releases may use it.
 - ``recorder`` and ``checkpoints`` are the flight recorder.
-- ``housekeeping`` and ``leftovers`` find and delete data that no database uses.
+- ``housekeeping`` finds data that no database uses.
+- ``monitors`` runs the checks of :mod:`runtime.rqlited.monitors`, and reports what they find.
 - ``collector`` keeps the pauses of Python's garbage collector short.
 """

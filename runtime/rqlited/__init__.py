@@ -6,5 +6,6 @@ flags) first. ``running`` is one live process, and ``outcomes`` has the values r
 - Requests to rqlited: ``http``, ``raft``. The node's Raft port: ``relay``, ``relay_server``.
 - Security: ``tls``, ``credentials``, ``confinement``. Finding and checking the program: ``binary``.
 - Its files: ``wal``, ``contents``, ``raft_log``, ``boltdb``, ``snapshot_files``,
-  ``sealed_files``.
-- Cleanup and rescue: ``orphans``, ``salvage``. Periodic checks: ``monitors``."""
+  ``sealed_files``. ``bootstrap`` writes those with which a new Raft group starts.
+- Cleanup and rescue: ``orphans``, ``salvage``. Periodic checks: ``monitors``. ``installs`` notices
+  a follower that never finishes installing a snapshot."""

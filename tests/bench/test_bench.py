@@ -90,7 +90,7 @@ async def test_R63_query_benchmark_reports_its_figures_and_a_flood_wakes_once(
     assert figures["wakes_by_a_flood"]["value"] == 1
 
 
-def test_R63_a_figure_is_shown_with_its_objective() -> None:
+def test_R63_benchmark_reports_each_objective_and_fails_only_on_a_binding_one() -> None:
     free = Figure("files", 3, "")
     slow = Figure("wake", 300.0, "ms", beside=200.0, objective=Objective(most=1.3, of="ratio"))
     few = Figure(

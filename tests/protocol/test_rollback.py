@@ -411,7 +411,7 @@ def test_P62_injected_bug_is_detected_when_rollback_notices_are_ignored(
             proof()
 
 
-def test_P62_injected_bug_is_detected_when_a_member_promises_before_recovery(
+def test_P62_rollback_tests_fail_if_a_rolled_back_member_may_promise_at_once(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(rollback, "may_promise", lambda *_: True)

@@ -109,7 +109,9 @@ def test_R8_unprepared_drop_is_noticed_in_a_database_that_was_created_with_one_m
     assert "drops a_b, which only" in broken(scenario)
 
 
-def test_P23_inconsistent_api_keys_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_P23_simulator_notices_api_keys_that_differ_or_become_valid_again(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """The bugs are a revocation that is undone, a key whose scope differs between nodes, nodes that
     end with different keys, and a worker whose keys differ from those of its node."""
     scenario = story("key_revoked_partitioned")

@@ -1,6 +1,6 @@
 """Hrana on three real nodes. Plain SQLite gives the expected results.
 
-libSQL's own clients are in ``tests/libsql/``. Here are the cases that they cannot produce."""
+libSQL's own clients are in ``tests/examples/``. Here are the cases that they cannot produce."""
 
 from __future__ import annotations
 

@@ -7,4 +7,12 @@
 
 No object is ever overwritten, and one is deleted only when others that the deleting node has seen
 there make it needless (H8). So nodes need no lease and no conditional put.
+
+Start with ``service``, which is a node's use of its bucket.
+
+- ``objects`` stores objects, after ``encryption``. ``prefix`` is the layout above.
+- ``journal`` sends the newest writes, and ``lag`` measures how far the bucket is behind.
+  ``catalog`` has what a new cluster needs beside the histories.
+- ``source`` fetches histories from the bucket, and ``restore_test`` proves that this works.
+- ``backup`` reads the prefix of an earlier cluster, and ``copying`` copies it for its successor.
 """

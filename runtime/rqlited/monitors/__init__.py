@@ -2,5 +2,5 @@
 
 ``bounds``: memory and disk. ``cpu_share``: CPU fairness. ``deleted``: missing files. ``logs``:
 snapshots. ``sizes``: quotas. ``stall``: frozen processes. ``damage``: missed batches and wrong
-pages. Each monitor has ``check``, which makes one pass, and ``run``, which repeats it until
+pages. ``program``: whether rqlited starts at all. A monitor's ``run`` repeats its check until
 cancelled."""

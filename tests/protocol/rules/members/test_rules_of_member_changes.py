@@ -151,7 +151,7 @@ def test_R68_leader_closes_its_gate_when_it_steps_down() -> None:
     assert trial.emitted & {"Terminate", "RemoveVoters"} == {"Terminate"}
 
 
-def test_P52_join_is_abandoned_at_its_deadline_or_when_the_leaders_rqlited_exits() -> None:
+def test_P52_leader_abandons_a_join_at_its_deadline_or_when_its_rqlited_exits() -> None:
     trial = join_requested_by("p3", database(state="idle"))
     assert trial.due("change") == limits.REBUILD_WINDOW
     assert trial.replica.membership.requested_at == {"p3": trial.now}
