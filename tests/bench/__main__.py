@@ -35,10 +35,18 @@ _FAILURES: Final = (BenchFailed, NodeDidNotStart, BaselineFailed, httpx.HTTPErro
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run a benchmark; gives the exit code."""
     given = _parsed(arguments)
+    directory = Path(tempfile.mkdtemp(prefix="torpor-bench-"))
+    try:
+        return _run(given, directory)
+    finally:
+        # The figures are printed first, because deleting thousands of replicas can take minutes.
+        shutil.rmtree(directory, ignore_errors=True)
+
+
+def _run(given: Any, directory: Path) -> int:
     console = Console(
         highlight=False, stderr=given.json, width=None if sys.stdout.isatty() else 200
     )
-    directory = Path(tempfile.mkdtemp(prefix="torpor-bench-"))
     try:
         find_binary()
         found: list[Figure] = trio.run(given.run, directory, given, console)
@@ -54,11 +62,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
                 f"torpor: {failure or type(failure).__name__}", soft_wrap=True, markup=False
             )
         return 1
-    finally:
-        shutil.rmtree(directory, ignore_errors=True)
     if given.json:
         what = {key: getattr(given, key) for key in given.shown}
         sys.stdout.write(json.dumps(figures.as_json(given.bench, what, found)) + "\n")
+        sys.stdout.flush()
     else:
         console.print(figures.table(found, given.beside))
     broken = figures.broken(found)

@@ -146,7 +146,7 @@ class _Connection:
         self._used_at = time.monotonic()
         if self._parser.get_status_code() == 200:
             return ""
-        return json.loads(b"".join(self._parts))["type"].rpartition("/")[2]
+        return json.loads(b"".join(self._parts))["type"].rpartition(":")[2]
 
 
 class _Gateway:
