@@ -50,7 +50,8 @@ Cause = Literal[
 """Why an rqlited ended. ``stopped``: exit 0 after our SIGTERM. It never started if its data is
 absent (``data_missing``, P54) or from another major version of rqlite (``data_foreign``). A
 bootstrap ends with ``bootstrapped``, or with ``origin_missing`` if nobody supplied the origin.
-``data_damaged``: its node has ended it, because a restart did not repair its pages."""
+``data_damaged``: its node has ended it, because a restart did not repair its pages; or it never
+started, because its snapshot is damaged and history could not replace it."""
 
 
 @frozen

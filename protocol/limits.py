@@ -308,7 +308,7 @@ DAMAGED: Final = 5
 """After this many crashes in a row, the last one before it was ready, a replica counts as
 damaged."""
 REBUILD_TRIES: Final = 3
-"""After this many failed join requests, a member starts once more on its damaged data."""
+"""After this many failed join requests, a member whose data seemed damaged tries to start again."""
 REBUILD_UNANSWERED: Final = 5
 """After this many failed join requests, a member starts alone on its incomplete data. The requests
 must take longer than ``REBUILD_WINDOW``, or a slow leader's order would always come too late."""

@@ -542,9 +542,8 @@ def _damaged(turn: Turn, replica: Replica) -> Finding | None:
     """Report a damaged or missing replica of a database with one or two members. Such a replica is
     not given up automatically, because no quorum would be left."""
     record, name = replica.record, _name(replica.record)
-    crashes = (
-        "crashed: " in replica.error and replica.process.failures > 1 and len(record.joined) <= 2
-    )
+    unusable = "crashed: " in replica.error or "data_damaged: " in replica.error
+    crashes = unusable and replica.process.failures > 1 and len(record.joined) <= 2
     missing = replica.membership.lost == "missing" or replica.incarnation in turn.state.vanished
     if not (crashes or (missing and len(record.members) == 1)):
         return None

@@ -30,7 +30,6 @@ from runtime.history.segment import HISTORY_ID, Segment, Write
 from runtime.history.timeline import Step
 from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.machine.reserve import DiskReserve
-from runtime.pages import outer
 from runtime.rqlited import boltdb, raft_log
 from runtime.rqlited.http import RqliteError
 from runtime.rqlited.running import Run
@@ -92,9 +91,6 @@ class Archiver:
         self.on_archived: Callable[[str, Position], None] = lambda _, __: None
         """Is called when the archiver has archived writes of an awake database on its own
         initiative."""
-        self.on_damage: Callable[[str, str], None] = lambda _, __: None
-        """Is called with an incarnation whose snapshot is damaged, and a description of the
-        damage."""
 
     def history(self, history: str) -> History:
         """Return the local history with this id. Raises ValueError for an id that could lead out of
@@ -261,16 +257,10 @@ class Archiver:
     async def _checkpoint(self, files: ReplicaFiles, generation: int) -> None:
         if self._reserve.spare() < files.file_bytes:
             return  # Skip the checkpoint, because the remaining disk space is needed for writes.
-        store = partial(self.history(files.incarnation).checkpoint, verify=True)
+        store = self.history(files.incarnation).checkpoint
         async with self.files_lock(files.incarnation):
-            try:
-                checkpoint = await self.long_thread(store, files, generation, self.cutoff())
-            except outer.Damaged as damage:
-                # Report the damage, because every later restore would have it too.
-                log.warning("snapshot damaged", database=files.name, because=str(damage))
-                self.on_damage(files.incarnation, str(damage))
-            else:
-                self.announce(files.incarnation, checkpoint)
+            checkpoint = await self.long_thread(store, files, generation, self.cutoff())
+            self.announce(files.incarnation, checkpoint)
 
     async def _applied(self, files: ReplicaFiles) -> int:
         """The highest index that this member knows to be committed (H1)."""

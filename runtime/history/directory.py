@@ -27,7 +27,7 @@ from runtime.history.timeline import Plan, Step, Timeline
 from runtime.machine.directories import ReplicaFiles, sync_directory
 from runtime.pages import outer
 from runtime.pages.layout import empty_file
-from runtime.rqlited import boltdb
+from runtime.rqlited import boltdb, verification
 from runtime.rqlited.snapshot_files import snapshot_end, snapshot_file
 
 CHAIN: Final = 32
@@ -205,14 +205,12 @@ class History:
             sync_directory(self.path.parent)
         return new
 
-    def checkpoint(
-        self, files: ReplicaFiles, generation: int, cutoff: int = 0, verify: bool = False
-    ) -> Segment | None:
+    def checkpoint(self, files: ReplicaFiles, generation: int, cutoff: int = 0) -> Segment | None:
         """Store the replica's newest snapshot. Returns None if no write is new since the last
         checkpoint, or if rqlited changes the snapshot meanwhile. It never reads the live file
         (P36). A base older than ``cutoff`` (Unix nanoseconds) gets no more children, so that
-        deleted rows leave with it. With ``verify``, it raises :class:`outer.Damaged` rather than
-        store a damaged snapshot."""
+        deleted rows leave with it. A damaged snapshot is not stored, because history is what
+        repairs it. It is marked as suspect, and the result is None."""
         if (source := snapshot_file(files)) is None:
             return None
         position = Position(generation, int(source.name.split("-")[1]))
@@ -236,13 +234,12 @@ class History:
         before = None
         try:
             before = state()
-            if verify:
-                outer.verify(source)
+            outer.verify(source)
             return self.store(source, position, latest, cutoff, lambda: state() == before)
         except outer.Damaged:
             with suppress(FileNotFoundError):
                 if state() == before:
-                    raise
+                    verification.mark(files)
             return None
         except FileNotFoundError:
             return None

@@ -30,7 +30,6 @@ from runtime.history.service import Histories
 from runtime.local_node import LocalNode
 from runtime.machine.directories import Directories
 from runtime.machine.reserve import DiskReserve
-from runtime.rqlited.monitors.damage import DamageMonitor
 from runtime.rqlited.monitors.sizes import SizeMonitor
 from runtime.rqlited.supervisor import Supervisor
 from runtime.settings.load import Settings
@@ -53,7 +52,6 @@ def add_history(
     reserve: DiskReserve,
     supervisor: Supervisor,
     sizes: SizeMonitor,
-    damage: DamageMonitor,
     audit: AuditLog,
     secret: Secret | None,
     profile: Callable[[], Profile],
@@ -88,7 +86,6 @@ def add_history(
     )
     histories.wake = node.wake
     histories.on_segment.append(on_segment)
-    histories.archiver.on_damage = damage.report
     histories.archiver.on_archived = lambda incarnation, at: node.feed(Archived(0, incarnation, at))
     supervisor.archiver = histories.archiver
 

@@ -67,6 +67,12 @@ class ReplicaFiles:
         return self.path / "users.json"
 
     @property
+    def suspect(self) -> Path:
+        """An empty file that exists while the replica's snapshot has to be verified; see
+        :mod:`runtime.rqlited.verification`."""
+        return self.path / "suspect"
+
+    @property
     def rqlite(self) -> Path:
         return self.path / "rqlite"
 

@@ -330,7 +330,6 @@ async def assemble(
         reserve=reserve,
         supervisor=supervisor,
         sizes=monitors.sizes,
-        damage=monitors.damage,
         audit=audit,
         secret=means.history_secret,
         profile=lambda: Profile(rotation.credentials, inherited, started),

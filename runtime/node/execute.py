@@ -312,7 +312,16 @@ class Executor:
         if action.mode == "bootstrap" and action.generation.origin.history:
             origin = partial(self._materialize, action)
         kept = partial(self._histories.cut_off.settled, action.incarnation)
-        return await self._supervisor.run(spec, on_ready, progressed, origin, kept)
+        from_history = partial(self._from_history, action)
+        return await self._supervisor.run(spec, on_ready, progressed, origin, kept, from_history)
+
+    async def _from_history(self, action: effects.Start, index: int, path: Path) -> None:
+        """Write the database as of this Raft index of the start's generation to ``path``."""
+        at = Position(action.generation.number, index)
+        try:
+            await self._histories.materialize(action.incarnation, at, path, sources=action.sources)
+        except HistoryError as error:
+            raise OriginMissing(str(error)) from None
 
     async def _materialize(self, action: effects.Start, path: Path) -> None:
         """Begin the generation in this node's history, and write its origin to ``path``."""

@@ -25,6 +25,7 @@ from attrs import frozen
 from runtime.machine.directories import ReplicaFiles
 from runtime.pages import outer
 from runtime.pages.layout import is_outer_file
+from runtime.rqlited import verification
 
 _INDEX: Final = struct.Struct("=14xHII")
 """The fields that are read from the WAL index: the page size, the last frame, and the number of
@@ -102,6 +103,7 @@ def digest(files: ReplicaFiles, scratch: Path, *, thorough: bool) -> bytes:
         try:
             return _of_rows(database, scratch) if thorough else _of_bytes(database)
         except _Damaged:
+            verification.mark(files)
             # A random digest is unique, so the other replicas outvote this one.
             return os.urandom(32)
 

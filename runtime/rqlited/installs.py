@@ -26,10 +26,13 @@ class Installs:
     _rejecting: str = ""
     _installed: set[str] = field(factory=set[str])
 
-    def note(self, line: str) -> None:
+    def note(self, line: str) -> bool:
+        """Note one line of the log, and return whether the leader now sends its snapshot."""
         if rejected := _REJECTED.search(line):
             self._rejecting = rejected[1]
             self.repeats |= self._rejecting in self._installed
         elif self._rejecting and _COMPACTED in line:
             self._installed.add(self._rejecting)
             self._rejecting = ""
+            return True
+        return False

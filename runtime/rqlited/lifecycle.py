@@ -2,6 +2,7 @@
 
 - It is ready only after a strong read has passed, and its marker is durable.
 - Cancellation kills and reaps the process before it propagates.
+- No replica of several starts on a snapshot that is known to be damaged.
 - No rqlited starts without its database's TLS identity (:mod:`runtime.rqlited.tls`).
 
 Starts are event-driven: rqlited logs on stderr when it knows a leader, and that line triggers the
@@ -15,10 +16,9 @@ from __future__ import annotations
 import os
 import re
 import subprocess
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from contextlib import ExitStack, suppress
 from functools import partial
-from pathlib import Path
 from typing import Final
 
 import trio
@@ -28,7 +28,8 @@ from runtime.machine import confined_start, priority, processes
 from runtime.machine.directories import Directories, ReplicaFiles, make_durable
 from runtime.machine.ports import LOOPBACK
 from runtime.machine.reserve import DiskReserve
-from runtime.rqlited import bootstrap, credentials, orphans
+from runtime.pages import outer
+from runtime.rqlited import bootstrap, credentials, orphans, verification
 from runtime.rqlited.binary import Binary
 from runtime.rqlited.confinement import confinement
 from runtime.rqlited.http import RqliteError, Store
@@ -46,7 +47,7 @@ from runtime.rqlited.preparation import (
 from runtime.rqlited.relay import Relay
 from runtime.rqlited.relay_server import Route
 from runtime.rqlited.running import Run
-from runtime.rqlited.snapshot_files import incoming_bytes
+from runtime.rqlited.snapshot_files import incoming_bytes, snapshot_end
 from runtime.rqlited.tls import server_name
 
 _POLL: Final = 0.1
@@ -69,6 +70,9 @@ _LEADER: Final = re.compile(r"node (?:\(ID=)?([^\s)]+)\)? is now Leader$")
 _NO_LEADER: Final = "Leader is now unknown"
 _OPEN: Final = "node HTTP API available"
 """rqlited logs this line once Raft has started and has a configuration."""
+_RESTORE: Final = "initiating node restore"
+"""rqlited logs this line before it loads a snapshot: its own at the start, or one that it has
+received and stored."""
 _JOINED: Final = b"successfully joined cluster"
 
 TIMER_SLACK: Final = 0.001
@@ -111,6 +115,7 @@ class _NotStarted(Exception):
 async def supervise(
     run: Run,
     config: ProcessConfig,
+    from_history: verification.FromHistory | None,
     on_ready: Callable[[Ready], None],
     on_progress: Callable[[], None],
 ) -> Exit:
@@ -118,7 +123,7 @@ async def supervise(
     ``on_progress`` before that, whenever a long start has advanced. If this is cancelled, it first
     kills and reaps the process."""
     with ExitStack() as stack:
-        return await _supervise(run, config, stack, on_ready, on_progress)
+        return await _supervise(run, config, stack, from_history, on_ready, on_progress)
 
 
 async def write_directory(
@@ -129,17 +134,17 @@ async def write_directory(
 ) -> Exit:
     """Run a ``bootstrap``, which has no process. A stop interrupts only the wait for the origin.
     ``on_progress`` is called while a large origin is fetched and written."""
-    places = run.files.path, config.directories.histories / run.spec.incarnation
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(_monitor_progress, run, on_progress, partial(_last_change, places))
+        nursery.start_soon(_monitor_progress, run, on_progress, partial(_last_change, run, config))
         ended = await _write_directory(run, config, materialize)
         nursery.cancel_scope.cancel()
     return ended
 
 
-def _last_change(directories: Iterable[Path]) -> int:
-    """Return the latest modification time of anything below these directories, in Unix nanoseconds.
-    Raises OSError."""
+def _last_change(run: Run, config: ProcessConfig) -> int:
+    """Return the latest modification time of anything in the replica's directory or its history, in
+    Unix nanoseconds. Raises OSError."""
+    directories = run.files.path, config.directories.histories / run.spec.incarnation
     files = (path for directory in directories for path in directory.rglob("*"))
     return max((path.stat().st_mtime_ns for path in files), default=0)
 
@@ -169,11 +174,16 @@ async def _supervise(
     run: Run,
     config: ProcessConfig,
     stack: ExitStack,
+    from_history: verification.FromHistory | None,
     on_ready: Callable[[Ready], None],
     on_progress: Callable[[], None],
 ) -> Exit:
     try:
-        _prepare(run, config, stack)
+        _prepare(run, config)
+        if run.files.suspect.exists():
+            await _repair_snapshot(run, config, from_history, on_progress)
+        _admit(run, config, stack)
+        own_snapshot = snapshot_end(run.files)
         try:
             stderr = await _spawn(run, config, stack)
         except OSError as error:
@@ -193,7 +203,7 @@ async def _supervise(
             nursery.start_soon(_await_ready, run, config, on_ready)
             nursery.start_soon(_monitor_progress, run, on_progress, partial(_written, run.files))
             drained = trio.Event()
-            nursery.start_soon(_drain, run, stderr, config, drained)
+            nursery.start_soon(_drain, run, stderr, config, own_snapshot, drained)
             await run.process.wait()
             with trio.move_on_after(_LAST_LINES):
                 await drained.wait()
@@ -223,9 +233,8 @@ def _exit(run: Run, code: int | None) -> Exit:
 # --- before there is a process --------------------------------------------------------------------
 
 
-def _prepare(run: Run, config: ProcessConfig, stack: ExitStack) -> None:
-    """Make the files that the process needs, and route its Raft connections until ``stack`` ends.
-    Raises _NotStarted if it must not start."""
+def _prepare(run: Run, config: ProcessConfig) -> None:
+    """Make the replica's directory fit for a start. Raises _NotStarted if it must not start."""
     spec, files = run.spec, run.files
     fresh = spec.replicated or spec.mode != "restart"
     try:
@@ -236,6 +245,45 @@ def _prepare(run: Run, config: ProcessConfig, stack: ExitStack) -> None:
                 "crashed", f"refused: process {others[0].pid} already runs on this directory"
             )
         prepare(config.directories, spec)
+    except DataMissing as error:
+        raise _NotStarted(error.cause, str(error)) from error
+    except OSError as error:
+        raise _NotStarted("disk", _describe(error)) from error
+
+
+async def _repair_snapshot(
+    run: Run,
+    config: ProcessConfig,
+    from_history: verification.FromHistory | None,
+    on_progress: Callable[[], None],
+) -> None:
+    """Verify a suspect snapshot, and replace it if it is damaged. A stop interrupts that. Raises
+    _NotStarted if the process must not start."""
+    failure: _NotStarted | None = None
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(_monitor_progress, run, on_progress, partial(_last_change, run, config))
+        try:
+            with run.preparing:
+                await verification.repair(run.files, from_history)
+        except outer.Damaged as damage:
+            if run.spec.replicated:
+                failure = _NotStarted("data_damaged", f"its snapshot is damaged: {damage}")
+            else:
+                # The only replica has nobody to pass its damage to, and serves its intact pages.
+                with suppress(OSError):
+                    run.files.suspect.unlink()
+        except OSError as error:
+            failure = _NotStarted("disk", _describe(error))
+        nursery.cancel_scope.cancel()
+    if failure is not None:
+        raise failure
+
+
+def _admit(run: Run, config: ProcessConfig, stack: ExitStack) -> None:
+    """Write the process's identity and password, and route its Raft connections until ``stack``
+    ends. Raises _NotStarted if it must not start."""
+    spec, files = run.spec, run.files
+    try:
         run.secret = config.secret()
         identify(files, spec, run.secret)
         run.http.password = credentials.admit(files)
@@ -245,8 +293,6 @@ def _prepare(run: Run, config: ProcessConfig, stack: ExitStack) -> None:
             route = Route(spec.raft_port, files.tls.read_text("ascii"))
             stack.enter_context(config.relay.route(server_name(spec.incarnation), route))
         orphans.record(files, spec.run, str(config.binary.path), None)
-    except DataMissing as error:
-        raise _NotStarted(error.cause, str(error)) from error
     except OSError as error:
         raise _NotStarted("disk", _describe(error)) from error
 
@@ -313,14 +359,18 @@ async def _drain(
     run: Run,
     stderr: trio.lowlevel.FdStream,
     config: ProcessConfig,
+    own_snapshot: tuple[int, int],
     drained: trio.Event,
 ) -> None:
-    """Read stderr to its end. If nobody read the pipe, rqlited would stop as soon as it is full."""
+    """Read stderr to its end. If nobody read the pipe, rqlited would stop as soon as it is full.
+    ``own_snapshot`` is the term and index of the snapshot with which the process has started."""
 
     def on_line(line: bytes) -> None:
         text = line[:_LINE].decode(errors="replace").rstrip()
         run.stderr_tail.append(text)
-        run.installs.note(text)
+        sends = run.installs.note(text)
+        if sends or (_RESTORE in text and snapshot_end(run.files) != own_snapshot):
+            verification.mark(run.files)
         leader = run.leader
         if named := _LEADER.search(text):
             leader = named[1]

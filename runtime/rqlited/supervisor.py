@@ -28,6 +28,7 @@ from runtime.rqlited.preparation import StartSpec, Timers
 from runtime.rqlited.raft import Removal, remove
 from runtime.rqlited.relay import Relay
 from runtime.rqlited.running import Archiver, Reads, Run
+from runtime.rqlited.verification import FromHistory
 
 __all__ = ["Exit", "Orphan", "Probe", "Ready", "Snapshot", "StartSpec", "Supervisor", "Timers"]
 
@@ -97,12 +98,13 @@ class Supervisor:
         on_progress: Callable[[], None] = lambda: None,
         materialize: Materialize | None = None,
         after: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint_if_cancelled,
+        from_history: FromHistory | None = None,
     ) -> Exit:
         """Start an rqlited, and return its exit once it is reaped. A failed start is an exit too.
         ``on_ready`` is called at most once; ``on_progress`` whenever a long start advances before
         that. Cancellation kills and reaps the process first. ``materialize`` gives a
         ``bootstrap`` its origin; without it the database is empty. No file is touched before
-        ``after`` has returned."""
+        ``after`` has returned. ``from_history`` replaces a damaged snapshot."""
         if spec.incarnation in self._runs:
             reason = (
                 f"refused: run {self._runs[spec.incarnation].spec.run} of this directory "
@@ -119,7 +121,9 @@ class Supervisor:
             await after()
             if spec.mode == "bootstrap":
                 return await lifecycle.write_directory(run, self._config, materialize, on_progress)
-            ended = await lifecycle.supervise(run, self._config, on_ready, on_progress)
+            ended = await lifecycle.supervise(
+                run, self._config, from_history, on_ready, on_progress
+            )
             self.failed_starts += not run.ready and ended.cause in ("binary_missing", "crashed")
             return ended
         finally:

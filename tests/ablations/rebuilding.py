@@ -109,6 +109,12 @@ REBUILDING: Final[tuple[Ablation, ...]] = (
         "replica_damaged",
     ),
     Ablation(
+        "needed-for-quorum",
+        "a damaged replica waits for a rebuild, and never tries to start again",
+        replaced(limits, "REBUILD_TRIES", 1 << 30),
+        "damaged_snapshot_while_a_member_is_down",
+    ),
+    Ablation(
         "P71",
         "a peer's heartbeat shows that it has noticed no rollback",
         trust_heartbeats,

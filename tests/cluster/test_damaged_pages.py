@@ -1,8 +1,8 @@
-"""A damaged replica is never served, and is repaired without an operator (decision 0075)."""
+"""A damaged replica is never served, and is repaired without an operator (decisions 0075, 0085)."""
 
 from __future__ import annotations
 
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 
 import apsw
@@ -11,9 +11,9 @@ import trio
 
 from runtime.pages import outer
 from runtime.spawned_cluster import node_rpc
-from tests.cluster.actions import answer
-from tests.launcher import POLL_INTERVAL, WAIT_TIMEOUT, Node, event
-from tests.waits import until_asleep, until_leader, until_rows
+from tests.cluster.actions import answer, die
+from tests.launcher import POLL_INTERVAL, WAIT_TIMEOUT, Node, cluster, event
+from tests.waits import inspected, members, until_asleep, until_leader, until_rows
 
 pytestmark = pytest.mark.real
 
@@ -30,29 +30,87 @@ async def sleep(nodes: list[Node]) -> None:
     await until_asleep(nodes, sealed=True)
 
 
-async def test_replica_with_a_flipped_byte_is_not_served_and_is_rebuilt(three: list[Node]) -> None:
-    """The flipped byte is also in the snapshot of rqlited, so a restart alone cannot repair the
-    replica."""
-    await three[0].execute("users", "CREATE TABLE t AS SELECT ? AS v", [VALUE])
-    damaged = await until_leader(three)
-    await sleep(three)
-    for file in (directory(damaged) / "db.sqlite", *directory(damaged).glob("rsnapshots/*.db")):
+def snapshots(node: Node) -> list[Path]:
+    return [*directory(node).glob("rsnapshots/*.db")]
+
+
+def flip(*files: Path) -> None:
+    for file in files:
         contents = file.read_bytes()
         assert VALUE.encode() in contents
         file.write_bytes(contents.replace(VALUE.encode(), b"the wrong value"))
 
+
+async def until_intact(nodes: list[Node]) -> None:
+    """Wait until each of these nodes has a snapshot, and none is damaged."""
     with trio.fail_after(WAIT_TIMEOUT):
-        while not damaged.count(event("copy complete")):
+        for node in nodes:
+            while True:
+                with suppress(outer.Damaged, OSError, ValueError):
+                    (file,) = snapshots(node)
+                    outer.verify(file)
+                    break
+                await trio.sleep(POLL_INTERVAL)
+
+
+async def test_replica_with_a_flipped_byte_is_not_served_and_is_repaired_from_history(
+    three: list[Node],
+) -> None:
+    """The flipped byte is also in the snapshot of rqlited, from which each start begins."""
+    await three[0].execute("users", "CREATE TABLE t AS SELECT ? AS v", [VALUE])
+    damaged = await until_leader(three)
+    await sleep(three)
+    flip(directory(damaged) / "db.sqlite", *snapshots(damaged))
+
+    with trio.fail_after(WAIT_TIMEOUT):
+        while not damaged.count(event("snapshot replaced")):
             for consistency in ("none", "weak"):
                 found = await answer(damaged, "SELECT v FROM t", consistency=consistency)
                 assert found["rows"] == [[VALUE]]
             await trio.sleep(POLL_INTERVAL)
 
-    actions = [line["action"] for line in damaged.lines if event("replica damaged")(line)]
-    assert actions == ["restart", "rebuild"]
+    await damaged.execute("users", "CREATE TABLE u AS SELECT 1 AS n")
     await sleep(three)
     outer.verify(directory(damaged) / "db.sqlite")
+    assert not damaged.count(event("copy begun"))
     assert not any(node.count(event("replica damaged")) for node in three if node is not damaged)
+
+
+async def test_damaged_snapshot_of_a_leader_does_not_spread_to_a_new_member(tmp_path: Path) -> None:
+    """Nobody reads the damaged page, so only the sender and the receiver of the snapshot can notice
+    it. Then the last member that never had the damage is lost too."""
+    replaced = {"replication_factor": 3, "replace_after": "3s"}
+    async with cluster(tmp_path, 4, database=replaced) as nodes:
+        await nodes[0].execute("users", "CREATE TABLE t AS SELECT ? AS v", [VALUE])
+        await sleep(nodes)
+        await nodes[0].execute("users", "CREATE TABLE u AS SELECT 1 AS n")
+        old, (new,) = members(nodes, await inspected(nodes[0]))
+        leader = await until_leader(old)
+        dead, intact = (node for node in old if node is not leader)
+        flip(*snapshots(leader))
+        await die(dead)
+
+        await new.until(event("copy complete"), within=60)
+        await until_intact([leader, new])
+        await die(intact)
+        for node in (leader, new):
+            assert await node.rows("users", "SELECT v, n FROM t, u") == [{"v": VALUE, "n": 1}]
+
+
+async def test_database_whose_live_replicas_are_all_damaged_repairs_itself(tmp_path: Path) -> None:
+    """One member is down, so no leader can admit a member that would be rebuilt."""
+    async with cluster(tmp_path) as nodes:
+        *damaged, dead = nodes
+        await dead.execute("users", "CREATE TABLE t AS SELECT ? AS v", [VALUE])
+        await sleep(nodes)
+        await die(dead)
+        for node in damaged:
+            flip(directory(node) / "db.sqlite", *snapshots(node))
+
+        with trio.fail_after(WAIT_TIMEOUT):
+            while (reply := await damaged[0].post("query", "users", "SELECT v FROM t")).is_error:
+                assert reply.status_code == 503, reply.text
+        assert reply.json()["items"] == [{"v": VALUE}]
 
 
 async def test_follower_that_has_missed_a_batch_is_repaired_although_nobody_reads_it(
@@ -62,11 +120,21 @@ async def test_follower_that_has_missed_a_batch_is_repaired_although_nobody_read
     leader = await until_leader(three)
     follower = next(node for node in three if node is not leader)
     await until_rows(follower, [1])
-    with closing(apsw.Connection(str(directory(follower) / "db.sqlite"))) as file:
-        file.set_busy_timeout(1000)
-        file.execute("UPDATE state SET batches = batches - 1")
 
-    await leader.execute("users", "INSERT INTO t VALUES (2)")
-    await follower.until(event("replica damaged", because="it has missed a write"))
+    async def miss_a_batch(row: int) -> None:
+        with closing(apsw.Connection(str(directory(follower) / "db.sqlite"))) as file:
+            file.set_busy_timeout(1000)
+            file.execute("UPDATE state SET batches = batches - 1")
+        await leader.execute("users", "INSERT INTO t VALUES (?)", [row])
+
+    await miss_a_batch(2)
+    await follower.until(
+        event("replica damaged", because="it has missed a write", action="restart")
+    )
     await until_rows(follower, [1, 2])
     assert not follower.count(event("copy begun"))
+
+    await miss_a_batch(3)
+    await follower.until(event("replica damaged", action="rebuild"))
+    await follower.until(event("copy complete"))
+    await until_rows(follower, [1, 2, 3])

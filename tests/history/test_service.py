@@ -42,7 +42,6 @@ from runtime.machine.directories import Directories
 from runtime.machine.reserve import DiskReserve
 from runtime.network import bounds
 from runtime.network.rpc import Handler, PeerUnreachable
-from runtime.pages import outer
 from runtime.sql import batch
 from runtime.sql.messages import Position as WriterPosition
 from tests.page_file.replica import replica_with_sandbox, request, rows_of, stored
@@ -313,11 +312,11 @@ def test_snapshot_with_a_damaged_page_does_not_become_a_checkpoint(tmp_path: Pat
     file = stored(snapshot.with_suffix(".db"), "CREATE TABLE t AS SELECT 'intact' AS v")
     intact = file.read_bytes()
     file.write_bytes(intact.replace(b"intact", b"broken"))
-    with pytest.raises(outer.Damaged, match="page 2 has a wrong checksum"):
-        history.checkpoint(files, 1, verify=True)
+    assert history.checkpoint(files, 1) is None
     assert not history.segments()
+    assert files.suspect.exists()
     file.write_bytes(intact)
-    assert [history.checkpoint(files, 1, verify=True)] == history.segments()
+    assert [history.checkpoint(files, 1)] == history.segments()
 
 
 async def test_timestamp_resolves_to_the_last_write_before_it(cluster: Cluster) -> None:

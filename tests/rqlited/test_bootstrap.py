@@ -8,6 +8,7 @@ import pytest
 import trio
 from attrs import evolve
 
+from runtime.pages.layout import empty_file
 from runtime.rqlited.boltdb import backwards
 from runtime.rqlited.bootstrap import Materialize, OriginMissing
 from runtime.rqlited.snapshot_files import snapshot_end
@@ -20,6 +21,7 @@ pytestmark = pytest.mark.real
 
 def with_rows(*rows: int) -> Materialize:
     async def materialize(path: Path) -> None:
+        await trio.Path(path).write_bytes(empty_file())
         with closing(sqlite3.connect(path, isolation_level=None)) as file:
             file.execute("PRAGMA journal_mode = WAL")
             file.execute("CREATE TABLE t (n)")

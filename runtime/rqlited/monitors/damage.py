@@ -1,11 +1,12 @@
 """Repairs a running replica that has missed a batch, or has a damaged page.
 
-The gateway reports what its sandboxes find, and history what it finds before a checkpoint. Nobody
-reads a follower, so this monitor also checks the head of each replica that has been written.
+The gateway reports what its sandboxes find. Nobody reads a follower, so this monitor also checks
+the head of each replica that has been written. It also verifies the snapshots that are suspect.
 
-rqlited builds its database file from its snapshot and its log at each start, so a restart repairs
-most damage. It also makes another member the leader. If damage is found again, the snapshot has it,
-and the engine has the other members rebuild the replica.
+rqlited builds its database file from its snapshot and its log at each start, and the snapshot is
+verified first (:mod:`runtime.rqlited.verification`). So a restart repairs most damage. It also
+makes another member the leader. If damage is found again, the log may have it, and the engine has
+the other members rebuild the replica.
 """
 
 from __future__ import annotations
@@ -20,6 +21,8 @@ import trio
 from runtime.machine.directories import ReplicaFiles
 from runtime.pages import outer
 from runtime.pages.snapshot import FilesReplaced, SnapshotLost
+from runtime.rqlited import verification
+from runtime.rqlited.outcomes import Cause
 from runtime.rqlited.running import Run
 from runtime.rqlited.supervisor import Supervisor
 
@@ -47,9 +50,26 @@ class DamageMonitor:
 
     async def run(self) -> None:
         """Check the replicas at every interval, until cancelled."""
+        async with trio.open_nursery() as nursery:
+            # A large snapshot takes long to verify, which must not delay the other checks.
+            nursery.start_soon(self._verify_snapshots)
+            while True:
+                await trio.sleep(INTERVAL_S)
+                await self.check()
+
+    async def _verify_snapshots(self) -> None:
+        """Kill each rqlited whose suspect snapshot is damaged, so that it sends it to nobody. The
+        next start replaces the snapshot."""
         while True:
             await trio.sleep(INTERVAL_S)
-            await self.check()
+            for run in self._supervisor.running():
+                try:
+                    with suppress(OSError):  # The mark stays, so the next round tries again.
+                        if run.files.suspect.exists():
+                            async with run.snapshot_lock:
+                                await verification.verify(run.files)
+                except outer.Damaged as damage:
+                    _end(run, "crashed", f"its snapshot: {damage}")
 
     async def check(self) -> None:
         checked, self._intact = self._intact, {}
@@ -78,13 +98,18 @@ class DamageMonitor:
         rebuilt = now - self._rebuilt.get(incarnation, -math.inf)
         if restarted < MEMORY_S and rebuilt > REBUILD_S and len(run.spec.sources) > 1:
             del self._restarted[incarnation]
-            self._rebuilt[incarnation], cause, action = now, "data_damaged", "rebuild"
+            self._rebuilt[incarnation] = now
+            _end(run, "data_damaged", because)
         elif restarted > RESTART_S:
-            self._restarted[incarnation], cause, action = now, "crashed", "restart"
-        else:
-            return
-        log.error("replica damaged", database=run.files.name, because=because, action=action)
-        run.abort(cause, f"its replica is damaged: {because}")
+            self._restarted[incarnation] = now
+            _end(run, "crashed", because)
+
+
+def _end(run: Run, cause: Cause, because: str) -> None:
+    action = "rebuild" if cause == "data_damaged" else "restart"
+    log.error("replica damaged", database=run.files.name, because=because, action=action)
+    verification.mark(run.files)
+    run.abort(cause, f"its replica is damaged: {because}")
 
 
 def _read(files: ReplicaFiles) -> None:

@@ -54,16 +54,26 @@ async def heal(machines: Machines, databases: Sequence[Database], journal: Journ
                 break
     await expect("all databases were read, and hibernate again", asleep)
     await expect("all damage is repaired", partial(_repaired, machines, databases))
+    # Read the replicas at once, because a later change of members would leave other files.
+    scratch = machines.directory / "inner.sqlite"
+    rows = {
+        database.name: {
+            machine.number: _rows_of_replica(file, scratch)
+            for machine, file in _files(machines, database.name)
+        }
+        for database in databases
+    }
     await expect("the bucket has every write", partial(_is_backed_up, machines))
     extracted = await _extract(machines, journal)
     for database in databases:
-        replicas = {
-            machine.number: _rows_of_replica(file, machines.directory / "inner.sqlite")
-            for machine, file in _files(machines, database.name)
-        }
+        replicas = rows[database.name]
         journal.counts["replicas compared"] += len(replicas)
+        if len(replicas) < REPLICAS:
+            journal.fail(f"{database.name}: only {len(replicas)} replicas have stopped cleanly")
         file = extracted / APP / f"{database.name}.sqlite"
-        if not file.exists() or _rows(file) not in replicas.values():
+        if not file.exists():
+            journal.fail(f"{database.name}: the bucket does not have it")
+        elif replicas and _rows(file) not in replicas.values():
             journal.fail(f"{database.name}: the bucket has other rows than the replicas")
         for number, (integrity, *_, ballast) in replicas.items():
             where = f"{database.name}: the replica on node {number}"
@@ -96,20 +106,25 @@ async def _extract(machines: Machines, journal: Journal) -> Path:
 
 
 async def _repaired(machines: Machines, databases: Sequence[Database]) -> bool:
-    """Whether all replicas hibernate, and are intact. A node finds damage by reading it, so a damaged
-    replica is read."""
+    """Whether all replicas have stopped cleanly, and are intact. A node finds damage by reading it, so
+    a damaged replica is read. A database with too few clean replicas is woken, so that it hibernates
+    once more."""
     if machines.awake():
         return False
     repaired = True
     for database in databases:
-        for machine, file in _files(machines, database.name):
+        files = _files(machines, database.name)
+        to_read = [machines.present[0]] if len(files) < REPLICAS else []
+        for machine, file in files:
             try:
                 for copy in (file, *file.parent.glob("rsnapshots/*.db")):
                     outer.verify(copy)
             except (outer.Damaged, OSError):
-                repaired, client = False, database.gateways.of([machine]).database(database.name)
-                with suppress(TorporError):
-                    await client.query("PRAGMA integrity_check", consistency="none", wake=True)
+                to_read.append(machine)
+        for machine in to_read:
+            repaired, client = False, database.gateways.of([machine]).database(database.name)
+            with suppress(TorporError):
+                await client.query("PRAGMA integrity_check", consistency="none", wake=True)
     return repaired and await fully_replicated(machines, databases)
 
 
