@@ -32,6 +32,8 @@ class Config:
     hibernation_timeout: int = 60 * limits.SECOND
     """The idle time after which a database hibernates. 0 means that databases never sleep (R4)."""
     max_databases: int = 100
+    keep_running: int = 10
+    """How many replicas may run on this node before the least recently written are paused."""
     starts: int = 4
     """How many databases may start concurrently."""
     replace_after: int = 0

@@ -27,11 +27,22 @@ from protocol.wire.records import (
     FIRST_GENERATION,
     AppLimit,
     Generation,
+    LogEnd,
     Position,
     Record,
     Seal,
 )
-from protocol.workers import Described, ExtendWake, Forget, Hop, Keys, Route, TrustGateways
+from protocol.workers import (
+    Described,
+    ExtendWake,
+    Forget,
+    Hop,
+    Keys,
+    PausedAs,
+    ReadConfirmed,
+    Route,
+    TrustGateways,
+)
 
 Problem = Literal[
     "insufficient-nodes",
@@ -202,13 +213,45 @@ class CheckRestore:
 class Probe:
     """Read a ready rqlited's counters and indexes, after a strong read if ``strong``. → Probed with
     the same ``token``, always. ``reads`` may limit it to the request counter, or to the status
-    (index, leader, voters and sizes); the other fields of the outcome are then zero."""
+    (index, leader, voters and sizes); the other fields of the outcome are then zero. A paused
+    rqlited is resumed first, unless the probe is ``passive``: then the outcome has the values that
+    it had when it was stopped."""
 
     incarnation: str
     run: int
     token: int
     strong: bool = False
     reads: Literal["all", "counter", "status"] = "all"
+    passive: bool = False
+
+
+@frozen
+class Pause:
+    """Send SIGSTOP to a ready rqlited. → ProcessPaused, always.
+
+    The process is left running if a request is under way, or if its Raft configuration has other
+    members than these ``voters``. A follower's log must end at ``end`` once it is stopped. Without
+    ``end``, the member must lead, and must have applied its whole log (P80). If that log ends with
+    the entry of an election, which is never applied, a strong read prepares the next try.
+
+    While the process is stopped, any effect or other request that needs it causes a ResumeNeeded,
+    and waits. SIGTERM stays pending, so :class:`Terminate` ends it only with its SIGKILL."""
+
+    incarnation: str
+    run: int
+    voters: tuple[str, ...]
+    end: LogEnd | None
+
+
+@frozen
+class Resume:
+    """Send SIGCONT to a paused rqlited. With ``campaign``, it then starts an election two terms
+    ahead of its log. So it denies the pre-votes of the other members, whose timers have all
+    expired. → ProcessResumed, if ``campaign``."""
+
+    incarnation: str
+    run: int
+    campaign: bool
 
 
 @frozen
@@ -320,7 +363,8 @@ class KeepAside:
 class Gate:
     """Open or close the database's gate at ``worker`` (None: all). An open gate admits queries to
     the rqlited at port ``http``. Generations only grow within a process. ``sealed``: that rqlited
-    has started from a sealed copy, which was equal to every member's (P34). → GateAck from each."""
+    has started from a sealed copy, which was equal to every member's (P34). While it is
+    ``paused``, a worker sends it nothing. → GateAck from each."""
 
     worker: int | None
     app: str
@@ -330,6 +374,7 @@ class Gate:
     open: bool
     http: int
     sealed: bool = False
+    paused: PausedAs = ""
 
 
 @frozen
@@ -407,6 +452,9 @@ Action = (
     | CheckRestore
     | ExtendWake
     | Probe
+    | Pause
+    | Resume
+    | ReadConfirmed
     | Campaign
     | CheckLeader
     | RemoveVoters

@@ -25,7 +25,9 @@ from protocol.workers import (
     DescribeDatabase,
     GateAck,
     LeaderSuspected,
+    ReadPaused,
     ReadSealed,
+    ResumeNeeded,
     RevokeTokens,
     SealedAck,
     SealedReadServed,
@@ -353,6 +355,27 @@ class LeaderChecked:
 
 
 @frozen
+class ProcessPaused:
+    """The outcome of :class:`protocol.effects.Pause`. ``end`` is the last entry in the log of the
+    stopped process, or None if the process goes on running."""
+
+    now: int
+    incarnation: str
+    run: int
+    end: LogEnd | None
+
+
+@frozen
+class ProcessResumed:
+    """The outcome of a :class:`protocol.effects.Resume` with a campaign. The member has requested
+    its votes, unless that has failed."""
+
+    now: int
+    incarnation: str
+    run: int
+
+
+@frozen
 class StartProgressed:
     """A run that is not ready has restored more of its snapshot, or applied more of its log. This
     comes at most twice a second, and never for a start that takes less time."""
@@ -542,6 +565,10 @@ Input = (
     | LeaderChanged
     | LeaderSuspected
     | LeaderChecked
+    | ProcessPaused
+    | ProcessResumed
+    | ResumeNeeded
+    | ReadPaused
     | Probed
     | Snapshotted
     | ContentsRead

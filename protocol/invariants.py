@@ -65,8 +65,12 @@ def _reads_retained_copy(replica: Replica) -> bool:
 
 
 def _of_replica(state: NodeState, replica: Replica) -> Iterator[str]:
-    if replica.gate.open and (not replica.serving or replica.process.state != "ready"):
+    if replica.gate.open and (not replica.serving or not replica.process.ready):
         yield f"its gate is open although its process is {replica.process.state}"
+    if (replica.process.pause is None) == (
+        replica.process.suspended or replica.process.state == "resuming"
+    ):
+        yield f"its pause does not match its process, which is {replica.process.state}"
     if replica.vote and (replica.gate.open or replica.vote != replica.epochs.promise.epoch):
         yield (
             f"voted for {replica.vote} with the gate open or {replica.epochs.promise.epoch} "

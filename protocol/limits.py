@@ -159,6 +159,24 @@ PRE_VOTE_ROUNDS: Final = 4
 member a candidate, and a candidate ignores ``TimeoutNow``."""
 
 # This constant concerns reads of sleeping databases.
+PAUSE_AFTER: Final = SECOND
+"""A database may be paused when it has not been written for this long."""
+PAUSE_REFUSALS: Final = 6
+"""That time doubles with each pause that a member has refused, but only this often."""
+PAUSE_POLL: Final = 500 * MILLISECOND
+PAUSE_PROMISE: Final = 400 * MILLISECOND
+"""A member that confirms a pause takes no part in Raft for this long (P80)."""
+PAUSE_LEASE: Final = 350 * MILLISECOND
+"""Default reads rely on a confirmation for this long. The rest of the promise covers the worker's
+own lease of 20 ms, and clocks that run at different speeds."""
+PAUSE_RETRY: Final = 100 * MILLISECOND
+"""A request for a confirmation is repeated after this time at the earliest."""
+SHORT_PAUSE: Final = 200 * MILLISECOND
+"""After a pause of less than this, none of Raft's timers has expired, so no election is needed."""
+RESUME_STEP: Final = 150 * MILLISECOND
+"""A resuming member first repeats its order after this time, and then at doubling intervals."""
+RESUME_TIMEOUT: Final = 2 * SECOND
+"""After this time without a leader, a resume is left to the ordinary elections."""
 CURRENT_TIMEOUT: Final = 500 * MILLISECOND
 """How long a current read waits for the members before it wakes the database (P35). They usually
 respond within 2 ms. If not, the nodes are busy, and a wake would take much longer."""
@@ -332,6 +350,7 @@ assert KNOWN_NODES * (PEER_BYTES + 30) < MESSAGE_BYTES / 2, (
 assert OFFER_WINDOW + CREATION_RETRY < CREATION_DEADLINE
 assert OFFER_WINDOW + REBUILD_WINDOW <= OFFERED_SPACE
 assert WAKE_REPEAT < WAKE_DEADLINE
+assert PAUSE_LEASE < PAUSE_PROMISE
 assert DRAIN_WINDOW < VOTE_WINDOW
 assert SEAL_WINDOW < VOTE_WINDOW
 assert COMPARE_WINDOW < VOTE_WINDOW, "a vote is void after that"

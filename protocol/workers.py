@@ -7,9 +7,14 @@ would make its start a fifth slower.
 
 from __future__ import annotations
 
+from typing import Literal
+
 from attrs import frozen
 
 from protocol.wire.records import ApiKey, Phase
+
+PausedAs = Literal["", "leader", "follower"]
+"""The role of a replica whose rqlited is paused, or empty if it runs."""
 
 # Inputs.
 
@@ -85,13 +90,37 @@ class GateAck:
 
 @frozen
 class Used:
-    """``count`` queries passed a worker's gate since its last report; ``in_flight`` still run."""
+    """``count`` queries passed a worker's gate since its last report; ``in_flight`` still run.
+    ``wrote`` says whether any has written to the local replica."""
 
     now: int
     worker: int
     incarnation: str
     count: int
     in_flight: int
+    wrote: bool = False
+
+
+@frozen
+class ResumeNeeded:
+    """A request waits for a paused rqlited, or was already under way when the pause began. A worker
+    or the node itself sends this, and repeats it while it waits."""
+
+    now: int
+    incarnation: str
+
+
+@frozen
+class ReadPaused:
+    """A worker requests to read the files of a paused leader (P80). The response is
+    :class:`ReadConfirmed`, or a gate that is no longer paused. The worker repeats the request with
+    the same ``token`` while it waits."""
+
+    now: int
+    worker: int
+    incarnation: str
+    token: int
+    strong: bool
 
 
 @frozen
@@ -169,6 +198,16 @@ class ExtendWake:
     app: str
     name: str
     full: str = ""
+
+
+@frozen
+class ReadConfirmed:
+    """The files have every write that was acknowledged before the :class:`ReadPaused` with this
+    ``token``."""
+
+    worker: int
+    incarnation: str
+    token: int
 
 
 @frozen

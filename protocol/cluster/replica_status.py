@@ -34,7 +34,7 @@ def of(replica: Replica) -> ReplicaStatus:
         replica.epochs.promise.epoch,
         state,
         slept,
-        replica.process.state == "ready",
+        replica.process.ready,
         replica.record,
     )
 

@@ -20,7 +20,7 @@ from protocol.local import bootstrap, gates, hibernation
 from protocol.membership import change, join, stale, startup
 from protocol.planner import observe
 from protocol.reconfigure import fence
-from protocol.replica import process
+from protocol.replica import pause, process
 from protocol.replica.transitions import fire
 from protocol.serve import sealed
 from protocol.state.replica import Replica
@@ -48,6 +48,7 @@ def on_ready(turn: Turn, ready: ProcessReady) -> None:
     replica.process.voters, replica.process.leader = ready.voters, ready.leader
     hibernation.note_counter(replica, ready.counter)
     replica.process.hung = replica.process.overdue = 0
+    pause.note_write(turn, replica)
     because = "a strong read passed for the first time"
     raft = turn.state.config.raft
     turn.decide("instance started", replica, because, http_port=ready.http, raft_port=raft)
@@ -64,11 +65,7 @@ def on_reprobe(turn: Turn, replica: Replica) -> None:
 
 def on_probed(turn: Turn, probed: Probed) -> None:
     replica = _current(turn, probed)
-    if (
-        replica is None
-        or replica.process.state != "ready"
-        or replica.process.probe[0] != probed.token
-    ):
+    if replica is None or not replica.process.ready or replica.process.probe[0] != probed.token:
         return
     purpose = replica.process.probe[1]
     # Clear the token, so that a repeated response cannot make this member vote twice.

@@ -13,7 +13,7 @@ from protocol.ids import DatabaseName, InvalidName
 from protocol.inputs import DatabaseRequest, GateAck, Used
 from protocol.membership import join, unhealthy
 from protocol.reconfigure import fence
-from protocol.replica import admission, orphans
+from protocol.replica import admission, orphans, pause
 from protocol.serve import lookup, room, routing
 from protocol.state.node import RoomWait
 from protocol.state.replica import Replica
@@ -58,7 +58,7 @@ def on_request(turn: Turn, query: DatabaseRequest) -> None:
         elsewhere = True
     if replica is None or _lost(replica) or (elsewhere and routing.serves(turn, record)):
         routing.route(turn, record, query.request)
-    elif replica.serving and replica.process.state == "ready":
+    elif replica.serving and replica.process.ready:
         voting.used(turn, replica, "a query arrived")
         turn.answer(query.request)
     elif replica.state not in ("quarantined", "dropped"):
@@ -203,6 +203,8 @@ def on_used(turn: Turn, report: Used) -> None:
     if replica is None or report.worker not in turn.state.workers:
         return
     replica.gate.in_flight[report.worker] = report.in_flight
+    if report.wrote:
+        pause.note_write(turn, replica)
     if report.count or report.in_flight:
         voting.on_query(turn, replica)
 
@@ -218,4 +220,5 @@ def on_gate_ack(turn: Turn, ack: GateAck) -> None:
     ):
         return
     replica.gate.acks[ack.worker] = replica.gate.in_flight[ack.worker] = ack.in_flight
+    pause.advance(turn, replica)
     voting.consider_vote(turn, replica)

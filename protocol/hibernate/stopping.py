@@ -69,7 +69,7 @@ def on_commit(turn: Turn, sender: Peer, message: SleepCommit) -> None:
         replica_status.send(turn, sender, message.incarnation)
         return
     replica.sleep.compared = message.index >= 0
-    if replica.process.state == "ready" and fire(turn, replica, "commit", message.epoch):
+    if replica.process.ready and fire(turn, replica, "commit", message.epoch):
         hibernation.fire(turn, replica, "stop")
         _note_comparison(turn, replica, message)
         because = f"every {'member' if message.index >= 0 else 'live member'} voted for it"
@@ -89,7 +89,7 @@ def on_commit(turn: Turn, sender: Peer, message: SleepCommit) -> None:
 def _serve_on(turn: Turn, replica: Replica, epoch: int) -> None:
     """Wake the other members if a client arrived between this member's vote and the commit. They
     are stopping, and the client needs them for a quorum."""
-    if replica.serving and replica.process.state == "ready":
+    if replica.serving and replica.process.ready:
         wake.call(turn, replica, epoch)
 
 

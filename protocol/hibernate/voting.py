@@ -178,11 +178,7 @@ def propose(turn: Turn, replica: Replica, ballot: PromiseRound) -> None:
 
 def on_proposal(turn: Turn, sender: Peer, message: SleepProposal) -> None:
     replica = turn.state.replicas.get(message.incarnation)
-    copying = (
-        replica is not None
-        and replica.membership.joining != 0
-        and replica.process.state in ("starting", "ready")
-    )
+    copying = replica is not None and replica.membership.joining != 0 and replica.process.runs
     if replica is not None and copying and observe.holds_for_copy(turn, replica):
         _refuse(turn, replica, sender, message.epoch, COPYING)
         return
@@ -199,7 +195,7 @@ def on_proposal(turn: Turn, sender: Peer, message: SleepProposal) -> None:
     if message.epoch <= replica.record.version.epoch:
         _refuse(turn, replica, sender, message.epoch, "that epoch is over")
         return
-    if replica.state != "idle" or replica.process.state != "ready":
+    if replica.state != "idle" or not replica.process.ready:
         promises.fence(turn, replica, message.epoch)
         _refuse(turn, replica, sender, message.epoch, f"{replica.state} here")
         if replica.state == "hibernating" and replica.sleep_epoch < message.epoch:
@@ -234,7 +230,7 @@ def consider_vote(turn: Turn, replica: Replica) -> None:
     elif (
         replica.closing
         and not replica.vote
-        and replica.process.state == "ready"
+        and replica.process.ready
         and gates.drained(turn, replica)
     ):
         process.probe(turn, replica, "vote")
@@ -379,7 +375,7 @@ def follow(turn: Turn, replica: Replica) -> None:
     """Follow the other members, which hibernate according to the record. This member drains its
     gate, so that no query is cut off (P30), and then stops (P33). If its process is already
     stopping, the exit of that process decides what follows."""
-    if replica.process.state != "ready":
+    if not replica.process.ready:
         return
     if replica.following != replica.record.version.epoch:
         # If this member was about to vote on another proposal, that proposal is over.

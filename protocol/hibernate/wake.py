@@ -124,7 +124,7 @@ def call(turn: Turn, replica: Replica, epoch: int) -> None:
 
 def call_sleeper(turn: Turn, replica: Replica, peer: Peer, slept: int) -> None:
     """If ``peer`` sleeps while this member runs and waits for a quorum, wake it (P33)."""
-    runs = replica.starting and replica.process.state in ("starting", "ready")
+    runs = replica.starting and replica.process.runs
     if slept and runs and not _futile(turn, replica, slept):
         turn.decide("wake intent sent", replica, f"{peer} has slept since epoch {slept}", "P33")
         turn.send(peer, WakeIntent(replica.incarnation, slept))
@@ -153,7 +153,7 @@ def on_quorum_poll(turn: Turn, replica: Replica) -> None:
     they are still hibernating (P33)."""
     turn.after("quorum", replica.incarnation, limits.QUORUM_POLL)
     # A member without data wakes nobody, and a member whose start is queued is not running yet.
-    runs = replica.process.state in ("starting", "ready") and replica.process.queued is None
+    runs = replica.process.runs and replica.process.queued is None
     if runs and not replica.needs_copy:
         for peer in replica.record.peers:
             if peer != turn.me:

@@ -9,6 +9,7 @@ from protocol import limits
 from protocol.effects import Forget, Gate
 from protocol.state.replica import Replica
 from protocol.turn import Turn
+from protocol.workers import PausedAs
 
 
 def _notify(turn: Turn, replica: Replica, worker: int | None = None) -> None:
@@ -23,8 +24,15 @@ def _notify(turn: Turn, replica: Replica, worker: int | None = None) -> None:
             replica.gate.open,
             replica.process.http,
             replica.process.from_seal,
+            _paused_as(turn, replica),
         )
     )
+
+
+def _paused_as(turn: Turn, replica: Replica) -> PausedAs:
+    if (pause := replica.process.pause) is None:
+        return ""
+    return "leader" if pause.leader == turn.me else "follower"
 
 
 def open(turn: Turn, replica: Replica) -> None:  # noqa: A001
@@ -33,6 +41,18 @@ def open(turn: Turn, replica: Replica) -> None:  # noqa: A001
 
 def close(turn: Turn, replica: Replica) -> None:
     _set(turn, replica, False)
+
+
+def refresh(turn: Turn, replica: Replica) -> None:
+    """Notify the workers that rqlited is about to pause, or runs again. A closed gate carries that
+    news when it opens."""
+    if replica.gate.open:
+        _set(turn, replica, True)
+
+
+def acknowledged(turn: Turn, replica: Replica) -> bool:
+    """Return whether every worker knows the gate's current state."""
+    return replica.gate.acks.keys() >= turn.state.workers
 
 
 def _set(turn: Turn, replica: Replica, opened: bool) -> None:

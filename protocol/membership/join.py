@@ -159,10 +159,7 @@ def _send_request(turn: Turn, replica: Replica) -> None:
 def _copies(turn: Turn) -> int:
     """Return how many copies are being made on this node."""
     state = turn.state
-    return sum(
-        state.replicas[incarnation].process.state in ("starting", "ready")
-        for incarnation in state.incomplete
-    )
+    return sum(state.replicas[incarnation].process.runs for incarnation in state.incomplete)
 
 
 def _recent_requests(turn: Turn, replica: Replica) -> int:
@@ -329,11 +326,7 @@ def follow(turn: Turn, replica: Replica) -> None:
     leaders admitted the member at once, and the other leader won. The Raft group rejects this
     process, and the next start sets its data aside (P53)."""
     own = replica.record.member(turn.me)
-    if (
-        own is None
-        or own.join == replica.process.runs_as
-        or replica.process.state not in ("starting", "ready")
-    ):
+    if own is None or own.join == replica.process.runs_as or not replica.process.runs:
         return
     turn.decide(
         "join superseded",

@@ -157,7 +157,7 @@ def on_progress(turn: Turn, sender: Peer, message: WakeProgress) -> None:
         observe.note_progress(turn, replica, sender)
     if replica is not None and waking:
         process.note_progress(turn, replica)
-        copies = replica.membership.joining and replica.process.state in ("starting", "ready")
+        copies = replica.membership.joining and replica.process.runs
         turn.after(
             "wake", incarnation, limits.COPY_WINDOW if copies else state.config.wake_deadline
         )

@@ -45,7 +45,7 @@ def poll(turn: Turn) -> None:
 def _copy_cannot_finish(turn: Turn, replica: Replica) -> bool:
     """Return whether a running copy should be paused on a disk that is short of space. If the copy
     went on, it would fill the disk, and all replicas here would have to stop (P37)."""
-    runs = replica.membership.joining != 0 and replica.process.state in ("starting", "ready")
+    runs = replica.membership.joining != 0 and replica.process.runs
     return runs and health.dispensable(turn, replica.record)
 
 

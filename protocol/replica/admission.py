@@ -24,7 +24,7 @@ from protocol import limits
 from protocol.ids import Peer
 from protocol.inputs import PutToSleep, SetPreference
 from protocol.local import gates, hibernation
-from protocol.replica import process
+from protocol.replica import pause, process
 from protocol.serve import room, sealed
 from protocol.state.node import NodeState
 from protocol.state.replica import Replica
@@ -195,7 +195,7 @@ def admit(turn: Turn) -> None:
     overloaded. The search for databases to evict is slower, so it runs only at intervals."""
     evict = not turn.state.timers.is_set("room", "")
     if evict and strained(turn.state):
-        _make_room(turn, 2 * turn.state.config.starts)
+        _relieve(turn)
     _begin(turn, evict)
     if evict and (turn.state.queued_starts or overloaded(turn.state)):
         turn.after("room", "", limits.ROOM_POLL)
@@ -208,7 +208,7 @@ def _begin(turn: Turn, evict: bool) -> None:
     waiting = [state.replicas[incarnation] for incarnation in state.queued_starts]
     of_app = Counter(other.record.creation.app for other in waiting)
     ready = sorted(
-        [other for other in waiting if sealed.revoked(other)],
+        [other for other in waiting if sealed.revoked(other) and not pause.promised(turn, other)],
         key=lambda other: (
             not _urgent(turn, other),
             of_app[other.record.creation.app],
@@ -241,7 +241,8 @@ def _urgent(turn: Turn, replica: Replica) -> bool:
 
 
 def running(state: NodeState) -> int:
-    """Return how many databases are awake, and do not wait for their start."""
+    """Return how many databases are awake, and do not wait for their start. Those that are paused
+    count too, because they still take memory and ports."""
     return len(state.awake) - len(state.queued_starts)
 
 
@@ -303,7 +304,7 @@ def _yielding(turn: Turn, young_too: bool) -> list[Replica]:
 def _may_sleep(turn: Turn, replica: Replica) -> bool:
     return (
         replica.serving
-        and replica.process.state == "ready"
+        and replica.process.ready
         and replica.sleeps_after(turn.state.config) > 0
         and not gates.busy(replica)
         and turn.now >= replica.sleep.last_used + limits.LEAST_AWAKE
@@ -312,7 +313,18 @@ def _may_sleep(turn: Turn, replica: Replica) -> bool:
 
 def _make_room(turn: Turn, needed: int, app: str = "") -> None:
     """Request the sleep of ``needed`` databases, less those that are already leaving."""
-    for replica in _of(app, _idle(turn))[: max(0, needed - len(_of(app, _leaving(turn))))]:
+    _evict(turn, _of(app, _idle(turn)), needed - len(_of(app, _leaving(turn))))
+
+
+def _relieve(turn: Turn) -> None:
+    """Request the sleep of some databases, to free the CPU. A paused one uses none, and its sleep
+    would only add work."""
+    idle = [replica for replica in _idle(turn) if replica.process.state != "paused"]
+    _evict(turn, idle, 2 * turn.state.config.starts - len(_leaving(turn)))
+
+
+def _evict(turn: Turn, idle: list[Replica], count: int) -> None:
+    for replica in idle[: max(0, count)]:
         turn.decide("eviction requested", replica, "it was idle for longest here")
         hibernation.request(turn, replica)
         for peer in replica.record.peers:
@@ -390,5 +402,5 @@ def on_sleep_request(turn: Turn, _sender: Peer, message: SleepRequest) -> None:
     if replica is None or (message.idle and not replica.sleeps_after(turn.state.config)):
         return
     hibernation.request(turn, replica, message.idle)
-    if replica.serving and replica.process.state == "ready" and not replica.closing:
+    if replica.serving and replica.process.ready and not replica.closing:
         process.probe(turn, replica, "idle")

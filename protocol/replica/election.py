@@ -21,7 +21,10 @@ One live leader is deposed on purpose: that on an unhealthy node, if the healthy
 majority (P78). Below its disk reserve it would reject every write. Its node's heartbeats say that
 it is unhealthy, so the *leadership transfer* needs no pre-vote and no message of its own: the
 healthy followers campaign one after the other, until another member leads. Such a node never
-campaigns by this module, but Raft's timer may elect it, and then the transfer is repeated."""
+campaigns by this module, but Raft's timer may elect it, and then the transfer is repeated.
+
+A paused member (:mod:`protocol.replica.pause`) takes part in a pre-vote without being resumed. The
+check of a paused leader always fails, so its node responds in its place, which ends the check."""
 
 from __future__ import annotations
 
@@ -30,7 +33,7 @@ from protocol.cluster import health, maintenance
 from protocol.effects import Campaign, CheckLeader
 from protocol.ids import Peer, derived
 from protocol.inputs import LeaderChanged, LeaderChecked, LeaderSuspected
-from protocol.replica import admission
+from protocol.replica import admission, pause
 from protocol.state.replica import Replica
 from protocol.state.rounds import Election
 from protocol.turn import Turn
@@ -56,6 +59,7 @@ def on_leader(turn: Turn, changed: LeaderChanged) -> None:
         turn.cancel("election", replica.incarnation)
         turn.cancel("transfer", replica.incarnation)
         _schedule_transfer(turn, replica)
+        pause.on_leader(turn, replica)
     elif not election.joins:
         # A member that joins is left out here, because it has a leader, and only does not know it
         # yet.
@@ -77,6 +81,7 @@ def on_suspected(turn: Turn, suspected: LeaderSuspected) -> None:
     replica = turn.state.replicas.get(suspected.incarnation)
     if replica is None or (election := _running(replica)) is None or admission.strained(turn.state):
         return
+    pause.resume_others(turn, replica)
     if election.leader not in ("", turn.me) and not election.candidate:
         _request_votes(turn, replica, election)
 
@@ -96,7 +101,7 @@ def _running(replica: Replica) -> Election | None:
     """Return the state of the election if this member could vote now, or else None."""
     election = replica.process.election
     runs = (
-        replica.process.state in ("starting", "ready", "snapshotting")
+        (replica.process.runs or replica.process.state == "snapshotting")
         and election is not None
         and election.raft_running
     )
@@ -138,7 +143,10 @@ def on_request(turn: Turn, sender: Peer, request: PreVoteRequest) -> None:
     if (election := _running(replica)) is None:
         _on_early_request(turn, replica, sender, request)
         return
-    if election.leader == turn.me or election.leader not in ("", sender, request.leader):
+    pause.on_member_active(turn, replica)
+    # A paused follower cannot notice the loss of its leader, so any request makes it check.
+    suspected = election.leader if replica.process.state == "paused" else request.leader
+    if election.leader == turn.me or election.leader not in ("", sender, suspected):
         return
     if election.candidate == turn.me and not election.campaigned:
         if turn.me < sender:
@@ -151,7 +159,7 @@ def on_request(turn: Turn, sender: Peer, request: PreVoteRequest) -> None:
     election.candidate, election.token = sender, request.token
     turn.send(sender, PreVoteResponse(replica.incarnation, request.token, True, election.leader))
     window = limits.PRE_VOTE_WINDOW
-    if election.leader == request.leader and (leader := replica.record.member(request.leader)):
+    if election.leader == suspected and (leader := replica.record.member(suspected)):
         turn.state.probes += 1
         election.check = turn.state.probes
         turn.act(
@@ -186,7 +194,26 @@ def on_checked(turn: Turn, checked: LeaderChecked) -> None:
         return
     if not checked.reachable:
         turn.send(election.candidate, PreVoteResponse(replica.incarnation, election.token, True))
-    elif election.leader and not election.campaigned:
+        pause.on_support(turn, replica, election.candidate)
+    else:
+        _keep_leader(turn, replica, election)
+
+
+def on_leader_responded(turn: Turn, sender: Peer, incarnation: str) -> None:
+    """Handle a message from the node of a paused leader, as if that leader had been reached. A
+    member that pauses for it follows it again, even if its rqlited had given it up."""
+    replica = turn.state.replicas.get(incarnation)
+    if replica is None or (election := _running(replica)) is None:
+        return
+    if replica.process.pause is not None and replica.process.pause.leader == sender:
+        election.leader, election.rounds = sender, 0
+    if election.leader == sender:
+        election.check = 0
+        _keep_leader(turn, replica, election)
+
+
+def _keep_leader(turn: Turn, replica: Replica, election: Election) -> None:
+    if election.leader and not election.campaigned:
         election.candidate = ""
         turn.cancel("election", replica.incarnation)
 
@@ -230,6 +257,10 @@ def _campaign(
     becomes a candidate."""
     election.campaigned, election.joins = True, False
     turn.decide("election started", replica, because, rule)
+    if replica.process.suspended:
+        pause.take_over(turn, replica)
+        return
+    pause.resume_others(turn, replica)
     deadline = turn.now + limits.PRE_VOTE_WINDOW
     turn.act(Campaign(replica.incarnation, replica.process.run, deadline, election.leader))
 

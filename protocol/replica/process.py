@@ -31,7 +31,7 @@ from protocol.wire.rows import ReplicaDirectory
 TIMERS = (
     *("backoff", "idle", "wake", "quorum", "drain", "votes", "stops", "reach", "doubt", "promise"),
     *("reprobe", "resolve", "origin", "activate", "rebuild", "change", "start"),
-    *("current", "behind", "prepared"),
+    *("current", "behind", "prepared", "resume"),
 )
 """The kinds of all deadlines that a database can have on this node."""
 
@@ -56,6 +56,9 @@ def fire(turn: Turn, replica: Replica, event: str) -> None:
         state.queued_starts.discard(incarnation)
         state.starting.discard(incarnation)
         turn.cancel("start", incarnation)
+    if replica.process.state not in ("pausing", "paused", "resuming"):
+        replica.process.pause = None
+        turn.cancel("resume", incarnation)
     state.reindex(replica)
 
 
@@ -215,27 +218,31 @@ def probe(turn: Turn, replica: Replica, purpose: ProbeFor) -> None:
     turn.state.probes += 1
     replica.process.probe = (turn.state.probes, purpose)
     reads = "status" if purpose in ("seal", "reach") else "all"
-    turn.act(
-        Probe(
-            replica.incarnation, replica.process.run, turn.state.probes, purpose not in WEAK, reads
-        )
-    )
+    who = replica.incarnation, replica.process.run, turn.state.probes
+    turn.act(Probe(*who, purpose not in WEAK, reads, passive=purpose in ("idle", "vote")))
 
 
 def stop(turn: Turn, replica: Replica) -> None:
-    """Send SIGTERM, and SIGKILL after the stop timeout, whatever the process is doing."""
+    """Send SIGTERM, and SIGKILL after the stop timeout, whatever the process is doing. A paused
+    process cannot handle SIGTERM. It is killed as soon as its promise has ended, so that whatever
+    waits for its exit, such as a fence, also waits for that promise (P80)."""
     end_join_requests(turn, replica)
     if replica.process.queued is not None:
         fire(turn, replica, "cancel")
-    elif replica.process.state in ("starting", "ready", "snapshotting"):
+    elif replica.process.runs or replica.process.state == "snapshotting":
+        pause = replica.process.pause
+        stopped = replica.process.suspended and pause is not None and pause.signalled
+        kill_after = _promise_left(turn, replica) if stopped else turn.state.config.stop_timeout
         fire(turn, replica, "terminate")
         turn.cancel("reprobe", replica.incarnation)
-        turn.act(
-            Terminate(replica.incarnation, replica.process.run, turn.state.config.stop_timeout)
-        )
+        turn.act(Terminate(replica.incarnation, replica.process.run, kill_after))
     elif replica.process.state == "requesting":
         fire(turn, replica, "cancel")
         turn.cancel("rebuild", replica.incarnation)
+
+
+def _promise_left(turn: Turn, replica: Replica) -> int:
+    return max(0, replica.process.promised_until - turn.now)
 
 
 def end_join_requests(turn: Turn, replica: Replica) -> None:
@@ -259,7 +266,8 @@ def kill_soon(turn: Turn, replica: Replica) -> None:
     milliseconds, but rqlited may hang on a member whose machine is down. Killing rqlited loses
     nothing, since every write that it has acknowledged is on disk."""
     if replica.process.state == "stopping":
-        turn.act(Terminate(replica.incarnation, replica.process.run, limits.HURRY))
+        kill_after = max(limits.HURRY, _promise_left(turn, replica))
+        turn.act(Terminate(replica.incarnation, replica.process.run, kill_after))
 
 
 def retry_later(turn: Turn, replica: Replica) -> None:

@@ -43,7 +43,7 @@ class Subject:
     @property
     def ready(self) -> bool:
         """A quorum has answered a linearizable read on this very run of rqlited."""
-        return self.replica.process.state == "ready"
+        return self.replica.process.ready
 
     @property
     def nothing_in_flight(self) -> bool:
@@ -79,7 +79,7 @@ class Subject:
     @property
     def still_running(self) -> bool:
         """Rqlited has not received SIGTERM, so its stop can be cancelled (P32)."""
-        return self.replica.process.state in ("ready", "snapshotting")
+        return self.replica.process.ready or self.replica.process.state == "snapshotting"
 
     # Actions.
 
@@ -110,7 +110,7 @@ class Subject:
         hibernation.on_stopping(self.replica)
         self.turn.cancel("drain", self.replica.incarnation)
         self.turn.cancel("idle", self.replica.incarnation)
-        if self.replica.sleep.compared:
+        if self.replica.sleep.compared and not self.replica.process.suspended:
             process.fire(self.turn, self.replica, "snapshot")
             self.turn.act(Snapshot(self.replica.incarnation, self.replica.process.run))
         else:
@@ -132,7 +132,7 @@ class Subject:
         it."""
         self.set_deadlines()
         if self.replica.process.state == "snapshotting":
-            process.fire(self.turn, self.replica, "resume")
+            process.fire(self.turn, self.replica, "keep")
         if self.replica.state == "hibernating" and len(self.replica.record.members) > 1:
             self.turn.after("reprobe", self.replica.incarnation, limits.REPROBE)
         else:

@@ -98,6 +98,32 @@ class ProcessState:
     """How many deadlines this start has passed."""
     hung: int = 0
     """How many starts in a row have timed out. Each one doubles the time for the next."""
+    pause: rounds.Pause | None = None
+    """It is set exactly while ``state`` is ``pausing``, ``paused`` or ``resuming``."""
+    written_at: int = 0
+    """When this replica was last written through this node, or was started or resumed."""
+    refusals: int = 0
+    """How many pauses in a row another member has refused. Each doubles the wait for the next."""
+    promised_until: int = 0
+    """No rqlited of this replica may take part in Raft before this time, unless the paused leader
+    orders that (P80). The promise outlives the process."""
+    maybe_paused: frozenset[Peer] = frozenset()
+    """The members that this one has to resume, and that have not confirmed that they run."""
+
+    @property
+    def ready(self) -> bool:
+        """Whether rqlited serves. A paused one does, because any request to it resumes it."""
+        return self.state in ("ready", "pausing", "paused", "resuming")
+
+    @property
+    def runs(self) -> bool:
+        """Whether rqlited is starting or ready."""
+        return self.state == "starting" or self.ready
+
+    @property
+    def suspended(self) -> bool:
+        """Whether rqlited is stopped, or may be at any moment."""
+        return self.state in ("pausing", "paused")
 
 
 @define
@@ -365,14 +391,14 @@ class Replica:
     def steady(self) -> bool:
         """Whether the replica serves, and no sleep is being prepared."""
         busy = self.closing or self.following or self.sleep.round is not None
-        return self.serving and self.process.state == "ready" and not busy
+        return self.serving and self.process.ready and not busy
 
     @property
     def leads(self) -> bool:
         """Whether the local rqlited leads, according to its last log line. ``process.leader`` may
         be many seconds older."""
         election = self.process.election
-        return self.process.state == "ready" and election is not None and election.leads
+        return self.process.ready and election is not None and election.leads
 
     @property
     def ended(self) -> bool:

@@ -15,7 +15,7 @@ from protocol.effects import Problem
 from protocol.ids import Peer
 from protocol.inputs import CreateFrom
 from protocol.wire import messages
-from protocol.wire.records import Attempt, Creation, Member, Position, Record
+from protocol.wire.records import Attempt, Creation, LogEnd, Member, Position, Record
 
 
 @define
@@ -49,6 +49,46 @@ class Election:
     rounds: int = 0
     """The number of this member's pre-votes since it last knew a leader."""
     campaigned: bool = False
+
+
+@define
+class Pause:
+    """One member's part in the pause of a database (:mod:`protocol.replica.pause`)."""
+
+    leader: Peer
+    """The member that has decided on the pause."""
+    record: Record
+    """The database's record at that time. Its members are Raft's voters."""
+    end: LogEnd | None = None
+    """The last entry of the leader's log. The leader knows it once its rqlited is stopped."""
+    signalled: bool = False
+    """Whether the runtime has been ordered to stop the process."""
+    since: int = 0
+    """When the process was stopped, or in the state ``resuming``, when it was continued."""
+    asked_at: int = 0
+    """The leader's time of its last :class:`~protocol.wire.messages.PauseRequest`."""
+    order: Literal["", "continue", "campaign"] = ""
+    """How this member resumes as soon as its promise allows it, or empty if it stays paused."""
+    ordered: frozenset[Peer] = frozenset()
+    """The members that were the first to be resumed for this member's campaign."""
+
+    # The other fields are the leader's.
+    confirmed: dict[Peer, int] = Factory(dict[Peer, int])
+    """For each follower, the time of the last request that it has confirmed."""
+    reads: dict[tuple[int, bool], PausedRead] = Factory(dict[tuple[int, bool], "PausedRead"])
+    """The reads that wait for a confirmation, by their worker and by whether they are strong."""
+    needed_at: int = 0
+    """When a resume was first requested, or 0."""
+    refused_at: int = 0
+    """When a follower first refused, or 0."""
+
+
+@frozen
+class PausedRead:
+    """A worker's request to read. It needs a majority that was paused at ``since`` or later."""
+
+    token: int
+    since: int
 
 
 @define

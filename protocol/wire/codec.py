@@ -113,6 +113,11 @@ TAGS: Final[dict[int, type]] = {
     213: messages.AcceptResponse,
     214: messages.Reconfiguring,
     233: messages.HistoryUploaded,
+    234: messages.PauseRequest,
+    235: messages.PauseResponse,
+    236: messages.ResumeRequest,
+    237: messages.ResumeOrder,
+    238: messages.Resumed,
     # Durable rows are never on the wire. They have the same encoding, so that tools that read
     # messages can read a store too.
     65: rows.NamePromise,

@@ -658,6 +658,52 @@ class CurrentResponse:
 
 
 @frozen
+class PauseRequest:
+    """The node of a paused leader sends this to a follower, whose log must end at ``end``. The
+    follower stops its rqlited, unless it has done so already, and confirms that. ``at`` is the
+    sender's time, which only the sender interprets (P80)."""
+
+    incarnation: str
+    end: LogEnd
+    at: int
+
+
+@frozen
+class PauseResponse:
+    """The response to the `PauseRequest` with this ``end`` and ``at``. With ``paused``, the member
+    promises to take no part in Raft for a while. Otherwise it refuses, and needs its leader."""
+
+    incarnation: str
+    end: LogEnd
+    at: int
+    paused: bool
+
+
+@frozen
+class ResumeRequest:
+    """A paused follower sends this to its leader's node, because its own rqlited is needed."""
+
+    incarnation: str
+
+
+@frozen
+class ResumeOrder:
+    """A member that is not paused orders another one to continue its rqlited. ``at`` is the
+    sender's time. An order from the leader releases the promises for its requests up to then
+    (P80)."""
+
+    incarnation: str
+    at: int
+
+
+@frozen
+class Resumed:
+    """The response to a `ResumeOrder` that has found the member running."""
+
+    incarnation: str
+
+
+@frozen
 class WakeProgress:
     """A member broadcasts this while its slow start makes progress. The receivers restart their
     wake deadlines."""
@@ -1047,6 +1093,11 @@ Message = (
     | JoinRequest
     | CurrentRequest
     | CurrentResponse
+    | PauseRequest
+    | PauseResponse
+    | ResumeRequest
+    | ResumeOrder
+    | Resumed
     | ReplacementNeeded
     | ReplacementOffer
     | JoinOrder
