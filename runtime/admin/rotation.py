@@ -7,7 +7,7 @@ keyring, on every node, so a rotation needs no coordinator and outlives any rest
 - Its gateway stops trusting the gateways of all other peers. It gets a new token key only if the
   operator has chosen to end the tokens.
 - Each rqlited that has started with an older secret is restarted, with all members of its database.
-  Their gates pause before that, so no query is cut off.
+  Their gates hold new queries back before that, so no query is cut off.
 """
 
 from __future__ import annotations
@@ -46,9 +46,10 @@ from runtime.service import Service, handles
 
 FILE: Final = "rotation.json"
 DRAIN_S: Final = 1.5
-"""How long a paused database waits for its queries and transactions to end."""
-PAUSE_S: Final = 6.0
-"""Seconds after which a pause ends by itself, in case the node that began it dies. A query waits
+"""How long a database whose gates hold queries back waits for its queries and transactions to
+end."""
+HOLD_S: Final = 6.0
+"""Seconds after which a hold ends by itself, in case the node that began it dies. A query waits
 longer than this for a gate."""
 RETRY_S: Final = 5.0
 FORCE_AFTER_S: Final = 60.0
@@ -139,8 +140,8 @@ class Rotation(Service):
         keyring.retired = lambda: state.retired
         keyring.on_greeted, keyring.on_excluded = self._on_greeted, self._on_excluded
         network.serve(_EXCHANGE, self._on_exchange)
-        self._pause = PeerQuery(network, self._me, "pause replica", bool, self._on_pause)
-        self._resume = PeerQuery(network, self._me, "resume replica", bool, self._on_resume)
+        self._hold = PeerQuery(network, self._me, "hold replica", bool, self._on_hold)
+        self._release = PeerQuery(network, self._me, "release replica", bool, self._on_release)
         self._restart = PeerQuery(network, self._me, "restart replica", bool, self._on_restart)
 
     # The operator's commands.
@@ -429,10 +430,10 @@ class Rotation(Service):
         # Wait until every live member has the new secret. Otherwise those without it would stay
         # behind, and they may be the only quorum.
         ready = forced or members <= self._keyring.holders
-        paused = await self._pause.send(members, subject) if ready else {}
-        if not forced and not all(paused.get(peer) for peer in members):
+        held = await self._hold.send(members, subject) if ready else {}
+        if not forced and not all(held.get(peer) for peer in members):
             self._tried[incarnation] = first, trio.current_time() if ready else last
-            await self._resume.send(members if ready else (), subject)
+            await self._release.send(members if ready else (), subject)
             return
         self._tried.pop(incarnation, None)
         await self._restart.send(members, subject)
@@ -452,7 +453,7 @@ class Rotation(Service):
         """The run that an order is for, unless it has the current secret already."""
         return self._outdated(subject.partition(" ")[2])
 
-    async def _on_pause(self, subject: str) -> bool:
+    async def _on_hold(self, subject: str) -> bool:
         """Returns whether the replica here can be restarted without cutting off a query."""
         if subject.partition(" ")[0] != self._keyring.current.id:
             return False
@@ -460,11 +461,11 @@ class Rotation(Service):
             return True
         if run.quiet:  # The database is about to hibernate.
             return False
-        return await self._gateway.pause(run.spec.incarnation, run.spec.run, PAUSE_S, DRAIN_S)
+        return await self._gateway.hold(run.spec.incarnation, run.spec.run, HOLD_S, DRAIN_S)
 
-    async def _on_resume(self, subject: str) -> bool:
+    async def _on_release(self, subject: str) -> bool:
         if (run := self._meant(subject)) is not None:
-            await self._gateway.pause(run.spec.incarnation, run.spec.run, 0, 0)
+            await self._gateway.hold(run.spec.incarnation, run.spec.run, 0, 0)
         return True
 
     def _on_restart(self, subject: str) -> bool:

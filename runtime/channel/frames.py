@@ -145,7 +145,7 @@ class SnapshotPending:
 
 
 @frozen
-class Pause:
+class Hold:
     """This run of rqlited is about to be restarted: new queries wait for the next run, but at most
     ``seconds``. The worker responds with :class:`Unpinned` once none is in flight."""
 
@@ -305,7 +305,7 @@ class Alive:
 
 @frozen
 class Unpinned:
-    """The worker's response to :class:`SnapshotPending` or :class:`Pause`, for the host."""
+    """The worker's response to :class:`SnapshotPending` or :class:`Hold`, for the host."""
 
     worker: int
     number: int
@@ -378,7 +378,7 @@ ToWorker = (
     | Gate
     | NewLeader
     | SnapshotPending
-    | Pause
+    | Hold
     | TokenKeys
     | Forget
     | Answer

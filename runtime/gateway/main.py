@@ -33,6 +33,7 @@ from runtime.channel.frames import (
     FrameReader,
     FromWorker,
     Gate,
+    Hold,
     Lease,
     Leave,
     MigrationSets,
@@ -40,7 +41,6 @@ from runtime.channel.frames import (
     NewCertificate,
     NewLeader,
     Operated,
-    Pause,
     SealedReplica,
     SetsLoaded,
     SnapshotPending,
@@ -334,9 +334,9 @@ class Worker:
                 parts.router.new_leader(frame.incarnation)
             case SnapshotPending():
                 self._unpin(parts, frame, _UNPIN_TRIES)
-            case Pause():
+            case Hold():
                 drained = Unpinned(parts.gates.worker, frame.number)
-                parts.gates.pause(frame, lambda: self._channel.send(drained))
+                parts.gates.hold(frame, lambda: self._channel.send(drained))
             case TokenKeys():
                 parts.callers.rotated(frame.keys)
             case Forget():

@@ -10,7 +10,7 @@ A database may hibernate only when no query is in flight (P30). So:
 - Releasing a permit twice counts once. Otherwise a database could hibernate under a query.
 - A frame with a lower generation than the known one is ignored, and not acknowledged.
 - Nothing enters a stalled rqlited while other members serve the database.
-- Nothing enters a run of rqlited that is paused for its restart.
+- Nothing enters a run of rqlited that is about to be restarted.
 - Nothing enters without a lease from the node, or after :meth:`Gates.shut`. So no gate stays open
   when the node that would close it is dead.
 
@@ -26,7 +26,7 @@ from attrs import define, field
 
 from protocol.wire.versions import OLDEST
 from protocol.workers import GateAck, Used
-from runtime.channel.frames import Gate, Pause
+from runtime.channel.frames import Gate, Hold
 
 REPORT_S: Final = 1.0
 """Shortest time between two reports of use of one database (R41)."""
@@ -51,10 +51,10 @@ class _Counts:
     reported_in_flight: int = 0
     """What the last report gave as in flight."""
     reported_at: float = float("-inf")
-    pause: Pause | None = None
-    paused_until: float = 0.0
+    hold: Hold | None = None
+    held_until: float = 0.0
     drained: Callable[[], None] | None = None
-    """Is called when the last query in flight ends during the pause."""
+    """Is called when the last query in flight ends during the hold."""
 
 
 @define
@@ -136,7 +136,7 @@ class Gates:
         if not gate.open or gate.url in self.stalled or self._shut or now >= self._leased_until:
             return None
         counts = self._counts[incarnation]
-        if counts.pause is not None and counts.pause.run == gate.run and now < counts.paused_until:
+        if counts.hold is not None and counts.hold.run == gate.run and now < counts.held_until:
             return None
         counts.in_flight += 1
         counts.unreported += 1
@@ -145,10 +145,10 @@ class Gates:
             self._report(incarnation, counts, now)
         return Permit(incarnation, gate.url)
 
-    def pause(self, pause: Pause, drained: Callable[[], None]) -> None:
+    def hold(self, hold: Hold, drained: Callable[[], None]) -> None:
         """Apply the node's frame. ``drained`` is called once no query is in flight."""
-        counts = self._counts.get(pause.incarnation, _Counts())
-        counts.pause, counts.paused_until = pause, self.clock() + pause.seconds
+        counts = self._counts.get(hold.incarnation, _Counts())
+        counts.hold, counts.held_until = hold, self.clock() + hold.seconds
         counts.drained = drained if counts.in_flight else None
         if not counts.in_flight:
             drained()

@@ -32,11 +32,11 @@ from runtime.channel.frames import (
     Alive,
     Audited,
     FromWorker,
+    Hold,
     Leave,
     MigrationSets,
     NewCertificate,
     Operate,
-    Pause,
     SealedReplica,
     Served,
     SetsLoaded,
@@ -88,7 +88,7 @@ class PendingSnapshots:
     """Delays Raft snapshots. A snapshot checkpoints the database, and a session that reads an older
     state would lose it."""
 
-    send: Callable[[SnapshotPending | Pause], Iterable[int]]
+    send: Callable[[SnapshotPending | Hold], Iterable[int]]
     """Sends a frame to all workers that serve, and returns their numbers."""
     _last: int = 0
     _running: dict[int, _PendingSnapshot] = field(factory=dict[int, _PendingSnapshot], init=False)
@@ -99,7 +99,7 @@ class PendingSnapshots:
         return await self.confirmed(lambda number: SnapshotPending(number, file), SNAPSHOT_WAIT_S)
 
     async def confirmed(
-        self, frame: Callable[[int], SnapshotPending | Pause], within: float
+        self, frame: Callable[[int], SnapshotPending | Hold], within: float
     ) -> bool:
         """Whether every worker responds to the frame within so many seconds."""
         self._last += 1
@@ -339,11 +339,11 @@ class GatewayHost:
     def use_token_keys(self, keys: tuple[TokenKey, ...]) -> None:
         self._reconfigure(TokenKeys(keys), token_keys=keys)
 
-    async def pause(self, incarnation: str, run: int, seconds: float, within: float) -> bool:
-        """Keep new queries from this run of rqlited for ``seconds``. A value of 0 ends a pause.
+    async def hold(self, incarnation: str, run: int, seconds: float, within: float) -> bool:
+        """Keep new queries from this run of rqlited for ``seconds``. A value of 0 ends that.
         Returns whether the queries in flight have ended within ``within`` seconds."""
         return await self.snapshots.confirmed(
-            lambda number: Pause(number, incarnation, run, seconds), within
+            lambda number: Hold(number, incarnation, run, seconds), within
         )
 
     def publish(self, frame: MigrationSets | SetsLoaded) -> None:

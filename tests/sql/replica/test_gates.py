@@ -8,7 +8,7 @@ from hypothesis import given, settings
 from hypothesis.stateful import Bundle, RuleBasedStateMachine, consumes, invariant, rule
 
 from protocol.workers import GateAck, Used
-from runtime.channel.frames import Gate, Pause
+from runtime.channel.frames import Gate, Hold
 from runtime.sql.gates import REPORT_S, Gates, Permit
 
 LEASE_S = 5.0
@@ -290,13 +290,13 @@ def test_pause_drains_the_gate_until_its_deadline_or_the_next_run() -> None:
     s.update(1, is_open=True)
     running = s.enter()
     assert running is not None
-    s.gates.pause(Pause(1, "i1", 0, LEASE_S / 2), lambda: drained.append(1))
+    s.gates.hold(Hold(1, "i1", 0, LEASE_S / 2), lambda: drained.append(1))
     assert (s.enter(), drained) == (None, [])
     s.gates.leave(running)
     assert (s.enter(), drained) == (None, [1])
     s.now += LEASE_S / 2
     assert s.enter() is not None
-    s.gates.pause(Pause(2, "i1", 0, LEASE_S), lambda: drained.append(2))
+    s.gates.hold(Hold(2, "i1", 0, LEASE_S), lambda: drained.append(2))
     assert s.enter() is None
     s.gates.update(Gate("i1", "app", "users", 2, True, "http://127.0.0.1:5001", run=1))
     assert (s.enter() is not None, drained) == (True, [1])
