@@ -29,7 +29,11 @@ from protocol.workers import (
     Hop,
     Keys,
     LeaderSuspected,
+    PausedAs,
+    ReadConfirmed,
+    ReadPaused,
     ReadSealed,
+    ResumeNeeded,
     RevokeTokens,
     Route,
     SealedAck,
@@ -124,6 +128,7 @@ class Gate:
     """Distinguishes this rqlited from earlier ones, which may have had other files at that path."""
     sealed: bool = False
     """This rqlited has started from the files of a sealed hibernation."""
+    paused: PausedAs = ""
 
 
 @frozen
@@ -377,6 +382,7 @@ ToWorker = (
     | Leave
     | Gate
     | NewLeader
+    | ReadConfirmed
     | SnapshotPending
     | Hold
     | TokenKeys
@@ -408,6 +414,8 @@ WorkerInput = (
     | GateAck
     | Used
     | LeaderSuspected
+    | ReadPaused
+    | ResumeNeeded
 )
 """The only inputs that a worker can give the engine. No other input can be decoded."""
 

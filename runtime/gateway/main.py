@@ -23,7 +23,16 @@ from typing import Final, cast
 
 import uvloop
 
-from protocol.workers import Described, ExtendWake, Forget, Keys, Route, TrustGateways, WorkerJoined
+from protocol.workers import (
+    Described,
+    ExtendWake,
+    Forget,
+    Keys,
+    ReadConfirmed,
+    Route,
+    TrustGateways,
+    WorkerJoined,
+)
 from runtime.calls import Call
 from runtime.channel.frames import (
     SNAPSHOT_WAIT_S,
@@ -323,7 +332,10 @@ class Worker:
             case Lease():
                 parts.gates.protocol = frame.protocol
                 self._channel.send(Alive(parts.gates.worker))
+            case ReadConfirmed():
+                parts.router.read_confirmed(frame)
             case Gate():
+                parts.router.before_gate(frame)
                 if parts.gates.update(frame):
                     parts.router.opened(frame)
                     parts.queues.opened(frame.app, frame.name)

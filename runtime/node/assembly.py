@@ -69,6 +69,7 @@ from runtime.node.recorder import Recorder
 from runtime.node.store import Store
 from runtime.operations import Identity as Caller
 from runtime.registry import OPERATIONS
+from runtime.rqlited import pause
 from runtime.rqlited.binary import Binary
 from runtime.rqlited.confinement import ConfinementStatus
 from runtime.rqlited.relay import Relay
@@ -190,6 +191,7 @@ def engine_config(means: Prerequisites) -> Config:
         rebalance_after=round(database.rebalance_after * 1e6),
         maintenance=round(settings.node.maintenance * 1e6),
         max_databases=database.max_databases,
+        keep_running=database.keep_running,
         starts=STARTS_PER_CORE * (os.cpu_count() or 1),
         stop_timeout=round(settings.rqlite.stop_timeout * 1e6),
         leader_lease=round(Timers(settings.rqlite.heartbeat_timeout).lease * 1e6),
@@ -251,7 +253,9 @@ async def assemble(
 
     def leader_changed(spec: StartSpec, leader: str) -> None:
         feed(LeaderChanged(0, spec.incarnation, spec.run, leader))
-        gateway.send(None, NewLeader(spec.incarnation))
+        run = supervisor.run_of(spec.incarnation)
+        if run is not None and pause.changes_leader(run, leader):
+            gateway.send(None, NewLeader(spec.incarnation))
 
     network = Network(
         means.identity,

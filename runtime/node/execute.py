@@ -33,8 +33,9 @@ from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.machine.ports import Ports, PortsExhausted
 from runtime.machine.quota import AppLimits
 from runtime.node.driver import monotonic
-from runtime.rqlited import contents, sealed_files
+from runtime.rqlited import contents, pause, sealed_files
 from runtime.rqlited.bootstrap import OriginMissing
+from runtime.rqlited.running import Run
 from runtime.rqlited.supervisor import Exit, Ready, StartSpec, Supervisor
 
 PROBE_TIMEOUT: Final = 5.0
@@ -124,11 +125,14 @@ class Executor:
         self._readers = trio.CapacityLimiter(READERS)
         self._syncs = trio.CapacityLimiter(READERS)
         self._all_ended = trio.Event()
-        self._do: dict[type, Callable[[Any], None]] = {
+        self._do: dict[type, Callable[[Any], object]] = {
             effects.Start: self._start,
             effects.CheckRestore: self._check_restore,
             effects.ExtendWake: self._waking,
             effects.Probe: self._probe,
+            effects.Pause: partial(processes.start_soon, self._pause),
+            effects.Resume: self._resume,
+            effects.ReadConfirmed: lambda action: gateway.send(action.worker, action),
             effects.Campaign: self._campaign,
             effects.CheckLeader: self._check_leader,
             effects.RemoveVoters: self._remove_voters,
@@ -221,9 +225,10 @@ class Executor:
     async def stop_all(self, kill_after: float) -> None:
         """Stop every rqlited when the node shuts down: send SIGTERM, and SIGKILL after
         ``kill_after`` seconds. Returns when all are reaped. The driver no longer runs, so none of
-        them is restarted."""
+        them is restarted. A paused one is killed at once, because it cannot handle SIGTERM."""
+        paused = {run.spec.incarnation for run in self._supervisor.running() if run.paused}
         for incarnation, run in self._runs.items():
-            self._supervisor.terminate(incarnation, run, kill_after)
+            self._supervisor.terminate(incarnation, run, 0 if incarnation in paused else kill_after)
         while self._runs:
             await self._all_ended.wait()
 
@@ -353,7 +358,11 @@ class Executor:
 
     async def _probe_rqlited(self, action: effects.Probe) -> None:
         seen = await self._supervisor.probe(
-            action.incarnation, strong=action.strong, timeout=PROBE_TIMEOUT, reads=action.reads
+            action.incarnation,
+            strong=action.strong,
+            timeout=PROBE_TIMEOUT,
+            reads=action.reads,
+            passive=action.passive,
         )
         self._report(
             inputs.Probed(
@@ -371,6 +380,26 @@ class Executor:
                 seen.file_bytes,
             )
         )
+
+    def _run_of(self, action: effects.Pause | effects.Resume) -> Run | None:
+        run = self._supervisor.run_of(action.incarnation)
+        return run if run is not None and run.spec.run == action.run else None
+
+    async def _pause(self, action: effects.Pause) -> None:
+        end = None
+        if (run := self._run_of(action)) is not None:
+            on_needed = partial(self._report, inputs.ResumeNeeded(0, action.incarnation))
+            end = await pause.stop(run, action.voters, action.end, on_needed)
+        self._report(inputs.ProcessPaused(0, action.incarnation, action.run, end))
+
+    def _resume(self, action: effects.Resume) -> None:
+        requested = partial(self._report, inputs.ProcessResumed(0, action.incarnation, action.run))
+        if (run := self._run_of(action)) is None:
+            return  # The engine is about to learn of its exit.
+        if action.campaign:
+            self._processes.start_soon(pause.resume_and_campaign, run, requested)
+        else:
+            pause.resume(run)
 
     def _campaign(self, action: effects.Campaign) -> None:
         within = (action.deadline - monotonic()) / 1e6
@@ -536,7 +565,9 @@ class Executor:
         # closed gate.
         where = self._urls.get(action.incarnation, ("", "", False, 0))
         whose = (action.incarnation, action.app, action.name)
-        gate = frames.Gate(*whose, action.generation, action.open, *where, action.sealed)
+        gate = frames.Gate(
+            *whose, action.generation, action.open, *where, action.sealed, action.paused
+        )
         self._gateway.send(action.worker, gate)
 
     def _forget(self, action: effects.Forget) -> None:

@@ -2,20 +2,23 @@
 
 rqlite reports errors with status 200 too, in ``error`` or ``results[i].error``, so both are
 checked. Every read carries ``db_timeout``, since rqlited ignores a client's disconnect. No
-connection is opened in advance: an unused one delays rqlited's shutdown by five seconds."""
+connection is opened in advance: an unused one delays rqlited's shutdown by five seconds.
+
+Every request of the node passes :meth:`RqliteHttp.request`, which has a paused rqlited resumed
+first. So no caller needs to know about pauses."""
 
 from __future__ import annotations
 
 import json
 import math
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from types import TracebackType
 from typing import Any, Final, Literal, cast
 from urllib.parse import quote
 
 import httptools
 import trio
-from attrs import frozen
+from attrs import field, frozen
 
 from runtime.rqlited.credentials import authorization
 
@@ -24,6 +27,8 @@ _BODY: Final = 4 * 1024 * 1024
 KB."""
 _IDLE: Final = 2
 _CHUNK: Final = 65536
+_REPEAT_S: Final = 0.5
+"""How often a request that waits for a paused rqlited repeats its need."""
 _COUNTED: Final = ("queries", "executions", "requests", "queued_executions", "backups", "loads")
 """The names of rqlited's counters for the HTTP requests that a client can make. rqlited counts each
 request as it arrives, even one that then fails."""
@@ -85,6 +90,17 @@ class Store:
         return tuple(sorted(self.addresses))
 
 
+@frozen
+class Paused:
+    """What a paused rqlited reported just before it was stopped. It cannot have changed since."""
+
+    store: Store
+    requests_counted: int
+    on_needed: Callable[[], None]
+    """Has the process resumed."""
+    ended: trio.Event = field(factory=trio.Event)
+
+
 class _Response:
     """Collects one response from the parser's callbacks."""
 
@@ -107,6 +123,10 @@ class RqliteHttp:
     def __init__(self, host: str, port: int, password: str = "") -> None:
         self.password = password
         """See :mod:`runtime.rqlited.credentials`."""
+        self.paused: Paused | None = None
+        """It is set from the SIGSTOP until rqlited can serve requests again."""
+        self.active = 0
+        """How many requests are under way."""
         self._host = host
         self._port = port
         self._idle: list[trio.SocketStream] = []
@@ -125,8 +145,22 @@ class RqliteHttp:
     def close(self) -> None:
         """Close the idle keep-alive connections. This is synchronous, because there is nothing to
         flush."""
+        self.end_pause()
         while self._idle:
             self._idle.pop().socket.close()
+
+    def end_pause(self) -> None:
+        """Let the requests go on that have waited for a resume."""
+        paused, self.paused = self.paused, None
+        if paused is not None:
+            paused.ended.set()
+
+    async def resumed(self) -> None:
+        """Have a paused rqlited resumed, and wait for that."""
+        while (paused := self.paused) is not None:
+            paused.on_needed()
+            with trio.move_on_after(_REPEAT_S):
+                await paused.ended.wait()
 
     async def strong_read(self, within: float) -> None:
         """Run ``SELECT 1`` through the Raft log. The read succeeds only when a quorum has committed
@@ -154,7 +188,9 @@ class RqliteHttp:
 
     async def store(self, within: float) -> Store:
         """The store's state. Call it rarely: rqlited walks through its data directory for it, which
-        takes a few milliseconds."""
+        takes a few milliseconds. This resumes nothing."""
+        if self.paused is not None:
+            return self.paused.store
         try:
             store = (await self.request("GET", "/status", within)).json()["store"]
             leader = store["leader"]["node_id"]
@@ -173,7 +209,9 @@ class RqliteHttp:
 
     async def requests_counted(self, within: float) -> int:
         """Return the number of client requests that rqlited has counted since its start, including
-        those of this node."""
+        those of this node. This resumes nothing."""
+        if self.paused is not None:
+            return self.paused.requests_counted
         try:
             counters = (await self.request("GET", "/debug/vars?key=http", within)).json()["http"]
             return sum(int(counters.get(name, 0)) for name in _COUNTED)
@@ -214,8 +252,10 @@ class RqliteHttp:
     async def request(self, method: str, target: str, within: float, body: bytes = b"") -> Reply:
         """Send one request, and return the response whatever its status is. Only a transport
         failure, a timeout or an oversized response raises :class:`RqliteError`."""
+        self.active += 1
         try:
             with trio.fail_after(within):
+                await self.resumed()
                 # A kept connection may be dead already. So a GET is retried, and a POST never
                 # uses one.
                 while self._idle and method == "GET":
@@ -242,6 +282,8 @@ class RqliteHttp:
             raise RqliteError(
                 f"{method} {target.partition('?')[0]}: {error!r}", responded=False
             ) from error
+        finally:
+            self.active -= 1
 
     async def _connect(self) -> trio.SocketStream:
         # This does not use open_tcp_stream, because the address needs neither a resolver nor a

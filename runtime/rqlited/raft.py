@@ -7,9 +7,9 @@ rqlited responds to a request. A handshake would show only that its node's relay
 A dead member is removed before its replacement joins. So are voters that no record names (P52), and
 a non-voter that has caught up, since rqlite does not promote a known member.
 
-rqlited has no API for elections, but accepts Raft's ``TimeoutNow`` RPC. That interface is private
-to rqlite 8 and hashicorp/raft 1.7, so a conformance script tests it. If it fails, Raft's own timer
-starts the election."""
+rqlited has no API for elections, but accepts Raft's ``TimeoutNow`` and ``RequestVote`` RPCs. That
+interface is private to rqlite 8 and hashicorp/raft 1.7, so a conformance script tests it. If it
+fails, Raft's own timer starts the election."""
 
 from __future__ import annotations
 
@@ -19,6 +19,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+import msgspec
 import trio
 from attrs import frozen
 
@@ -98,8 +99,12 @@ async def responds(address: str, context: ssl.SSLContext, name: str) -> bool:
     return False
 
 
-TIMEOUT_NOW: Final = b"\x01\x03\x81\xafProtocolVersion\x03"
-"""rqlite's header byte for Raft, the type of the RPC, and its header in MessagePack."""
+_RAFT: Final = b"\x01"
+"""rqlite's header byte for a connection to Raft."""
+_REQUEST_VOTE: Final = b"\x01"
+"""The type of that RPC."""
+TIMEOUT_NOW: Final = _RAFT + b"\x03\x81\xafProtocolVersion\x03"
+"""The header byte, the type of the RPC, and its own header in MessagePack."""
 _TIMEOUT: Final = 1.0
 _STEPS: Final = 8
 
@@ -119,6 +124,29 @@ async def campaign(run: Run, deadline: float, leader: str) -> bool:
                 await stream.send_all(TIMEOUT_NOW)
                 return bool(await stream.receive_some())
     return False
+
+
+async def campaign_ahead(run: Run, term: int) -> None:
+    """Make an rqlited that has just been resumed in ``term`` start an election two terms later.
+
+    The other members' timers have expired too, so they send pre-votes for the next term as soon as
+    they run. A member that is two terms ahead denies those, and wins the election itself.
+
+    1. A ``RequestVote`` with an empty log is refused, but raises the term.
+    2. ``TimeoutNow`` starts the election in the term after that.
+    3. A candidate ignores a second ``TimeoutNow``, but responds to it only after it has sent its
+       requests for votes. So those are under way when this function returns.
+    """
+    vote = {"ProtocolVersion": 3, "Term": term + 1, "LeadershipTransfer": True}
+    request_vote = _RAFT + _REQUEST_VOTE + msgspec.msgpack.encode(vote)
+    timeout_now = TIMEOUT_NOW.removeprefix(_RAFT)
+    with trio.move_on_after(_TIMEOUT), suppress(OSError, trio.BrokenResourceError):
+        context, name = client_context(run.files.tls), server_name(run.spec.incarnation)
+        async with await trio.open_tcp_stream(LOOPBACK, run.spec.raft_port) as plain:
+            stream = trio.SSLStream(plain, context, server_hostname=name, https_compatible=True)
+            for request in (request_vote, timeout_now, timeout_now):
+                await stream.send_all(request)
+                await stream.receive_some()
 
 
 async def reachable(run: Run, address: str, seconds: float) -> bool:

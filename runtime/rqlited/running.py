@@ -86,6 +86,14 @@ class Run:
     raft_bytes_at_snapshot: int = 0
     """Bytes of Raft's log at the last snapshot, or when the process was ready."""
     installs: Installs = field(factory=Installs)
+    paused_under: str | None = None
+    """The node id of the leader at the last pause, until rqlited has logged a leader again."""
+
+    @property
+    def paused(self) -> bool:
+        """Whether the node has stopped the process, or is resuming it
+        (:mod:`runtime.rqlited.pause`)."""
+        return self.http.paused is not None
 
     async def strong_read(self, within: float) -> None:
         """Run a strong read, and count it as the node's own request if rqlited has responded.
@@ -98,11 +106,16 @@ class Run:
             raise
         self.own_requests += 1
 
-    async def probe(self, *, strong: bool, within: float, reads: Reads = "all") -> Probe:
-        """Read the request counter, the status, or both, optionally after a strong read."""
+    async def probe(
+        self, *, strong: bool, within: float, reads: Reads = "all", passive: bool = True
+    ) -> Probe:
+        """Read the request counter, the status, or both, optionally after a strong read. A paused
+        process is resumed first, unless the probe is ``passive``."""
         deadline = trio.current_time() + within
         try:
             with trio.fail_at(deadline):
+                if not passive:
+                    await self.http.resumed()
                 await self.probe_lock.acquire()
             try:
                 if strong:
@@ -114,7 +127,9 @@ class Run:
             finally:
                 self.probe_lock.release()
         except trio.TooSlowError:
-            return Probe(ok=False, error=f"an earlier probe still waits after {within:g} s")
+            return Probe(
+                ok=False, error=f"a resume or an earlier probe still waits after {within:g} s"
+            )
         except RqliteError as error:
             return Probe(ok=False, error=str(error))
         if store is None:

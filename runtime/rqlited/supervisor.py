@@ -150,13 +150,13 @@ class Supervisor:
         strong: bool = False,
         timeout: float = 2.0,  # noqa: ASYNC109 (the outcome is a value, not a cancellation)
         reads: Reads = "all",
+        passive: bool = True,
     ) -> Probe:
-        """Read counters and indexes of a running rqlited, after a strong read if ``strong``. All of
-        it may take ``timeout`` seconds."""
+        """See :meth:`Run.probe`. All of it may take ``timeout`` seconds."""
         current = self._runs.get(incarnation)
         if current is None or current.process is None:
             return Probe(ok=False, error="not running")
-        return await current.probe(strong=strong, within=timeout, reads=reads)
+        return await current.probe(strong=strong, within=timeout, reads=reads, passive=passive)
 
     def last_index(self, incarnation: str) -> Probe:
         """The applied index that the last probe saw, without a new request."""

@@ -152,6 +152,14 @@ class DatabaseSettings:
         "The maximum number of awake databases on this node. One application gets up to a tenth "
         "fewer if others have databases here. Each port range needs at least this many ports.",
     )
+    keep_running: int = setting(
+        integer(0, 10_000),
+        10,
+        "How many of this node's awake databases always keep running: those that were written most "
+        "recently. Any other is paused a second after its last write. It then takes no CPU time "
+        "and still answers reads, and its next write resumes it. At `max_databases` or above, this "
+        "node begins no pause.",
+    )
     max_size: int = setting(
         size(0, 1 << 50),
         10 << 30,

@@ -25,11 +25,13 @@ from typing import Final
 from attrs import define, field
 
 from protocol.wire.versions import OLDEST
-from protocol.workers import GateAck, Used
+from protocol.workers import GateAck, ReadPaused, ResumeNeeded, Used
 from runtime.channel.frames import Gate, Hold
 
 REPORT_S: Final = 1.0
 """Shortest time between two reports of use of one database (R41)."""
+REPORT_WRITES_S: Final = 0.5
+"""Writes are reported more often, so that a database that is being written is not paused."""
 
 
 @define(eq=False)
@@ -51,6 +53,7 @@ class _Counts:
     reported_in_flight: int = 0
     """What the last report gave as in flight."""
     reported_at: float = float("-inf")
+    write_reported_at: float = float("-inf")
     hold: Hold | None = None
     held_until: float = 0.0
     drained: Callable[[], None] | None = None
@@ -63,7 +66,7 @@ class Gates:
 
     worker: int
     lease_s: float
-    send: Callable[[GateAck | Used], None]
+    send: Callable[[GateAck | Used | ReadPaused | ResumeNeeded], None]
     """Takes each frame for the node, in order."""
     clock: Callable[[], float]
     """Monotonic seconds that go on while the process is stopped. A worker that was paused for a
@@ -145,6 +148,13 @@ class Gates:
             self._report(incarnation, counts, now)
         return Permit(incarnation, gate.url)
 
+    def note_write(self, permit: Permit) -> None:
+        """Report that a query writes to the local replica, unless that was done a moment ago."""
+        counts, now = self._counts[permit.incarnation], self.clock()
+        if now - counts.write_reported_at >= REPORT_WRITES_S:
+            counts.write_reported_at = now
+            self._report(permit.incarnation, counts, now, wrote=True)
+
     def hold(self, hold: Hold, drained: Callable[[], None]) -> None:
         """Apply the node's frame. ``drained`` is called once no query is in flight."""
         counts = self._counts.get(hold.incarnation, _Counts())
@@ -216,8 +226,10 @@ class Gates:
             if changed and now - counts.reported_at >= REPORT_S:
                 self._report(incarnation, counts, now)
 
-    def _report(self, incarnation: str, counts: _Counts, now: float) -> None:
-        self.send(Used(0, self.worker, incarnation, counts.unreported, counts.in_flight))
+    def _report(
+        self, incarnation: str, counts: _Counts, now: float, *, wrote: bool = False
+    ) -> None:
+        self.send(Used(0, self.worker, incarnation, counts.unreported, counts.in_flight, wrote))
         counts.unreported, counts.reported_in_flight, counts.reported_at = 0, counts.in_flight, now
 
     def _drop_if_idle(self, incarnation: str) -> None:

@@ -12,6 +12,8 @@ Sessions read the replica's files directly, so these must have every acknowledge
   itself with another member before its first read.
 - A *stand-in* is a follower that serves because the leader's gateway cannot. It fetches the
   leader's batch count, and waits until it has caught up.
+- While rqlited is paused, the node confirms reads in its place (P80). Every request to rqlited
+  passes :meth:`Replica._running`, which has it resumed first.
 """
 
 from __future__ import annotations
@@ -25,12 +27,14 @@ from typing import Any, Final
 
 import orjson
 
+from protocol.workers import PausedAs
 from runtime.calls import Call
 from runtime.channel.frames import Gate
 from runtime.problems import ApiError, Retry
 from runtime.sql import batch
 from runtime.sql.gates import Gates, Permit
 from runtime.sql.messages import Outcome, Reply, Request
+from runtime.sql.paused import PauseWaits
 from runtime.sql.peers import Peers
 from runtime.sql.reads import Reads
 from runtime.sql.responses import results_of
@@ -88,9 +92,14 @@ class Replica:
         leader."""
         self._checks: dict[bool, asyncio.Task[Retry | None]] = {}
         """The checks that reads wait for, by whether those are strong."""
+        self.pause: Final = PauseWaits(gates)
+        self.requests = 0
+        """How many requests of this worker rqlited is working on."""
 
     def reopened(self, gate: Gate) -> None:
-        """Record that the gate has opened again, perhaps to an rqlited that has restarted."""
+        """Record that the gate has opened again, perhaps to an rqlited that has restarted, or that
+        rqlited was paused or resumed. A resumed leader may believe for a moment that it still
+        leads, so a barrier has to follow."""
         if gate.run != self.gate.run:
             # Files that were moved away look like those of a database that nobody writes to.
             self._sandboxes.forget(self.source)
@@ -110,11 +119,29 @@ class Replica:
         batch has failed on it."""
         self._suspicions += 1
 
+    def _paused_as(self, permit: Permit) -> PausedAs:
+        """Return the role in which rqlited is paused. Unlike ``self.gate``, this is also current
+        while the gate is closed."""
+        gate = self._gates.of(permit)
+        return "" if gate is None else gate.paused
+
+    async def _running(self, permit: Permit, deadline: float) -> None:
+        """Have rqlited resumed if it is paused. Raises :class:`NotSent` if that fails."""
+        if self._paused_as(permit) and not await self.pause.resumed(permit, deadline):
+            raise NotSent("the database is paused, and too few members respond to resume it")
+
     async def post(self, permit: Permit, target: str, body: bytes, deadline: float) -> Response:
         """Send one request to rqlited. The request keeps the database awake until rqlited is done
         with it, even if nobody waits any more (P30). Raises what :meth:`Upstream.send` raises."""
+        await self._running(permit, deadline)
         own = self._gates.again(permit)
-        leave = functools.partial(self._gates.leave, own)
+        self.requests += 1
+
+        def leave() -> None:
+            if not own.released:
+                self.requests -= 1
+                self._gates.leave(own)
+
         try:
             response = await self._upstream.send(
                 own.url, target, body, _ANSWER_BYTES, until=deadline, done=leave
@@ -144,7 +171,11 @@ class Replica:
             raise not_leading() from None
 
     async def check_role(self, permit: Permit, deadline: float) -> None:
-        """Raises :class:`Retry` unless rqlited believes that it leads."""
+        """Raises :class:`Retry` unless rqlited believes that it leads. A paused follower is not
+        resumed for that."""
+        if self._paused_as(permit) == "follower":
+            self.suspect()
+            raise not_leading()
         await self.request(permit, _LEADER_ONLY, _NOTHING, deadline)
 
     async def barrier(self, permit: Permit, deadline: float) -> bool:
@@ -264,6 +295,7 @@ class Replica:
 
     async def _report(self, permit: Permit, target: str, deadline: float) -> Any:
         """Fetch one of rqlited's JSON documents about itself. Raises one of :data:`_NO_REPORT`."""
+        await self._running(permit, deadline)
         get = self._upstream.send(permit.url, target, None, _ANSWER_BYTES, deadline)
         return orjson.loads((await get).body)
 
@@ -271,17 +303,37 @@ class Replica:
         """Renew the lease, with a barrier if that is needed or ``strong``."""
         began, deadline = time.monotonic(), asyncio.get_running_loop().time() + _CHECK_S
         try:
+            if self._paused_as(permit) == "leader":
+                return await self._check_paused(permit, began, deadline, strong=strong)
             if not (strong and self.trusted):
                 await self.check_role(permit, deadline)
             if not strong and self.trusted and time.monotonic() < began + SLOW_S:
                 self._leads_until = began + LEASE_S
-            elif not await self.barrier(permit, deadline):
+            # If rqlited was paused meanwhile, the next check needs no barrier, which would resume
+            # it.
+            elif not self._paused_as(permit) and not await self.barrier(permit, deadline):
                 return not_leading()
         except Retry as retry:
             return retry
         finally:
             del self._checks[strong]
             self._gates.leave(permit)
+        return None
+
+    async def _check_paused(
+        self, permit: Permit, began: float, deadline: float, *, strong: bool
+    ) -> Retry | None:
+        """Renew the lease through the node. If the pause has ended meanwhile, this renews nothing,
+        and the next check goes to rqlited."""
+        doubts = self._doubts
+        if await self.pause.confirmed(permit, deadline, strong=strong):
+            if strong:
+                self._barrier_at = max(self._barrier_at, began)
+            if doubts == self._doubts:
+                self._leads_until = max(self._leads_until, began + LEASE_S)
+        elif self._paused_as(permit):
+            detail = "too few members confirm that this replica of a paused database is current"
+            return Retry(ApiError("unavailable", detail))
         return None
 
     async def caught_up(

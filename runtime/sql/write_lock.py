@@ -184,6 +184,11 @@ class Writer:
         """Whether somebody waits for the write lock."""
         return bool(self._waiting or self._queue)
 
+    @property
+    def busy(self) -> bool:
+        """Whether somebody holds the write lock, or waits for it."""
+        return self._lock.locked() or self.contended
+
     async def acquire(self, deadline: float) -> None:
         """Take the write lock, in order of arrival. Raises :class:`ApiError` (``conflict``) at
         ``deadline``, in loop time, and :class:`Retry` if this member has no leader."""
@@ -463,6 +468,7 @@ class Writer:
             body = batch.encoded(write(position))
         except batch.Invalid:
             raise Crashed(late=False) from None
+        self._services.gates.note_write(permit)
         now = asyncio.get_running_loop().time()
         deadline = max(deadline, now + _COMMIT_S)
         target = f"/db/execute?{_OPTIONS}&transaction&timeout={round(deadline - now)}s"

@@ -27,7 +27,7 @@ from typing import Any, Final, Literal, TypeVar
 import msgspec
 from attrs import evolve, frozen
 
-from protocol.workers import Hop, LeaderSuspected
+from protocol.workers import Hop, LeaderSuspected, ReadConfirmed, ResumeNeeded
 from runtime.calls import Call
 from runtime.channel.frames import Gate
 from runtime.channel.worker_config import WorkerConfig
@@ -157,6 +157,18 @@ class Router:
         self._clock = self._loop.time
 
     # Frames from the node.
+
+    def before_gate(self, gate: Gate) -> None:
+        """Handle any change of a gate, before the worker acknowledges it. If it announces a pause
+        while rqlited is in use, the node must learn that first, so that it does not stop it."""
+        if local := self._locals.get(gate.incarnation):
+            if gate.paused and (local.replica.requests or local.writer.busy):
+                self._gates.send(ResumeNeeded(0, gate.incarnation))
+            local.replica.pause.on_gate()
+
+    def read_confirmed(self, confirmed: ReadConfirmed) -> None:
+        if local := self._locals.get(confirmed.incarnation):
+            local.replica.pause.on_confirmed(confirmed.token)
 
     def opened(self, gate: Gate) -> None:
         """Handle the opening of a gate, behind which rqlited may have restarted."""

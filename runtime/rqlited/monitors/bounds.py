@@ -80,7 +80,7 @@ class BoundsMonitor:
         for run in self._supervisor.running():
             if need and run.spec.replicated:
                 run.abort("disk", need)
-            elif run.ready:
+            elif run.ready and not run.paused:
                 self._limit_memory(run)
 
     def _report_space(self, short: bool) -> None:

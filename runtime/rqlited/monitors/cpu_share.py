@@ -60,7 +60,7 @@ class CpuShareMonitor:
         if self._overloaded():
             self._lowered_until = trio.current_time() + OVERLOAD_HOLD_S
         lowered, several = trio.current_time() < self._lowered_until, len({*apps.values()}) > 1
-        cores = self._cores(list(apps) if several or lowered else [])
+        cores = self._cores([run for run in apps if not run.paused] if several or lowered else [])
         self._steps = {run: self._steps.get(run, priority.RQLITED) for run in apps}
         lower_all = lowered and sum(cores.values()) > HEAVY_CORES
         wanted = dict.fromkeys(apps, priority.OVERLOADED if lower_all else priority.RQLITED)

@@ -6,7 +6,7 @@ write completes. Killing is safe, since all acknowledged writes are on disk.
 
 A stall is a thread that stays in one and the same stop or disk wait. A long statement is runnable
 instead, and a slow disk causes many separate waits. As long as a strong read passes, the process is
-only reported."""
+only reported. A process that the node has paused is not stalled."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ class StallMonitor:
         self._waits = {
             (run, wait): self._waits.get((run, wait), now)
             for run in self._supervisor.running()
-            if run.ready and run.process is not None
+            if run.ready and run.process is not None and not run.paused
             for wait in processes.blocked_threads(run.process.pid)
         }
         async with trio.open_nursery() as nursery:

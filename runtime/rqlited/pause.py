@@ -1,0 +1,128 @@
+"""Stops a ready rqlited with SIGSTOP, and continues it (decision 0086).
+
+The engine decides when (:mod:`protocol.replica.pause`). Reads of a paused database rely on the end
+of the log that this module reports, so it is read only after every thread has stopped (P80).
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+import trio
+
+from protocol import limits
+from protocol.wire.records import LogEnd
+from runtime.rqlited import raft, raft_log
+from runtime.rqlited.http import Paused, RqliteError
+from runtime.rqlited.running import Run
+
+_TIMEOUT_S: Final = 2.0
+"""Seconds for a whole attempt to stop a process."""
+_CATCH_UP_S: Final = 0.1
+"""How long a follower may take to store the last entry that its leader has sent."""
+_POLL_S: Final = 0.002
+
+
+async def stop(
+    run: Run, voters: tuple[str, ...], expected: LogEnd | None, on_needed: Callable[[], None]
+) -> LogEnd | None:
+    """Run a :class:`protocol.effects.Pause`.
+
+    Args:
+        expected: The end that a follower's log must have, or None for the leader.
+        on_needed: Is called while a request waits for the paused process.
+
+    Returns:
+        The end of the stopped process's log, or None if the process goes on running.
+    """
+    if run.paused:  # Its last resume has not ended yet.
+        return None
+    with trio.move_on_after(_TIMEOUT_S), suppress(RqliteError, ChildProcessError):
+        # The lock keeps the node's own requests from changing the counter meanwhile.
+        async with run.probe_lock:
+            store = await run.http.store(_TIMEOUT_S)
+            counted = await run.http.requests_counted(_TIMEOUT_S)
+            if store.voters != voters or store.copying or store.leads != (expected is None):
+                return None
+            end = await _log_end(run, expected)
+            if expected is None and end.index != store.fsm_index:
+                # An election's entry is never applied, so have one follow it that is.
+                await run.strong_read(_TIMEOUT_S)
+                return None
+            if expected in (None, end) and not _is_busy(run):
+                run.http.paused, run.paused_under = Paused(store, counted, on_needed), run.leader
+                _send(run, signal.SIGSTOP)
+                await _stopped(run)
+                if await _log_end(run) == end:
+                    return end
+    resume(run)
+    return None
+
+
+def _is_busy(run: Run) -> bool:
+    return bool(run.http.active) or run.snapshot_lock.locked() or run.terminated or run.killed
+
+
+async def _log_end(run: Run, awaited: LogEnd | None = None) -> LogEnd:
+    """Return the end of the log, after a short wait if it is before ``awaited``."""
+    until = trio.current_time() + _CATCH_UP_S
+    while True:
+        term, index = await trio.to_thread.run_sync(
+            raft_log.end_of, run.files, abandon_on_cancel=True
+        )
+        end = LogEnd(run.spec.generation, term, index)
+        if awaited is None or end >= awaited or trio.current_time() >= until:
+            return end
+        await trio.sleep(10 * _POLL_S)
+
+
+async def _stopped(run: Run) -> None:
+    """Wait until all threads have stopped. Raises ChildProcessError if the process was reaped."""
+    assert run.process is not None
+    flags = os.WSTOPPED | os.WNOHANG | os.WNOWAIT
+    while os.waitid(os.P_PID, run.process.pid, flags) is None:  # noqa: ASYNC110, ASYNC222 (it does not block)
+        await trio.sleep(_POLL_S)
+
+
+def _send(run: Run, number: signal.Signals) -> None:
+    # trio's Process does not signal a process that was reaped.
+    if run.process is not None:
+        run.process.send_signal(number)
+
+
+def resume(run: Run) -> None:
+    """Continue a process if it is paused, and leave any election to Raft."""
+    if run.paused:
+        _send(run, signal.SIGCONT)
+        run.http.end_pause()
+
+
+async def resume_and_campaign(run: Run, on_requested: Callable[[], None]) -> None:
+    """Continue a paused process, and have it campaign. ``on_requested`` is called once it has
+    requested its votes, or that has failed. The node's requests wait on until there is a leader,
+    since they would fail during the election."""
+    try:
+        term = (await _log_end(run)).term
+        elected = run.leader_logged = trio.Event()
+        _send(run, signal.SIGCONT)
+        await raft.campaign_ahead(run, term)
+        on_requested()
+        with trio.move_on_after(limits.RESUME_TIMEOUT / limits.SECOND):
+            await elected.wait()
+    finally:
+        run.http.end_pause()
+
+
+def changes_leader(run: Run, leader: str) -> bool:
+    """Note a leader that rqlited has logged, which is empty for none, and return whether the
+    workers have to know. A resume loses the leader and elects it again. They would take that for a
+    failover: a follower's would abandon their forwarded requests, and the leader's would compare
+    the replica with another one."""
+    before = run.paused_under
+    if leader:
+        run.paused_under = None
+    return before is None or leader not in ("", before)
