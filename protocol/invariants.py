@@ -121,7 +121,8 @@ def _of_replica(state: NodeState, replica: Replica) -> Iterator[str]:
     full = len(state.starting) >= state.config.starts
     full = full or admission.running(state) >= state.config.max_databases
     if replica.process.queued is not None and not replica.gate.readers.workers and not full:
-        if not admission.has_its_share(state, replica.record.creation.app):
+        promised = state.timers.is_set("resume", incarnation)
+        if not promised and not admission.has_its_share(state, replica.record.creation.app):
             yield "its start is queued although nothing blocks it (P34)"
     if replica.awake != (incarnation in state.awake):
         yield f"counted as {'asleep' if replica.awake else 'awake'} against max_databases, wrongly"

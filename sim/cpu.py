@@ -2,7 +2,7 @@
 
 This is generalized processor sharing: each busy process gets an equal share of the cores, at most
 one core, and runs its work in order. An idle rqlited also uses a little for timers and heartbeats,
-so enough awake databases saturate a machine without any queries.
+so enough awake databases saturate a machine without any queries. A paused one uses nothing.
 """
 
 from __future__ import annotations
@@ -45,6 +45,12 @@ class Cpu:
         """Charge this rqlited's idle load from now on."""
         self._serve()
         self._databases.add(rqlited)
+
+    def stopped(self, rqlited: object) -> None:
+        """Charge no idle load for this rqlited until it is started again."""
+        self._serve()
+        self._databases.discard(rqlited)
+        self._plan()
 
     def do(self, process: object, needs: int, call: Call, *arguments: object) -> None:
         """Call ``call(*arguments)`` after the process's earlier work and ``needs`` µs of CPU

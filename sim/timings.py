@@ -71,6 +71,14 @@ HEAD_START: Final = 40 * MILLISECOND
 between the start times of any two members."""
 EXIT_SEEN: Final[Range] = (200, 2 * MILLISECOND)
 PROBE_TIMEOUT: Final = 2 * SECOND
+PAUSE: Final[Range] = (1 * MILLISECOND, 5 * MILLISECOND)
+"""The time to check and stop a process, or to continue it and start its campaign."""
+PAUSE_CATCH_UP: Final = 100 * MILLISECOND
+PAUSE_POLL: Final = 20 * MILLISECOND
+"""A follower has ``PAUSE_CATCH_UP`` to reach the end of its leader's log, and is polled at the
+interval ``PAUSE_POLL``."""
+RESUME_REPEAT: Final = 500 * MILLISECOND
+"""The interval at which a request of the node repeats that it needs a paused rqlited."""
 
 # The CPU costs apply to scenarios that set ``cores`` (``sim.cpu``). They were measured while three
 # nodes created, woke and hibernated databases of three replicas.
@@ -145,6 +153,12 @@ APPLY_TIMEOUT: Final = 1 * SECOND
 """How long a member waits for its replica to apply a committed entry. This is an estimate."""
 STALL_TIMEOUT: Final = 1 * SECOND
 """A local rqlited that does not respond for this long counts as stalled."""
+PAUSED_TIMEOUT: Final = 3 * SECOND
+"""How long a query waits at a paused replica, for a confirmation or for a resume."""
+PAUSED_RETRY: Final = 100 * MILLISECOND
+"""The worker repeats its request after this time, and then at doubling intervals."""
+WORKER_LEASE: Final = 20 * MILLISECOND
+"""Default reads may use a confirmation for this long from when it was requested."""
 
 # Clients and the network between machines.
 TO_GATEWAY: Final[Range] = (50, 150)

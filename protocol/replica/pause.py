@@ -469,8 +469,11 @@ def on_leader(turn: Turn, replica: Replica) -> None:
 
 
 def on_timer(turn: Turn, replica: Replica) -> None:
+    """Go on after a promise has ended, or repeat the orders of a campaign. A start that has waited
+    for the promise needs nothing here, because starts are admitted after every step."""
     pause = replica.process.pause
-    assert pause is not None
+    if pause is None:
+        return
     waited = turn.now - pause.since
     if replica.process.state != "resuming":
         advance(turn, replica)

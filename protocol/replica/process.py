@@ -192,6 +192,8 @@ def launch(turn: Turn, replica: Replica, mode: Mode, join: tuple[str, ...] = ())
         return
     replica.process.queued = start
     turn.state.queued_starts.add(replica.incarnation)
+    if turn.now < replica.process.promised_until:
+        turn.state.timers.set("resume", replica.incarnation, replica.process.promised_until)
     if not sealed.revoked(replica):
         turn.decide(
             "start waits",

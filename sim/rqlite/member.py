@@ -55,7 +55,14 @@ class Member(ABC):
         """Whether this member has stood for election, and has known no leader since."""
         self.replicated = False
         """Whether the group has more than one member, counting non-voters."""
+        self.frozen = False
+        """Whether a fault has frozen the process. Reads of its files then hang too."""
+        self.stopped = False
+        """Whether its node has stopped the process with SIGSTOP (P80)."""
         self.paused = False
+        """Whether the process is frozen or stopped."""
+        self.solicits_until = 0
+        """Until this time, the vote requests of a resume wait for members that continue later."""
         self.stop_reason = ""
         """Why the process was sent SIGTERM, or empty if it was not. Only the checks interpret the
         text."""
@@ -70,7 +77,8 @@ class Member(ABC):
     def log_leader(self, node_id: str) -> None:
         """Record the leader that this process knows now, and report it if it has changed. An empty
         ``node_id`` stands for no leader."""
-        self.candidate = self.candidate and not node_id
+        if node_id:
+            self.candidate, self.solicits_until = False, 0
         if self.alive and node_id != self.known_leader:
             self.known_leader = node_id
             self.on_leader(self)

@@ -133,6 +133,8 @@ class Group:
     """The time of the last election, or the last time at which the leader had no majority."""
     _elected_at: int = 0
     _had_quorum: bool = True
+    _applied: int = 0
+    """The index of the last write or strong read. Raft's own entries are never applied."""
 
     @property
     def replicated(self) -> bool:
@@ -188,6 +190,8 @@ class Group:
         """Return the applied index of a member's own replica. A follower's index is ``LAG`` behind
         the leader's."""
         leader, directory = self.leader, member.directory
+        if member.stopped:
+            return directory.index
         if self.replicated and leader is not None and self.groups.linked(member.host, leader.host):
             now = member.host.schedule.now
             due = self._moved_at + (0 if member is leader else LAG)
@@ -295,6 +299,36 @@ class Group:
             lease = timings.leader_lease(leader.host.heartbeat)
             leader.host.schedule.after(lease, self._lease, leader, self.term)
 
+    # Pauses (P80).
+
+    def all_applied(self) -> bool:
+        """Return whether the leader has applied the last entry of its log."""
+        return not self.tail and self._applied == self.index
+
+    def before_stop(self, leader: Member) -> None:
+        """Give the followers the entries that have had time to reach them. Elsewhere the model does
+        that only for entries with rows."""
+        if leader.host.schedule.now >= self._moved_at + CATCH_UP:
+            for member in self.running.values():
+                if self.is_live(leader, member):
+                    self._catch_up(member)
+                    self.applied(member)
+
+    def solicit(self, member: Member) -> None:
+        """Let a member that is about to continue campaign two terms ahead. Its vote requests wait
+        for the stopped members until its election times out, and meanwhile it denies pre-votes."""
+        if self.leader is member:
+            self._lose_leader()
+        member.log_leader("")
+        member.candidate = True
+        member.solicits_until = member.host.schedule.now + member.host.heartbeat
+
+    def request_votes(self) -> None:
+        """Deliver the vote requests that have waited, because a member has continued."""
+        for member in self.running.values():
+            if _solicits(member):
+                member.after(timings.ELECTION, self.timeout_now, member)
+
     # Leading.
 
     def _contact_soon(self, member: Member) -> None:
@@ -374,12 +408,16 @@ class Group:
         leader = self.leader
         if self.running.get(member.start.node_id) is not member:
             return
+        if _solicits(member):
+            self._campaign_soon(member)
+            return
         if self._contact(member):
             return
         member.log_leader("")
         member.candidate = True
         votes = self.voters.get(member.start.node_id) == member.address
         electors = self.quorum(member) if votes and self.is_live(member, member) else []
+        electors = [other for other in electors if not _solicits(other)]
         if leader is not None and self.is_live(leader, leader):
             # Members that still reach the leader do not vote for another candidate.
             electors = [other for other in electors if not self.is_live(other, leader)]
@@ -451,6 +489,7 @@ class Group:
         for index, committed in enumerate(entries, self.index + 1):
             leader.directory.commit(committed, index)
         self._advance(done)
+        self._applied = self.index
         others = [other for other in reachable if other is not leader]
         leader.host.rng.shuffle(others)
         for member in others[: len(self.voters) // 2]:
@@ -462,6 +501,7 @@ class Group:
     def strong(self) -> None:
         """Advance the index for a strong read, which goes through the log."""
         self._advance(1)
+        self._applied = self.index
 
     def _all_catch_up(self) -> None:
         self._catching_up = False
@@ -528,6 +568,10 @@ def _overwrite(own: Directory, leader: Directory) -> None:
         own.entries = own.entries[:common]
         own.snapshot, own.folded = min(own.snapshot, common), min(own.folded, common)
     own.past = leader.past
+
+
+def _solicits(member: Member) -> bool:
+    return member.host.schedule.now < member.solicits_until
 
 
 def _log_length(member: Member) -> tuple[int, int, int]:

@@ -14,6 +14,7 @@ from typing import Final
 
 from protocol.effects import Start
 from protocol.inputs import Cause
+from protocol.wire.records import LogEnd
 from sim import timings
 from sim.rqlite.disk import Directory
 from sim.rqlite.entries import Entry
@@ -79,6 +80,13 @@ class Rqlited(Member):
         """The time until which a slow start makes progress."""
         self.counter = 0
         """The number of requests on the HTTP interface, without those of the supervisor."""
+        self.stops = 0
+        """How often its node has stopped the process."""
+        self.last_status: tuple[int, int, bool, tuple[str, ...]] = (0, 0, False, ())
+        """The counter, applied index, leadership and voters when the process was last stopped."""
+        self._file_reads: set[int] = set()
+        """The numbers in ``pending`` that stand for reads of the files, and not for requests."""
+        self._snapshots = 0
         self._numbers = 0
         self._ready = ready
         self._on_exit = on_exit
@@ -264,7 +272,7 @@ class Rqlited(Member):
         number = self._numbers = self._numbers + 1
         self.pending[number] = (reply, context)
         if self.replicated:
-            forward(self.group, self, number, strong, lasts, None)
+            self.once_running(forward, self.group, self, number, strong, lasts, None)
         elif not self.leader:
             self.work(timings.WEAK_READ, self._fail, number)
         elif strong:
@@ -281,6 +289,7 @@ class Rqlited(Member):
             return
         number = self._numbers = self._numbers + 1
         self.pending[number] = (reply, context)
+        self._file_reads.add(number)
         self._read_here(number, lasts)
 
     def _read_here(self, number: int, lasts: int) -> None:
@@ -301,7 +310,7 @@ class Rqlited(Member):
         number = self._numbers = self._numbers + 1
         self.pending[number] = (reply, context)
         if self.replicated:
-            forward(self.group, self, number, True, 0, entry)
+            self.once_running(forward, self.group, self, number, True, 0, entry)
             return
         if not self.leader or self.host.disk.full:
             self.work(timings.WEAK_READ, self._fail, number)
@@ -320,9 +329,10 @@ class Rqlited(Member):
         self.work(timings.WEAK_READ, self._answer, number, "ok", NO_ROWS, 0)
 
     def _weak_done(self, number: int) -> None:
-        if self.paused:
+        if self.frozen:
             self._held.append((self._weak_done, (number,)))
             return
+        self._file_reads.discard(number)
         pending = self.pending.pop(number, None)
         if pending is not None:
             values = self.directory.values
@@ -370,22 +380,85 @@ class Rqlited(Member):
         The snapshot waits a limited time for running reads, and blocks writes meanwhile. A failed
         snapshot may have moved rows out of the WAL, which the next one then lacks (P36).
         """
+        if self.stopped:
+            self.once_running(self.snapshot, taken)
+            return
         if not (self.listening and (self.leader or (self.replicated and self.replayed))):
             taken(False, 0)
             return
         reading = self.reading_until - self.host.schedule.now
         took = max(between(self.host.rng, timings.SNAPSHOT), min(reading, timings.BUSY))
         self.hold_writes(took)
+        self._snapshots += 1
         self.work((took, took), self._snapshot_done, taken)
 
     def _snapshot_done(self, taken: Callable[[bool, int], None]) -> None:
         directory = self.directory
+        self._snapshots -= 1
         if self.host.disk.full or self.reading_until > self.host.schedule.now:
             directory.moved = len(directory.values)
             taken(False, self.applied)
             return
         self.host.disk.take_snapshot(directory, self.applied)
         taken(True, self.applied)
+
+    # Pauses by the node (:class:`protocol.effects.Pause`).
+
+    def once_running(self, call: Callable[..., None], *arguments: object) -> None:
+        """Call ``call(*arguments)`` now, or when this stopped process continues."""
+        if self.stopped:
+            self._held.append((call, arguments))
+        else:
+            call(*arguments)
+
+    def may_stop(self, voters: tuple[str, ...]) -> bool:
+        """Return whether the process responds, has no request under way, and has exactly these
+        members in its configuration."""
+        if self.group is None or self.paused or not self.listening:
+            return False
+        busy = self._snapshots or self.pending.keys() - self._file_reads
+        return not busy and self.voters == voters and not self.group.copying
+
+    def stop_as_leader(self) -> LogEnd | None:
+        """Stop the process if it leads and has applied its whole log. Returns the end of that log,
+        or None if the process runs on."""
+        assert self.group is not None
+        if not (self.leader and self.replayed):
+            return None
+        if not self.group.all_applied():
+            if not self.group.tail:
+                self.read(lambda *_: None, None, strong=True, counted=False)
+            return None
+        self.group.before_stop(self)
+        self._stop()
+        return self.directory.log_end
+
+    def stop_at(self, end: LogEnd) -> bool:
+        """Stop the process if its log ends at ``end``. Returns whether it does."""
+        if self.directory.log_end == end:
+            self._stop()
+        return self.stopped
+
+    def _stop(self) -> None:
+        self.last_status = self.counter, self.applied, self.leader, self.voters
+        self.stopped = True
+        self.stops += 1
+        if self.host.cpu is not None:
+            self.host.cpu.stopped(self)
+        self._suspend()
+
+    def proceed(self, *, campaign: bool, transfer: bool) -> None:
+        """Handle the node's SIGCONT. See :meth:`timeout_now` for ``transfer``."""
+        assert self.group is not None
+        self.stopped = False
+        if self.host.cpu is not None:
+            self.host.cpu.started(self)
+        if campaign and not self.frozen:
+            if not transfer:
+                self.group.check_call(self)
+            self.group.solicit(self)
+        self._continue()
+        self.group.request_votes()
 
     # Ending.
 
@@ -416,16 +489,29 @@ class Rqlited(Member):
             self.end(-9, cause, "signal 9")
 
     def pause(self) -> None:
+        """Freeze the process, as a fault."""
+        self.frozen = True
+        self._suspend()
+
+    def resume(self) -> None:
+        """End that fault. A process that its node has stopped stays so."""
+        self.frozen = False
+        self._continue()
+
+    def _suspend(self) -> None:
         self.paused = True
         if self.group is not None:
             self.group.disturbed()
 
-    def resume(self) -> None:
-        """Handle SIGCONT. The events that were due during the pause happen now, in their order."""
-        self.paused = False
+    def _continue(self) -> None:
+        """Let the events that were due during the pause happen now, in their order. If the process
+        is still frozen or stopped, only the reads of its files may go on."""
+        self.paused = self.frozen or self.stopped
         held, self._held = self._held, []
         for call, arguments in held:
-            if self.alive:
+            if self.paused and call != self._weak_done:
+                self._held.append((call, arguments))
+            elif self.alive:
                 call(*arguments)
         if self.group is not None:
             self.group.disturbed()

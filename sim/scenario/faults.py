@@ -262,7 +262,7 @@ class Faults:
             return
         rqlited = self._victim(machine, fault)
         self._note(machine, fault, event, "SIGSTOP" if rqlited else NO_TARGET)
-        if rqlited is not None and not rqlited.paused:
+        if rqlited is not None and not rqlited.frozen:
             rqlited.pause()
             self._after(fault.lasts, rqlited.resume)
 

@@ -220,6 +220,7 @@ def _machines(node: yaml.Node) -> Machines:
             "workers": _number,
             "hibernation_timeout": _duration,
             "max_databases": _number,
+            "keep_running": _number,
             "stop_timeout": _duration,
             "wake_deadline": _duration,
             "replace_after": _duration,

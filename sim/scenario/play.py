@@ -28,7 +28,16 @@ from protocol.limits import (
 from protocol.node import Config
 from protocol.turn import Turn
 from sim import timings
-from sim.checks import data_loss, histories, quiescence, quiet, redundancy, rollbacks, upgrades
+from sim.checks import (
+    data_loss,
+    histories,
+    pauses,
+    quiescence,
+    quiet,
+    redundancy,
+    rollbacks,
+    upgrades,
+)
 from sim.checks.invariants import Checks
 from sim.scenario import preload, writer
 from sim.scenario.expect import Expectations, Finding
@@ -160,6 +169,7 @@ def settings(machines: Machines, name: str, rng: Random | None = None) -> Settin
         health_interval=machines.health_interval,
         hibernation_timeout=machines.hibernation_timeout,
         max_databases=machines.max_databases,
+        keep_running=machines.keep_running,
         stop_timeout=machines.stop_timeout,
         wake_deadline=machines.wake_deadline,
         leader_lease=timings.leader_lease(machines.heartbeat),
@@ -244,6 +254,7 @@ def play(
             world.on_decision = quiet.check_decision if nothing_left else None
             if scenario.machines.bucket:
                 _check_bucket(world, scenario.machines)
+            pauses.check(world, _run, scenario.machines.health_interval)
             _check_liveness(world, checks, scenario)
             _check_redundancy(world, scenario)
             rollbacks.check(world, checks.quorums)

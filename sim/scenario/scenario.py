@@ -182,6 +182,7 @@ class Machines:
     workers: int = 1
     hibernation_timeout: int = 3 * limits.SECOND
     max_databases: int = 100
+    keep_running: int = 10
     stop_timeout: int = 5 * limits.SECOND
     wake_deadline: int = limits.WAKE_DEADLINE
     replace_after: int = 0

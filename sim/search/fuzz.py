@@ -29,6 +29,7 @@ from sim.generators import (
     lives,
     members,
     operators,
+    pauses,
     replacements,
     restores,
     rollbacks,
@@ -66,6 +67,7 @@ GENERATORS: Final[dict[str, Callable[[int], Scenario]]] = {
     "rollbacks": rollbacks.scenario,
     "upgrades": upgrades.scenario,
     "unhealthy": unhealthy.scenario,
+    "pauses": pauses.scenario,
 }
 """The profiles that choose their own number of nodes."""
 SIZED: Final = ("mixed", "cluster", "creations")
@@ -91,7 +93,7 @@ def scenario(
     if profile == "all":
         turn, place = divmod(seed - 1, len(IN_TURN))
         seed, profile = turn + 1, IN_TURN[place]
-    return _generated(seed, profile, nodes, kinds).all_optional()
+    return pauses.allowed(_generated(seed, profile, nodes, kinds)).all_optional()
 
 
 def _generated(seed: int, profile: str, nodes: int, kinds: tuple[str, ...]) -> Scenario:

@@ -19,6 +19,7 @@ from sim.rqlite.rqlited import Rqlited, bootstrap
 from sim.streams import between
 from sim.violation import Violation
 from sim.world.histories import Histories
+from sim.world.pauses import Pauses
 from sim.world.sealed_files import SealedFiles
 from sim.world.site import NodeHandle, Site
 from sim.world.worker import Worker
@@ -60,6 +61,7 @@ class Executor:
         self._bootstraps: dict[str, Start] = {}
         self._files = SealedFiles(machine, node)
         self.histories = Histories(machine, node)
+        self._pauses = Pauses(machine, node)
 
     def start(self, action: Start) -> None:
         readers = sum(
@@ -182,6 +184,12 @@ class Executor:
         current, rqlited = self.runs.get(incarnation, (0, None))
         return rqlited if current == run and rqlited is not None and rqlited.alive else None
 
+    def pause(self, action: effects.Pause) -> None:
+        self._pauses.pause(action, self._run(action.incarnation, action.run))
+
+    def resume(self, action: effects.Resume) -> None:
+        self._pauses.resume(action, self._run(action.incarnation, action.run))
+
     def probe(self, action: effects.Probe) -> None:
         rqlited = self._run(action.incarnation, action.run)
         probe = (action, rqlited)
@@ -189,6 +197,10 @@ class Executor:
         if rqlited is None:
             self._schedule.after(1, self._probed, probe, "refused", [], 0)
             return
+        if rqlited.stopped and action.passive:
+            self._schedule.after(1, self._probed, probe, "ok", [], 0)
+            return
+        self._pauses.need(rqlited, timings.PROBE_TIMEOUT)
         if rqlited.replicated and not action.strong:
             rqlited.status(self._probed, probe)
         else:
@@ -209,8 +221,9 @@ class Executor:
         self._probes.discard(action.token)
         who = (action.incarnation, action.run, action.token)
         if outcome == "ok" and rqlited is not None:
-            counter = 0 if action.reads == "status" else rqlited.counter
-            seen = (rqlited.applied, rqlited.leader, rqlited.voters)
+            status = (rqlited.counter, rqlited.applied, rqlited.leader, rqlited.voters)
+            counter, *seen = rqlited.last_status if rqlited.stopped else status
+            counter = 0 if action.reads == "status" else counter
             if action.reads == "counter":
                 seen = (0, False, ())
             file_bytes = self.machine.settings.file_bytes
@@ -229,6 +242,17 @@ class Executor:
     def _remove(self, removal: tuple[effects.RemoveVoters, Rqlited | None]) -> None:
         action, rqlited = removal
         self._removals.add((action.incarnation, action.epoch))
+        if rqlited is not None and rqlited.alive and rqlited.stopped:
+            self._pauses.need(rqlited, timings.PROBE_TIMEOUT)
+            rqlited.once_running(self._remove_now, removal)
+            self._schedule.after(timings.PROBE_TIMEOUT, self._removed, removal, "error", [], 0)
+        else:
+            self._remove_now(removal)
+
+    def _remove_now(self, removal: tuple[effects.RemoveVoters, Rqlited | None]) -> None:
+        action, rqlited = removal
+        if (action.incarnation, action.epoch) not in self._removals:
+            return  # it has timed out during the pause
         failed = (
             rqlited is None
             or rqlited.group is None
@@ -263,6 +287,7 @@ class Executor:
         if rqlited is None:
             self._schedule.after(1, self._snapshotted, action, key, False, 0)
             return
+        self._pauses.need(rqlited, SNAPSHOT_TIMEOUT)
         rqlited.snapshot(lambda ok, applied: self._snapshotted(action, key, ok, applied))
         self._schedule.after(SNAPSHOT_TIMEOUT, self._snapshotted, action, key, False, 0)
 
@@ -290,7 +315,8 @@ class Executor:
         # Wait longer if statements were skipped, because the log still has them, and a replay can
         # repair the replica (P38).
         long = LONGER * LONG_LOG if directory.skipped else LONG_LOG
-        if len(directory.values) - directory.snapshot >= long and not rqlited.stop_reason:
+        due = len(directory.values) - directory.snapshot >= long
+        if due and not rqlited.stop_reason and not rqlited.stopped:
             rqlited.snapshot(
                 lambda ok, _applied: None if ok else self.distrust(rqlited.start.incarnation),
             )
@@ -298,6 +324,8 @@ class Executor:
 
     def contents(self, action: effects.Contents) -> None:
         rqlited = self._run(action.incarnation, action.run)
+        if rqlited is not None:
+            self._pauses.need(rqlited, timings.PROBE_TIMEOUT)
         took = between(self._rng, timings.READ_CONTENTS)
         self._schedule.after(
             took, self._read_contents, action, rqlited, None if rqlited is None else rqlited.applied
@@ -368,6 +396,10 @@ class Executor:
             return
         for worker in self.workers.values():
             worker.deliver(worker.on_gate, self._arrival(worker), action)
+
+    def read_confirmed(self, action: effects.ReadConfirmed) -> None:
+        if (worker := self.workers.get(action.worker)) is not None:
+            worker.deliver(worker.on_confirmed, self._arrival(worker), action)
 
     def forget(self, action: effects.Forget) -> None:
         for worker in self.workers.values():
@@ -447,6 +479,9 @@ HANDLERS: Final[dict[type, Callable[[Executor, Any], None]]] = {
     effects.CheckRestore: Executor.check_restore,
     effects.ExtendWake: Executor.waking,
     effects.Probe: Executor.probe,
+    effects.Pause: Executor.pause,
+    effects.Resume: Executor.resume,
+    effects.ReadConfirmed: Executor.read_confirmed,
     effects.Campaign: Executor.campaign,
     effects.CheckLeader: Executor.check_leader,
     effects.RemoveVoters: Executor.remove_voters,

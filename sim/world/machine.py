@@ -182,7 +182,9 @@ class Machine(Site):
             return
         for rqlited in list(self.processes.values()):
             rqlited.terminate("node stops")
-            self.schedule.after(self.settings.config.stop_timeout, rqlited.kill)
+            # A stopped process cannot handle SIGTERM.
+            kill_after = 0 if rqlited.stopped else self.settings.config.stop_timeout
+            self.schedule.after(kill_after, rqlited.kill)
 
     # Workers.
 

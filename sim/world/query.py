@@ -28,6 +28,7 @@ class Query:
     __slots__ = (
         "as_of",
         "at_member",
+        "at_rqlited",
         "begun",
         "client",
         "cold",
@@ -92,6 +93,8 @@ class Query:
         """When the query's gateway began to search for the leader, or -1 if it has not begun."""
         self.at_member = False
         """Whether the query has passed the gate of its own node in this round of the search."""
+        self.at_rqlited = False
+        """Whether a session runs the query, and needs rqlited for it. Reads of files do not."""
         self.followers: tuple[str, ...] = ()
         """The members that have answered ``not-leading`` in this round of the search."""
         self.relay = False

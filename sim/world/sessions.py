@@ -47,6 +47,7 @@ class Sessions:
         """Run a query that has passed the gate of ``worker``. ``respond`` is called at most once.
         If it is not, the query times out."""
         rqlited, now = self._rqlited, self._schedule.now
+        query.at_rqlited = True
         if rqlited.paused and rqlited.replicated and rqlited.alive:
             if self._stalled_at is None:
                 self._stalled_at = now + timings.STALL_TIMEOUT
@@ -66,10 +67,19 @@ class Sessions:
                 self.writer = Writer(worker, rqlited)
             self.writer.write(respond, query)
         elif leads and self._term == group.term and not query.strong:
-            rqlited.read_files(respond, query, query.lasts)
+            self.read_files(respond, query)
         else:
             term = group.term if leads else -1
             rqlited.read(self._barrier_passed, ((respond, query), term), strong=True)
+
+    def read_files(self, respond: Respond, query: Query) -> None:
+        """Run a read whose caller knows that the local files are current."""
+        query.at_rqlited = False
+        self._rqlited.read_files(respond, query, query.lasts)
+
+    def require_barrier(self) -> None:
+        """Make the next read pass the barrier, because a pause has begun or ended."""
+        self._term = -1
 
     def _barrier_passed(
         self, context: tuple[Call, int], outcome: Outcome, _rows: list[int], count: int
@@ -86,7 +96,7 @@ class Sessions:
         rqlited = self._rqlited
         directory = rqlited.directory
         if rqlited.leader or (len(directory.values) >= count and directory.complete):
-            rqlited.read_files(respond, query, query.lasts)
+            self.read_files(respond, query)
         elif polls:
             self._schedule.after(LAG, self._read, respond, query, count, polls - 1)
         else:

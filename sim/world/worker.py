@@ -5,21 +5,31 @@ A closed gate admits nothing, and its acknowledgement gives the number of querie
 once a second (R41). A statement that may have run is never sent again.
 
 Past the gate, a query runs in ``sim.world.sessions`` if the local rqlited leads. Otherwise it
-leaves the gate again, and ``sim.world.forwarding`` searches for the leader.
+leaves the gate again, and ``sim.world.forwarding`` searches for the leader. While the local rqlited
+is paused, ``sim.world.paused_gate`` has the query.
 """
 
 from __future__ import annotations
 
+import itertools
 from typing import Final
 
-from protocol.effects import ExtendWake, Gate, Problem, Route, SealedCopy
-from protocol.inputs import DatabaseRequest, GateAck, LeaderSuspected, Used, WorkerJoined
+from protocol.effects import ExtendWake, Gate, Problem, ReadConfirmed, Route, SealedCopy
+from protocol.inputs import (
+    DatabaseRequest,
+    GateAck,
+    LeaderSuspected,
+    ResumeNeeded,
+    Used,
+    WorkerJoined,
+)
 from protocol.wire.records import ApiKey
 from sim import timings
 from sim.rqlite.member import NO_ROWS
 from sim.streams import between
 from sim.world.forwarding import NOT_LEADING, ForwardedQuery, Hops
 from sim.world.gateway import Gateway
+from sim.world.paused_gate import PausedGate
 from sim.world.query import Query
 from sim.world.sealed_reads import SealedReads
 from sim.world.sessions import Result
@@ -48,10 +58,12 @@ class WorkerGate:
         "in_flight",
         "incarnation",
         "open",
+        "pause",
         "reported_at",
         "reporting",
         "suspected_at",
         "unreported",
+        "wrote",
     )
 
     def __init__(self, incarnation: str, database: Database) -> None:
@@ -60,6 +72,9 @@ class WorkerGate:
         self.generation = -1
         self.open = False
         self.http = 0
+        self.pause: PausedGate | None = None
+        self.wrote = False
+        """Whether a write has gone to the local rqlited since the last report."""
         self.suspected_at = -timings.SUSPECT_EVERY
         self.in_flight = 0
         self.unreported = 0
@@ -97,6 +112,7 @@ class Worker(Gateway):
         """When the timer fires that all queries of this worker share for their timeouts."""
         self._inside: dict[Query, WorkerGate] = {}
         self._request_count = 0
+        self._tokens = itertools.count(1)
         took = between(self._rng, timings.WORKER_UP)
         machine.host.after(self, took, took, self.do, self._join)
 
@@ -118,10 +134,38 @@ class Worker(Gateway):
         if order.generation < gate.generation:
             return
         gate.generation, gate.open, gate.http = order.generation, order.open, order.http
+        waiting = self._change_pause(gate, order) if order.paused or gate.pause else []
         self.notify_node(GateAck, self.number, gate.incarnation, gate.generation, gate.in_flight)
+        for query in waiting:
+            self._send(query)
         if gate.open:
             self._named[gate.database] = gate
             self._let_in(gate.database)
+
+    def _change_pause(self, gate: WorkerGate, order: Gate) -> list[Query]:
+        """Begin or end a pause. Returns the queries that have waited at the gate as it was."""
+        waiting = gate.pause.end() if gate.pause is not None else []
+        gate.pause = None
+        if (sessions := self.machine.sessions.get(gate.http)) is not None:
+            sessions.require_barrier()
+        if order.paused:
+            gate.pause = PausedGate(
+                self,
+                self._schedule,
+                gate.incarnation,
+                order.paused == "leader",
+                self._tokens,
+                lambda query: self._send(query, confirmed=True),
+                lambda query: self._replied(query, "not-leading", NO_ROWS, 0),
+            )
+            if any(query.at_rqlited and at is gate for query, at in self._inside.items()):
+                self.notify_node(ResumeNeeded, gate.incarnation)
+        return waiting
+
+    def on_confirmed(self, confirmed: ReadConfirmed) -> None:
+        gate = self._gates.get(confirmed.incarnation)
+        if gate is not None and gate.pause is not None:
+            gate.pause.on_confirmed(confirmed.token)
 
     def on_forget(self, incarnation: str) -> None:
         gate = self._gates.get(incarnation)
@@ -256,9 +300,9 @@ class Worker(Gateway):
         self._inside[query] = gate
         self._after(_LOOP_FROM + int(self._random() * _LOOP_SPAN), self._send, query)
 
-    def _send(self, query: Query) -> None:
+    def _send(self, query: Query, *, confirmed: bool = False) -> None:
         """Hand a query that has passed the gate to the sessions of the rqlited at the gate's
-        port."""
+        port. A read of a paused replica comes here again once it is ``confirmed``."""
         if self.paused:
             self._held.append((self._send, (query,)))
             return
@@ -274,12 +318,20 @@ class Worker(Gateway):
             machine.checks.passes(rqlited, gate.incarnation)
         query.generation = rqlited.start.generation.number
         self.arm_timeout(query)
+        if confirmed:
+            machine.sessions[rqlited.pid].read_files(self._answered, query)
+            return
+        if gate.pause is not None:
+            gate.pause.take(query)
+            return
         short = machine.disk.short and machine.disk.rejects_writes
         if query.value and short and (rqlited.leader or query.stand_in):
             request = self._next_request()
             self._short_requests[request] = query
             self.notify_node(DatabaseRequest, request, *query.database, False, False, False, True)
             return
+        if query.value and (rqlited.leader or query.stand_in):
+            gate.wrote = True
         machine.sessions[rqlited.pid].run(self, self._answered, query)
 
     def _answered(self, query: Query, outcome: Result, rows: list[int], count: int) -> None:
@@ -361,6 +413,7 @@ class Worker(Gateway):
     def _leave(self, query: Query) -> None:
         gate = self._inside.pop(query)
         gate.in_flight -= 1
+        query.at_rqlited = False
         if gate.in_flight == 0 and not gate.open:
             self.notify_node(GateAck, self.number, gate.incarnation, gate.generation, 0)
             if (
@@ -382,8 +435,9 @@ class Worker(Gateway):
     def _report(self, gate: WorkerGate) -> None:
         gate.reporting = False
         gate.reported_at = self._schedule.now
-        self.notify_node(Used, self.number, gate.incarnation, gate.unreported, gate.in_flight)
-        gate.unreported = 0
+        use = gate.unreported, gate.in_flight, gate.wrote
+        self.notify_node(Used, self.number, gate.incarnation, *use)
+        gate.unreported, gate.wrote = 0, False
 
     def inside(self, incarnation: str) -> int:
         """Return the true number of queries in flight, for the checks. The number that the worker
