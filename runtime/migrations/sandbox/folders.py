@@ -453,4 +453,4 @@ def _numbered(texts: dict[str, str]) -> _Read:
         if _PLAIN.up.search(text) and _PLAIN.down.search(text):
             text = _up_sections(path, text, _PLAIN)
         migration = _migration(path[:-4].removesuffix(".up"), path, text)
-        yield path, replace(migration, tool="wrangler" * is_wrangler, keys=keys)
+        yield path, replace(migration, tool="wrangler" if is_wrangler else "", keys=keys)

@@ -93,8 +93,9 @@ class Rehearsal:
                 plan, [name for name in plan.names if name in standing.has]
             )
             drift = [text[:_CHARACTERS] for text in differences(expected, migrator.schema(plan))]
-            more = len(drift) - _DRIFTS
-            finding.drift = drift[:_DRIFTS] + [f"and {more} more"] * (more > 0)
+            finding.drift = drift[:_DRIFTS]
+            if len(drift) > _DRIFTS:
+                finding.drift.append(f"and {len(drift) - _DRIFTS} more")
         migrator.apply(plan, plan.last, database)
 
     def _rehearse_new(self, migrator: Migrator) -> None:
