@@ -49,9 +49,9 @@ class PeerStatus:
 @frozen
 class NodeView:
     """The status of this node. ``awake`` is the number of databases that count against
-    ``max_databases``, and ``lacking`` the number of its missing or incomplete replicas. ``advice``
-    says what is wrong, and what to do (R61). ``protocol`` is the active protocol version, or 0 if
-    the node has not learned it yet."""
+    ``max_databases``, of which some are ``paused``, and ``lacking`` the number of its missing or
+    incomplete replicas. ``advice`` says what is wrong, and what to do (R61). ``protocol`` is the
+    active protocol version, or 0 if the node has not learned it yet."""
 
     peer: Peer
     cluster: str
@@ -62,6 +62,7 @@ class NodeView:
     replicas: int
     lacking: int
     awake: int
+    paused: int
     max_databases: int
     workers: int
     protocol: int
@@ -138,6 +139,7 @@ def node(state: NodeState, now: int) -> NodeView:
         replicas=len(state.replicas),
         lacking=len(advice.lacking(state)),
         awake=state.load(),
+        paused=paused(state),
         max_databases=state.config.max_databases,
         workers=len(state.workers),
         protocol=state.versions.active,
@@ -222,6 +224,11 @@ def names(
     records, after = page(state, f"{app}/{prefix}", f"{app}/{cursor}", limit)
     created = dict.fromkeys(record.creation.name for record in records)
     return tuple(created), after.removeprefix(f"{app}/")
+
+
+def paused(state: NodeState) -> int:
+    """Return how many of this node's awake replicas are paused."""
+    return sum(state.replicas[incarnation].process.state == "paused" for incarnation in state.awake)
 
 
 def directory(state: NodeState, records: Iterable[Record]) -> tuple[DatabaseView, ...]:

@@ -111,7 +111,7 @@ def of_cluster(state: NodeState, now: int) -> dict[str, Any]:
         "starts_waiting": len(state.queued_starts),
         "replicas": len(state.replicas),
         "replicas_awake": state.load(),
-        "replicas_paused": sum(replica.process.state == "paused" for replica in awake),
+        "replicas_paused": views.paused(state),
         "replicas_awake_limit": state.config.max_databases,
         "peers_known": len(state.known),
         "peers_live": len(peers),

@@ -42,6 +42,7 @@ def status(admin: Admin) -> None:
         ("nodes", f"{live} of {len(answer['peers'])} are up"),
         ("databases", f"{answer['databases']} known, {answer['replicas']} here"),
         ("awake here", f"{answer['awake']} of at most {answer['max_databases']}"),
+        ("paused here", f"{answer['paused']} of those, because nobody writes to them"),
         ("backup", _backup(answer["bucket"]) if answer["bucket"] else "(history.url is not set)"),
         ("broadcast", _counted(answer["sent"]["broadcast"])),
         ("sent directly", _counted(answer["sent"]["direct"])),

@@ -82,10 +82,22 @@ async def _log_end(run: Run, awaited: LogEnd | None = None) -> LogEnd:
 
 async def _stopped(run: Run) -> None:
     """Wait until all threads have stopped. Raises ChildProcessError if the process was reaped."""
-    assert run.process is not None
-    flags = os.WSTOPPED | os.WNOHANG | os.WNOWAIT
-    while os.waitid(os.P_PID, run.process.pid, flags) is None:  # noqa: ASYNC110, ASYNC222 (it does not block)
+    while not _is_stopped(run):  # noqa: ASYNC110 (trio reports only the exit of a child)
         await trio.sleep(_POLL_S)
+
+
+def _is_stopped(run: Run) -> bool:
+    assert run.process is not None
+    return os.waitid(os.P_PID, run.process.pid, os.WSTOPPED | os.WNOHANG | os.WNOWAIT) is not None
+
+
+def check(run: Run) -> None:
+    """Have a database resumed if somebody else has sent SIGCONT to its paused process, such as an
+    operator who thaws all processes of the machine. The process would otherwise count as paused
+    while it runs for election."""
+    with suppress(ChildProcessError):
+        if run.http.paused is not None and not _is_stopped(run):
+            run.http.paused.on_needed()
 
 
 def _send(run: Run, number: signal.Signals) -> None:

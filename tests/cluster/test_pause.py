@@ -122,10 +122,14 @@ async def test_paused_database_outlives_its_leaders_node_which_leaves_no_process
             await until_rows(leader, range(n + 1))
 
 
-async def test_paused_rqlited_that_is_killed_is_restarted_and_paused_again(tmp_path: Path) -> None:
-    """The kernel may kill any process when memory is short."""
+async def test_paused_rqlited_that_others_kill_or_continue_is_paused_again(tmp_path: Path) -> None:
+    """The kernel may kill any process when memory is short, and an operator may send SIGCONT."""
     async with cluster(tmp_path, database=ALWAYS) as nodes:
         leader, followers = await paused_with_one_row(nodes)
+        leader.forget_log()
+        followers[1].rqliteds()[0].resume()
+        await leader.until(event("resumed"))
+        await until_paused(nodes)
         for node in (followers[0], leader):
             node.forget_log()
             node.rqliteds()[0].kill()

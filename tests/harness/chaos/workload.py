@@ -30,11 +30,12 @@ SETTINGS: Final[Settings] = {
         "replication_factor": REPLICAS,
         "replace_after": "8s",
         "hibernation_timeout": "2s",
+        "keep_running": 0,
     },
     "logging": {"level": "info"},
 }
 """Only schedules are shorter than by default, so that a run of minutes has hibernations and
-replacements."""
+replacements. Every database may be paused."""
 AT_ONCE: Final = 8
 """Databases that are queried together after the faults. All nodes share this machine's CPUs."""
 AFTER_FAULTS: Final = 5.0
