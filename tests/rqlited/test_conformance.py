@@ -12,6 +12,8 @@ import pytest
 import trio
 from attrs import define, evolve
 
+from protocol.wire.records import LogEnd
+from runtime.rqlited import pause, raft_log, running
 from runtime.rqlited.http import RqliteError
 from runtime.rqlited.supervisor import StartSpec
 from runtime.rqlited.wal import readers
@@ -148,6 +150,7 @@ class RealGroup:
 
     group: Group
     leader: str = ""
+    paused_in_term: int = 0
 
     async def play(self, script: Script) -> tuple[str, ...]:
         steps = (step.split() for step in script.steps)
@@ -183,6 +186,47 @@ class RealGroup:
         assert await run.supervisor.campaign(run.spec.incarnation, run.spec.run, SECONDS, leader)
         return ""
 
+    def _process(self, name: str) -> running.Run:
+        (run,) = self.group.worlds[NAMES.index(name)].supervisor.running()
+        return run
+
+    def _log_end(self, name: str) -> LogEnd:
+        run = self._process(name)
+        return LogEnd(run.spec.generation, *raft_log.end_of(run.files))
+
+    async def _pause(self, name: str) -> str:
+        end = self._log_end(self.leader)
+        members = [other for other in NAMES if not self._process(other).paused]
+        await self._until(lambda: all(self._log_end(other) == end for other in members))
+        self.paused_in_term, expected = end.term, None if name == self.leader else end
+        stopped = await pause.stop(self._process(name), self.group.voters, expected, lambda: None)
+        return "stopped" if stopped else "running"
+
+    async def _resume(self, name: str, campaign: str = "") -> str:
+        run, requested = self._process(name), trio.Event()
+        if campaign:
+            self.group.worlds[0].nursery.start_soon(pause.resume_and_campaign, run, requested.set)
+            await requested.wait()
+        else:
+            pause.resume(run)
+        return ""
+
+    async def _wait(self, seconds: str) -> str:
+        await trio.sleep(int(seconds))
+        return ""
+
+    async def _behind(self) -> str:
+        def behind() -> list[str]:
+            return [name for name in NAMES if self._log_end(name) < self._log_end(self.leader)]
+
+        await self._until(lambda: all(self._process(name).paused for name in behind()))
+        return " ".join(behind()) or "none"
+
+    async def _terms(self) -> str:
+        await self._until(lambda: self._log_end(self.leader).term > self.paused_in_term)
+        await self._until(lambda: not self._process(self.leader).paused)
+        return str(self._log_end(self.leader).term - self.paused_in_term)
+
     def _followed(self) -> str:
         leaders = set(self._leaders().values())
         return NAMES[int(leader[1])] if len(leaders) == 1 and (leader := leaders.pop()) else ""
@@ -207,7 +251,7 @@ class RealGroup:
 async def test_real_raft_group_and_the_model_give_the_same_outcomes(
     tmp_path: Path, script: Script
 ) -> None:
-    async with group(tmp_path, heartbeat=60) as three:
+    async with group(tmp_path, heartbeat=script.heartbeat) as three:
         real = await RealGroup(three).play(script)
     assert real == GroupStage(1).play(script)
     assert real == script.outcomes

@@ -8,11 +8,15 @@ real process, so that the two lists can be compared.
     report N: a read begins that lasts N seconds; report over: until it has ended    → nothing to see
     move: the next start advertises another address; lose marker|raft|directory      → nothing to see
 
-The scripts in ``group/`` are for the members a, b and c of one Raft group, whose timers never expire.
+The scripts in ``group/`` are for the members a, b and c of one Raft group. Its timers never
+expire, unless the script gives a ``heartbeat`` timeout in seconds.
 
     start a bootstrap|join|restart → up, once Raft runs in it      stop a → the cause       call a: TimeoutNow
     leader → the new one, once all follow it     leader soon → the one after half a second | none
     write N → acknowledged                       read → the rows, in order
+    pause a → stopped | running                  resume a [campaign]; wait N: N seconds pass → nothing to see
+    behind → the members whose logs lack an entry of the leader's, once those that run have caught up | none
+    terms → how many have passed from the last pause until the leader's log has a newer entry
 """
 
 from __future__ import annotations
@@ -32,6 +36,7 @@ class Script:
     title: str
     steps: tuple[str, ...]
     outcomes: tuple[str, ...]
+    heartbeat: int = 60
 
 
 def _load(path: Path) -> Script:
@@ -42,6 +47,7 @@ def _load(path: Path) -> Script:
         found["title"],
         tuple(step for step, _ in steps),
         tuple(outcome for _, outcome in steps),
+        found.get("heartbeat", 60),
     )
 
 

@@ -11,6 +11,7 @@ from attrs import evolve
 from protocol.effects import Mode, Start
 from protocol.inputs import Cause
 from protocol.limits import SECOND
+from protocol.wire.records import LogEnd
 from sim.rqlite.disk import Directory, Disk
 from sim.rqlite.host import Host
 from sim.rqlite.member import Outcome
@@ -153,20 +154,17 @@ class GroupStage:
     def __init__(self, seed: int) -> None:
         self.schedule, self.groups = Schedule(), Groups()
         self.hosts = {
-            name: Host(
-                self.schedule,
-                Random(f"{seed}{name}"),
-                Disk(Random(seed)),
-                name=name,
-                heartbeat=NEVER,
-            )
+            name: Host(self.schedule, Random(f"{seed}{name}"), Disk(Random(seed)), name=name)
             for name in "abc"
         }
         self.running: dict[str, Rqlited] = {}
         self.seen: list[str] = []
         self.leader = ""
+        self.paused_in_term = 0
 
     def play(self, script: Script) -> tuple[str, ...]:
+        for host in self.hosts.values():
+            host.heartbeat = script.heartbeat * SECOND
         steps = (step.split() for step in script.steps)
         return tuple(str(getattr(self, f"_{verb}")(*words)) for verb, *words in steps)
 
@@ -198,6 +196,40 @@ class GroupStage:
     def _call(self, name: str) -> str:
         self.running[name].timeout_now()
         return ""
+
+    def _log_end(self, name: str) -> LogEnd:
+        return self.running[name].directory.log_end
+
+    def _catch_up(self) -> None:
+        """Let the members that run get all entries, also those without rows."""
+        self._wait("2")
+        leader = self.running[self.leader]
+        assert leader.group is not None
+        leader.group.before_stop(leader)
+
+    def _pause(self, name: str) -> str:
+        self._catch_up()
+        process, end = self.running[name], self._log_end(self.leader)
+        self.paused_in_term = end.term
+        stopped = process.stop_as_leader() if name == self.leader else process.stop_at(end)
+        return "stopped" if stopped else "running"
+
+    def _resume(self, name: str, campaign: str = "") -> str:
+        self.running[name].proceed(campaign=bool(campaign), transfer=False)
+        return ""
+
+    def _wait(self, seconds: str) -> str:
+        self.schedule.run(self.schedule.now + int(seconds) * SECOND)
+        return ""
+
+    def _behind(self) -> str:
+        self._catch_up()
+        end = self._log_end(self.leader)
+        return " ".join(name for name in self.running if self._log_end(name) < end) or "none"
+
+    def _terms(self) -> str:
+        self._until(lambda: self._log_end(self.leader).term > self.paused_in_term)
+        return str(self._log_end(self.leader).term - self.paused_in_term)
 
     def _followed(self) -> str:
         leaders = {rqlited.known_leader for rqlited in self.running.values()}

@@ -1,11 +1,13 @@
 """The clients of the chaos workload. They use the client library, and record each operation with
-its outcome. Busy and idle periods alternate, so that databases hibernate and wake throughout."""
+its outcome. Busy periods, periods of reads and idle periods alternate, so that databases are
+paused, resumed, hibernated and woken throughout."""
 
 from __future__ import annotations
 
 import random
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 import trio
@@ -32,6 +34,7 @@ TIMEOUT: Final = 10.0
 RETRY_TIMEOUT: Final = 2.0
 """Seconds for a whole call, and for tries that certainly did nothing."""
 BUSY: Final = (0.5, 8.0)
+READING: Final = (0.0, 6.0)
 QUIET: Final = (0.0, 7.0)
 PAUSE: Final = 0.2
 """The longest pause between two operations of a client, in seconds."""
@@ -120,12 +123,16 @@ class Database:
         return False
 
     async def use(self, over: trio.Event) -> None:
-        """Alternate between busy and idle periods until ``over`` is set."""
+        """Alternate between busy periods, periods of reads and idle periods, until ``over`` is
+        set. Half of the periods of reads end with writes, which then find the database paused."""
         while not over.is_set():
-            until = trio.current_time() + self.chance.uniform(*BUSY)
-            async with trio.open_nursery() as nursery:
-                for client in range(CLIENTS):
-                    nursery.start_soon(self._client, client, until)
+            for seconds, writes in ((BUSY, True), (READING, False)):
+                until = trio.current_time() + self.chance.uniform(*seconds)
+                async with trio.open_nursery() as nursery:
+                    for client in range(CLIENTS):
+                        nursery.start_soon(partial(self._client, client, until, writes=writes))
+            if self.chance.random() < 0.5:
+                continue
             with trio.move_on_after(self.chance.uniform(*QUIET)):
                 await over.wait()
 
@@ -177,12 +184,12 @@ class Database:
             )
         return max(gap, now - last)
 
-    async def _client(self, client: int, until: float) -> bool:
+    async def _client(self, client: int, until: float, *, writes: bool = True) -> bool:
         """One operation after the other, at least one. Returns whether the last one succeeded."""
+        reads = [self._read, self._balances]
+        operations = [self._append, self._transfer, self._decide, *reads] if writes else reads
         while True:
-            operation = self.chance.choice(
-                [self._append, self._transfer, self._decide, self._read, self._balances]
-            )
+            operation = self.chance.choice(operations)
             good = await operation(client)
             await trio.sleep(self.chance.uniform(0, PAUSE) if good else PAUSE)
             if trio.current_time() >= until:

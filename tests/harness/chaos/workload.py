@@ -19,7 +19,7 @@ from tests.harness.chaos.past import Past
 from tests.harness.chaos.schedule import Injector, schedule
 from tests.harness.journal import SHOWN, Journal
 from tests.harness.machines import Machines
-from tests.launcher import Settings
+from tests.launcher import Settings, event
 
 NODES: Final = 5
 DATABASES: Final = ("ledger", "orders", "stock", "users")
@@ -84,6 +84,7 @@ class Run:
             await past.restore()
             await self._gateways.close()
             self._judge(checker)
+            self._count_pauses(machines)
             counting.cancel_scope.cancel()
         self.finished = True
 
@@ -143,6 +144,11 @@ class Run:
     async def _insist(self, database: Database, limiter: trio.CapacityLimiter) -> None:
         async with limiter:
             self.journal.waited(database.name, await database.insist(AFTER_FAULTS))
+
+    def _count_pauses(self, machines: Machines) -> None:
+        nodes = [machine.node for machine in machines.by_number.values()]
+        for name, logged in (("pauses", "paused"), ("resumes", "resumed")):
+            self.journal.counts[name] = sum(node.count(event(logged)) for node in nodes)
 
     def _judge(self, checker: Checker) -> None:
         objects = self._history.judged()
