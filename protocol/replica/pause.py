@@ -254,7 +254,7 @@ def on_response(turn: Turn, sender: Peer, response: PauseResponse) -> None:
     pause = replica.process.pause
     if not replica.process.suspended:
         if response.paused:
-            turn.send(sender, ResumeOrder(replica.incarnation, turn.now))
+            _release(turn, replica, sender)
         return
     assert pause is not None
     ours = (pause.leader, pause.end) == (turn.me, response.end)
@@ -326,14 +326,24 @@ def on_needed(turn: Turn, needed: ResumeNeeded) -> None:
 
 def on_resume_request(turn: Turn, sender: Peer, request: ResumeRequest) -> None:
     replica = turn.state.replicas.get(request.incarnation)
-    pause = replica.process.pause if replica is not None else None
-    if replica is not None and pause is not None and replica.process.suspended:
-        if pause.leader == turn.me:
-            _need(turn, replica, pause)
-            advance(turn, replica)
-            return
-    # The sender has missed the end of its pause.
-    turn.send(sender, ResumeOrder(request.incarnation, turn.now))
+    if replica is None:
+        turn.send(sender, ResumeOrder(request.incarnation, turn.now))
+        return
+    pause = replica.process.pause
+    if pause is not None and replica.process.suspended and pause.leader == turn.me:
+        _need(turn, replica, pause)
+        advance(turn, replica)
+    else:
+        _release(turn, replica, sender)
+
+
+def _release(turn: Turn, replica: Replica, peer: Peer) -> None:
+    """Resume a member that has missed the end of its pause. During a campaign it has to wait for
+    its turn, or the members that continue together could split their votes."""
+    if replica.process.state == "resuming":
+        replica.process.maybe_paused |= {peer}
+    else:
+        turn.send(peer, ResumeOrder(replica.incarnation, turn.now))
 
 
 def _need(turn: Turn, replica: Replica, pause: rounds.Pause) -> None:

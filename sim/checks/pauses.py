@@ -10,6 +10,7 @@ from collections.abc import Callable
 from typing import Final
 
 from protocol.limits import MILLISECOND, SECOND
+from sim import timings
 from sim.checks import data_loss, quiescence
 from sim.rqlite.raft import Group
 from sim.violation import Violation
@@ -77,6 +78,8 @@ def _clients(world: World) -> list[tuple[Client, Group]]:
 
 
 def _check_reads(world: World, run: Run) -> None:
+    # Gateways may still use a stand-in that they chose during a fault, and it needs rqlited.
+    run(world, world.schedule.now + timings.STAND_IN_TTL, None)
     clients = _clients(world)
     members = [member for _, group in clients for member in group.running.values()]
     before = [member.directory.log_end for member in members]
