@@ -387,11 +387,16 @@ def on_resume_order(turn: Turn, sender: Peer, order: ResumeOrder) -> None:
         return
     pause = replica.process.pause
     assert pause is not None
-    if sender == pause.leader and order.at >= pause.asked_at:
-        # The leader serves no more reads from this pause, so it needs the promise no longer.
+    if _ends_promise(pause, sender, order):
         replica.process.promised_until = 0
     pause.order = pause.order or "continue"
     advance(turn, replica)
+
+
+def _ends_promise(pause: rounds.Pause, sender: Peer, order: ResumeOrder) -> bool:
+    """Return whether an order shows that the leader serves no more reads from this pause. An order
+    that is older than the last request belongs to an earlier pause."""
+    return sender == pause.leader and order.at >= pause.asked_at
 
 
 def on_member_resumed(turn: Turn, sender: Peer, resumed: Resumed) -> None:
@@ -536,15 +541,24 @@ def review(turn: Turn) -> None:
         pause = replica.process.pause
         if pause is None or replica.process.state != "paused":
             resume_others(turn, replica)
-        elif not liveness.is_live(turn, pause.leader) or pause.record.stamp != replica.record.stamp:
+        elif not liveness.is_live(turn, pause.leader) or _members_changed(replica, pause):
             # Without a leader, the database could neither be repaired nor hibernate.
             _leave(turn, replica, pause)
         elif pause.leader == turn.me:
-            missing = [peer for peer in _others(turn, pause) if peer not in pause.confirmed]
-            if missing := [peer for peer in missing if liveness.is_live(turn, peer)]:
-                _request(turn, replica, pause, missing)
+            _request_missing(turn, replica, pause)
     _advance_campaigns(turn)
     _poll_soon(turn)
+
+
+def _members_changed(replica: Replica, pause: rounds.Pause) -> bool:
+    return pause.record.stamp != replica.record.stamp
+
+
+def _request_missing(turn: Turn, replica: Replica, pause: rounds.Pause) -> None:
+    """Repeat the request to the live members that have not confirmed it, and so may run alone."""
+    missing = [peer for peer in _others(turn, pause) if peer not in pause.confirmed]
+    if missing := [peer for peer in missing if liveness.is_live(turn, peer)]:
+        _request(turn, replica, pause, missing)
 
 
 def on_heartbeat(turn: Turn, sender: Peer, before: PeerView | None) -> None:

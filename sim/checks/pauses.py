@@ -1,7 +1,8 @@
-"""Checks the paused databases of a world whose faults are over (P80).
+"""Checks the promises of paused members, and the paused databases of a healed world (P80).
 
-``client_history`` checks that their reads are current, as it does for all reads. The checks here
-concern liveness and needless work, which no client would otherwise notice.
+``client_history`` checks that their reads are current, as it does for all reads. But a broken
+promise makes a read stale only if an election and a write follow within the lease, so it has a
+check of its own. The other checks concern liveness and needless work.
 """
 
 from __future__ import annotations
@@ -9,13 +10,15 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from protocol.limits import MILLISECOND, SECOND
+from protocol.limits import MILLISECOND, PAUSE_LEASE, SECOND
 from sim import timings
 from sim.checks import data_loss, quiescence
 from sim.rqlite.raft import Group
 from sim.violation import Violation
 from sim.world.client import Client
+from sim.world.machine import Machine
 from sim.world.network import NORMAL, Conditions
+from sim.world.site import Site
 from sim.world.world import World
 
 Run = Callable[[World, int, Callable[[World], bool] | None], None]
@@ -25,6 +28,23 @@ SLOW: Final = Conditions(0.0, 0.0, 150 * MILLISECOND)
 suspect their leader, but not as long as the leader's lease."""
 RESUMED_WITHIN: Final = 900 * MILLISECOND
 """A write has its resume within this time, which is too short for Raft's own timer."""
+
+
+def check_promise(member: Site, incarnation: str, how: str) -> None:
+    """Check that no paused leader would still confirm reads with this member's confirmation, now
+    that the member starts, continues or kills its rqlited. A lost disk takes the promise along."""
+    for site in () if member.lost_data else member.sites.values():
+        if not isinstance(site, Machine) or site.node is None or not site.node.alive:
+            continue
+        replica = site.node.engine.state.replicas.get(incarnation)
+        if replica is None or replica.process.state != "paused":
+            continue
+        pause = replica.process.pause
+        assert pause is not None
+        confirmed_at = pause.confirmed.get(member.peer)
+        if confirmed_at and not pause.order and site.clock() <= confirmed_at + PAUSE_LEASE:
+            what = f"{member.name} {how} the rqlited of {replica.internal}"
+            raise Violation("P80", f"{what}, while {site.name} relies on its promise")
 
 
 def check(world: World, run: Run, health_interval: int) -> None:

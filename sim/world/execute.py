@@ -364,6 +364,8 @@ class Executor:
 
     def _kill(self, rqlited: Rqlited) -> None:
         if self._node.alive:
+            if rqlited.alive and rqlited.stopped:
+                self.machine.checks.ends_pause(self.machine, rqlited.start.incarnation, "kills")
             rqlited.kill()
 
     def remove_replica(self, action: effects.RemoveReplica) -> None:

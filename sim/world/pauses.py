@@ -15,6 +15,7 @@ class Pauses:
     """The pauses of one node process."""
 
     def __init__(self, machine: Site, node: NodeHandle) -> None:
+        self._machine = machine
         self._node = node
         self._schedule = machine.schedule
         self._rng = machine.streams["pauses"]
@@ -45,6 +46,7 @@ class Pauses:
         if rqlited is not None:
             if not rqlited.stopped:
                 raise Violation("P80", f"{rqlited.start.internal} is resumed, but is not paused")
+            self._machine.checks.ends_pause(self._machine, action.incarnation, "continues")
             transfer = bool(self._node.engine.state.unhealthy)
             rqlited.proceed(campaign=action.campaign, transfer=transfer)
         if action.campaign:

@@ -92,6 +92,9 @@ class Observer(Protocol):
     def stops(self, state: NodeState, rqlited: Rqlited, inside: int) -> None:
         """An rqlited is about to get SIGTERM, with ``inside`` queries in flight."""
 
+    def ends_pause(self, machine: Site, incarnation: str, how: str) -> None:
+        """The node is about to start, continue or kill an rqlited, as ``how`` says."""
+
     def passes(self, rqlited: Rqlited, incarnation: str) -> None:
         """A query for this incarnation reaches an rqlited."""
 

@@ -52,6 +52,7 @@ from tests.ablations.election import ELECTION
 from tests.ablations.gateway import GATEWAY
 from tests.ablations.history import HISTORY
 from tests.ablations.overload import OVERLOAD
+from tests.ablations.pauses import PAUSES
 from tests.ablations.rebuilding import REBUILDING, REPLACEMENT
 from tests.ablations.reconfiguration import RECONFIGURATION
 from tests.ablations.sealing import SEALING
@@ -330,6 +331,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
     *REBUILDING,
     *REPLACEMENT,
     *OVERLOAD,
+    *PAUSES,
     *GATEWAY,
     *ELECTION,
     *DROPPING,

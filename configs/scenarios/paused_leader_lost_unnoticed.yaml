@@ -1,0 +1,13 @@
+title: The machine of a paused leader dies, and no client comes
+story: |
+  The followers resume when that node counts as down. Without a leader, nobody could replace its
+  replica.
+lasts: 25s
+nodes: {count: 4, replication_factor: 3, health_interval: 1s, hibernation_timeout: 0, keep_running: 0, leader: n1, replace_after: 2s}
+workload:
+  - {database: shop/orders, node: n1, at: 2s, writes: 1.0}
+faults:
+  - {crash: machine, node: n1, at: 7s, back: never}
+expect:
+  - {seen: paused, node: n1, at: 6s, times: 1}
+  - {seen: instance started, node: n4, after: 7s}

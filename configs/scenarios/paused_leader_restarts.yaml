@@ -1,0 +1,14 @@
+title: The node of a paused leader is stopped, and started again at once
+story: |
+  It has forgotten the pause, and starts no rqlited until a client comes. Its followers resume when
+  they see its new process, and the database hibernates.
+lasts: 30s
+nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 8s, keep_running: 0, leader: n1}
+workload:
+  - {database: shop/orders, node: n1, at: 2s, writes: 1.0}
+faults:
+  - {stop: node, node: n1, at: 6s, back: 500ms}
+expect:
+  - {seen: paused, node: n1, at: 6s, times: 1}
+  - {processes: 0, node: n1, at: 6400ms}
+  - {state: hibernating, database: shop/orders, node: n2, at: 29s}
