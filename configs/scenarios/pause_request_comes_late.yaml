@@ -1,4 +1,4 @@
-title: The request for a pause arrives after another leader has come and gone
+title: The request for a pause arrives after another leader has come and gone (P80)
 story: |
   n3 knows no leader by then, as if it had only missed the request. But its log has a write that the
   paused leader lacks, so it refuses.

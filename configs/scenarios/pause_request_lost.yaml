@@ -1,7 +1,7 @@
 title: A follower is cut off when its leader pauses
 story: |
-  It runs on alone, and gives up its pre-votes. With its next heartbeat, the leader repeats the
-  request.
+  It runs on alone. Its pre-votes fail, because the other follower reaches the leader's node. The
+  leader repeats the request with each heartbeat.
 lasts: 14s
 nodes: {count: 3, replication_factor: 3, health_interval: 3s, hibernation_timeout: 0, keep_running: 0, leader: n1}
 workload:

@@ -1,4 +1,4 @@
-title: A follower loses sight of its paused leader, which goes on serving reads
+title: A follower loses sight of its paused leader, which goes on serving reads (P80)
 story: |
   n3 continues, and orders n2 to do the same. That order does not come from the leader, so n2 waits
   until its promise has ended.

@@ -1,4 +1,4 @@
-title: A paused follower's node is killed just after it has confirmed the pause
+title: A paused follower's node is killed just after it has confirmed the pause (P80)
 story: |
   The new process knows of no promise, so it waits for as long as one lasts before it starts
   rqlited. The leader does not hear of the restart in that time.

@@ -1,4 +1,4 @@
-title: A paused leader is cut off, and the others elect another
+title: A paused leader is cut off, and the others elect another (P80)
 story: |
   Its last confirmation expires, so its reads end before they could miss the new write.
 lasts: 16s

@@ -1,4 +1,4 @@
-title: A paused leader is cut off together with one of its four followers
+title: A paused leader is cut off together with one of its four followers (P80)
 story: |
   That follower goes on confirming the pause, while the other three elect a leader and take a write.
 lasts: 16s

@@ -1,4 +1,4 @@
-title: A paused follower's rqlited is killed just after it has confirmed the pause
+title: A paused follower's rqlited is killed just after it has confirmed the pause (P80)
 story: |
   It starts again when its promise has ended, and that resumes the database.
 lasts: 12s

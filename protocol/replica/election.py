@@ -165,6 +165,7 @@ def on_request(turn: Turn, sender: Peer, request: PreVoteRequest) -> None:
         turn.act(
             CheckLeader(replica.incarnation, replica.process.run, election.check, leader.address)
         )
+        pause.check_leader(turn, replica)
         window += turn.state.config.leader_lease
     turn.after("election", replica.incarnation, window)
 

@@ -40,6 +40,7 @@ from protocol.turn import Turn
 from protocol.wire.messages import (
     PauseRequest,
     PauseResponse,
+    ReplicaStatusRequest,
     Resumed,
     ResumeOrder,
     ResumeRequest,
@@ -277,6 +278,14 @@ def on_member_active(turn: Turn, replica: Replica) -> None:
     pause = replica.process.pause
     if pause is not None and (pause.leader, replica.process.state) == (turn.me, "paused"):
         _request(turn, replica, pause, _others(turn, pause))
+
+
+def check_leader(turn: Turn, replica: Replica) -> None:
+    """As a paused follower, have the leader's node show that it is reachable, which its rqlited
+    cannot. A candidate that is cut off from that node would otherwise depose it."""
+    pause = replica.process.pause
+    if pause is not None and pause.leader != turn.me:
+        turn.send(pause.leader, ReplicaStatusRequest(replica.incarnation))
 
 
 # --- reads ----------------------------------------------------------------------------------------

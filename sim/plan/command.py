@@ -19,7 +19,6 @@ from sim.plan import needs
 from sim.plan.needs import Needs
 from sim.plan.trial import Load
 from sim.scenario.scenario import MAX_NODES
-from sim.timings import IDLE_SHARE
 
 MEASURED: Final = (
     "This is a simulation. Its costs were measured with rqlited 8.26.7 on a Linux machine with two "
@@ -99,12 +98,6 @@ def _load(given: dict[str, str]) -> Load:
         raise PlanError(
             f"--awake: at most {MAX_AWAKE} databases can be simulated, not {load.awake}"
         )
-    idle = load.awake * load.replicas / load.nodes * IDLE_SHARE
-    if idle > load.cores:
-        raise PlanError(
-            f"{load.awake:,} awake databases need {idle:.1f} cores on each node without any query: "
-            "try more --cores or --nodes"
-        )
     if load.between_visits < SECOND // MAX_WAKES:
         raise PlanError(
             f"these are more than {MAX_WAKES} wakes a second: try a longer --sleep-after"
@@ -143,6 +136,7 @@ def _table(load: Load, found: dict[str, Needs]) -> Iterator[str]:
             "  cores": f"{needs.cores:.2f} of {load.cores}",
             "  disk": _bytes(needs.disk_bytes),
             "  awake replicas": f"{needs.awake_replicas:,}",
+            "  not paused": f"{needs.running_replicas:,}",
             "  all replicas": f"{needs.replicas:,}",
             "Clients": "",
             "  wait for a wake, p50": _time(needs.wake_p50_ms),

@@ -53,6 +53,8 @@ class Needs:
     cores: float
     disk_bytes: int
     awake_replicas: int
+    running_replicas: int
+    """The awake replicas that are not paused. The others take memory and a slot, but no CPU."""
     replicas: int
     wakes: int
     wake_p50_ms: float | None
@@ -90,6 +92,7 @@ def _needs(load: Load, seen: Seen) -> Needs:
         cores=round(seen.cores, 2),
         disk_bytes=DISK_RESERVE + replicas * (EMPTY_REPLICA + 2 * load.size),
         awake_replicas=seen.processes,
+        running_replicas=seen.running,
         replicas=replicas,
         wakes=len(seen.wakes),
         wake_p50_ms=_percentile(seen.wakes, 50),

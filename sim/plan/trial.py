@@ -65,7 +65,9 @@ class Seen:
     cores: float = 0.0
     """The mean number of cores in use on the busiest node."""
     processes: int = 0
-    """The highest number of rqlited processes that ran on one node at one time."""
+    """The highest number of rqlited processes that one node had at one time."""
+    running: int = 0
+    """The same, without those that were paused."""
     wakes: list[int] = Factory(list[int])
     queries: list[int] = Factory(list[int])
     failed: int = 0
@@ -127,9 +129,10 @@ class Trial:
         before = self._used()
         for _ in range(seconds):
             schedule.run(schedule.now + SECOND)
-            seen.processes = max(
-                seen.processes, *(len(machine.processes) for machine in self._running)
-            )
+            for machine in self._running:
+                processes = machine.processes.values()
+                seen.processes = max(seen.processes, len(processes))
+                seen.running = max(seen.running, sum(not it.stopped for it in processes))
         used = [now - then for now, then in zip(self._used(), before, strict=True)]
         seen.cores = max(used) / (seconds * SECOND)
         return seen

@@ -431,6 +431,7 @@ class Group:
         self._lose_leader()
         self.leader, leader.leader = leader, True
         self._elected_at = self._stable_since = leader.host.schedule.now
+        self._had_quorum = True
         self.index = max(self.index, leader.directory.index)
         forgetful = any(other.directory.rolled_back for other in (leader, *electors))
         if forgetful and len(leader.directory.values) < self._committed:

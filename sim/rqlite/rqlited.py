@@ -14,6 +14,7 @@ from typing import Final
 
 from protocol.effects import Start
 from protocol.inputs import Cause
+from protocol.limits import RESUME_TIMEOUT
 from protocol.wire.records import LogEnd
 from sim import timings
 from sim.rqlite.disk import Directory
@@ -82,6 +83,10 @@ class Rqlited(Member):
         """The number of requests on the HTTP interface, without those of the supervisor."""
         self.stops = 0
         """How often its node has stopped the process."""
+        self.holds_requests = False
+        """Whether requests wait: while the process is stopped, and during the election of its
+        resume, in which they would fail."""
+        self._waiting: list[tuple[Callable[..., None], tuple[object, ...]]] = []
         self.last_status: tuple[int, int, bool, tuple[str, ...]] = (0, 0, False, ())
         """The counter, applied index, leadership and voters when the process was last stopped."""
         self._file_reads: set[int] = set()
@@ -380,7 +385,7 @@ class Rqlited(Member):
         The snapshot waits a limited time for running reads, and blocks writes meanwhile. A failed
         snapshot may have moved rows out of the WAL, which the next one then lacks (P36).
         """
-        if self.stopped:
+        if self.holds_requests:
             self.once_running(self.snapshot, taken)
             return
         if not (self.listening and (self.leader or (self.replicated and self.replayed))):
@@ -405,16 +410,28 @@ class Rqlited(Member):
     # Pauses by the node (:class:`protocol.effects.Pause`).
 
     def once_running(self, call: Callable[..., None], *arguments: object) -> None:
-        """Call ``call(*arguments)`` now, or when this stopped process continues."""
-        if self.stopped:
-            self._held.append((call, arguments))
+        """Call ``call(*arguments)`` now, or when the pause of this process is over."""
+        if self.holds_requests:
+            self._waiting.append((call, arguments))
         else:
             call(*arguments)
+
+    def _release_requests(self, stops: int) -> None:
+        if self.stops == stops:
+            self.holds_requests = False
+            waiting, self._waiting = self._waiting, []
+            for call, arguments in waiting:
+                self._happen(call, arguments)
+
+    def log_leader(self, node_id: str) -> None:
+        super().log_leader(node_id)
+        if node_id and self.holds_requests and not self.stopped:
+            self._schedule.after(1, self._release_requests, self.stops)
 
     def may_stop(self, voters: tuple[str, ...]) -> bool:
         """Return whether the process responds, has no request under way, and has exactly these
         members in its configuration."""
-        if self.group is None or self.paused or not self.listening:
+        if self.group is None or self.paused or self.holds_requests or not self.listening:
             return False
         busy = self._snapshots or self.pending.keys() - self._file_reads
         return not busy and self.voters == voters and not self.group.copying
@@ -441,7 +458,7 @@ class Rqlited(Member):
 
     def _stop(self) -> None:
         self.last_status = self.counter, self.applied, self.leader, self.voters
-        self.stopped = True
+        self.stopped = self.holds_requests = True
         self.stops += 1
         if self.host.cpu is not None:
             self.host.cpu.stopped(self)
@@ -459,6 +476,7 @@ class Rqlited(Member):
             self.group.solicit(self)
         self._continue()
         self.group.request_votes()
+        self._schedule.after(RESUME_TIMEOUT if campaign else 0, self._release_requests, self.stops)
 
     # Ending.
 

@@ -197,12 +197,12 @@ class Executor:
         if rqlited is None:
             self._schedule.after(1, self._probed, probe, "refused", [], 0)
             return
-        if rqlited.stopped and action.passive:
+        if rqlited.holds_requests and action.passive:
             self._schedule.after(1, self._probed, probe, "ok", [], 0)
             return
         self._pauses.need(rqlited, timings.PROBE_TIMEOUT)
         if rqlited.replicated and not action.strong:
-            rqlited.status(self._probed, probe)
+            rqlited.once_running(rqlited.status, self._probed, probe)
         else:
             rqlited.read(self._probed, probe, action.strong, counted=False)
         self._schedule.after(timings.PROBE_TIMEOUT, self._probed, probe, "error", [], 0)
@@ -222,7 +222,7 @@ class Executor:
         who = (action.incarnation, action.run, action.token)
         if outcome == "ok" and rqlited is not None:
             status = (rqlited.counter, rqlited.applied, rqlited.leader, rqlited.voters)
-            counter, *seen = rqlited.last_status if rqlited.stopped else status
+            counter, *seen = rqlited.last_status if rqlited.holds_requests else status
             counter = 0 if action.reads == "status" else counter
             if action.reads == "counter":
                 seen = (0, False, ())
@@ -242,7 +242,7 @@ class Executor:
     def _remove(self, removal: tuple[effects.RemoveVoters, Rqlited | None]) -> None:
         action, rqlited = removal
         self._removals.add((action.incarnation, action.epoch))
-        if rqlited is not None and rqlited.alive and rqlited.stopped:
+        if rqlited is not None and rqlited.alive and rqlited.holds_requests:
             self._pauses.need(rqlited, timings.PROBE_TIMEOUT)
             rqlited.once_running(self._remove_now, removal)
             self._schedule.after(timings.PROBE_TIMEOUT, self._removed, removal, "error", [], 0)
@@ -316,7 +316,7 @@ class Executor:
         # repair the replica (P38).
         long = LONGER * LONG_LOG if directory.skipped else LONG_LOG
         due = len(directory.values) - directory.snapshot >= long
-        if due and not rqlited.stop_reason and not rqlited.stopped:
+        if due and not rqlited.stop_reason and not rqlited.holds_requests:
             rqlited.snapshot(
                 lambda ok, _applied: None if ok else self.distrust(rqlited.start.incarnation),
             )

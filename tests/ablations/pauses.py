@@ -64,6 +64,10 @@ def only_in_a_campaign(turn: Turn, replica: Replica) -> None:
         RESUME_OTHERS(turn, replica)
 
 
+def order_at_once(turn: Turn, replica: Replica, peer: Peer) -> None:
+    turn.send(peer, ResumeOrder(replica.incarnation, turn.now))
+
+
 def resume_for_a_read(turn: Turn, read: ReadPaused) -> None:
     pause.on_needed(turn, ResumeNeeded(read.now, read.incarnation))
 
@@ -85,7 +89,9 @@ PAUSES: Final[tuple[Ablation, ...]] = (
         "P80",
         "a strong read uses a confirmation that is older than the read",
         given_to(ReadPaused, read_by_lease),
-        UnitTest("test_pause", "test_strong_read_needs_a_confirmation_that_is_newer_than_the_read"),
+        UnitTest(
+            "test_pause", "test_P80_strong_read_needs_a_confirmation_that_is_newer_than_the_read"
+        ),
     ),
     Ablation(
         "P80",
@@ -127,13 +133,25 @@ PAUSES: Final[tuple[Ablation, ...]] = (
         "P80",
         "an order from an earlier pause ends the promise",
         replaced(pause, "_ends_promise", of_any_age),
-        UnitTest("test_pause", "test_order_from_an_earlier_pause_waits_for_the_promise"),
+        UnitTest("test_pause", "test_P80_order_from_an_earlier_pause_waits_for_the_promise"),
     ),
     Ablation(
         "election",
         "a paused leader campaigns without a majority",
         replaced(pause, "_has_majority", always),
         "paused_leader_returns",
+    ),
+    Ablation(
+        "election",
+        "a paused follower does not check its leader's node",
+        replaced(pause, "check_leader", nothing),
+        "pause_request_lost",
+    ),
+    Ablation(
+        "election",
+        "a late response lets a member continue before its turn",
+        replaced(pause, "_release", order_at_once),
+        UnitTest("test_pause", "test_campaign_resumes_a_bare_majority_first"),
     ),
     Ablation(
         "resume",
@@ -169,7 +187,7 @@ PAUSES: Final[tuple[Ablation, ...]] = (
         "stuck-pause",
         "a member stays paused when the members have changed",
         replaced(pause, "_members_changed", nothing),
-        "paused_member_decommissioned",
+        UnitTest("test_pause", "test_paused_member_continues_when_the_members_have_changed"),
     ),
     Ablation(
         "stuck-pause",

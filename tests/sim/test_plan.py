@@ -9,6 +9,7 @@ import pytest
 
 from protocol.config import Config
 from runtime.settings.load import load
+from sim import timings
 from sim.__main__ import main
 from sim.plan import needs, trial
 
@@ -63,6 +64,15 @@ def test_R64_following_the_plans_overload_advice_makes_the_load_fit(plan: Any) -
     assert plan(f"{busy} --cores 4 --workers 2")["advice"][0] == "This fits."
 
 
+def test_R64_paused_databases_need_memory_and_slots_but_no_cpu(plan: Any) -> None:
+    answer = plan("--databases 240 --queries 2/s --visit 10s --sleep-after 3m")
+    usual = answer["needs"][needs.ALL]
+    assert usual["running_replicas"] < 20 < 110 < usual["awake_replicas"]
+    assert usual["cores"] < usual["awake_replicas"] * timings.IDLE_SHARE / 3
+    assert usual["memory_bytes"] > usual["awake_replicas"] * needs.RQLITED
+    assert answer["advice"][-1].startswith("Set database.max_databases to more than 1")
+
+
 def test_R64_settings_that_are_too_small_are_named(plan: Any) -> None:
     advice = plan("--nodes 1 --databases 1100 --awake 10% --cores 8 --sleep-after 1m")["advice"]
     assert advice[2].startswith("Set database.max_databases to more than 11")
@@ -86,7 +96,6 @@ def test_R64_settings_that_are_too_small_are_named(plan: Any) -> None:
         ("--replicas 2", "--replicas: a database has 1, 3 or 5 replicas: an even number"),
         ("--replicas 5", "needs as many --nodes"),
         ("--databases 9000 --awake 50%", "at most 2000"),
-        ("--databases 9000", "need 10.8 cores on each node without any query"),
         ("--databases 1500 --visit 1s --sleep-after 1s", "wakes a second"),
     ],
     ids=lambda text: text[:30],

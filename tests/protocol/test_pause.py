@@ -1,0 +1,106 @@
+"""The rules of a pause (P80) that need an exact order of messages. Scenarios cover the others."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from attrs import evolve
+
+from protocol import effects as fx
+from protocol import inputs as ip
+from protocol.limits import MILLISECOND, PAUSE_PROMISE, SECOND
+from protocol.wire.messages import PauseResponse, RecordUpdate, ResumeOrder
+from protocol.wire.records import LogEnd
+from tests.protocol.setups import record
+from tests.protocol.several import Machine, Several, only
+
+END = LogEnd(1, 2, 3)
+
+
+class Paused(Several):
+    """Three members of a database that p1 has paused a while ago. Every rqlited stops when it is
+    told to, and none is ever elected again."""
+
+    def __init__(self) -> None:
+        self.resumed: list[str] = []
+        self.confirmed: list[int] = []
+        """The tokens of the reads that were confirmed."""
+        super().__init__(3, hibernation_timeout=0, keep_running=0)
+        self.run(2 * SECOND)
+        self.query("p1")
+        self.run(SECOND)
+        self.incarnation = record(self).incarnation
+        for peer in self.machines:
+            self.step(peer, ip.LeaderChanged, **self.run_of(peer), leader="p1.")
+        self.run(5 * SECOND)
+        assert self.events("paused") == ["p1"]
+
+    def run_of(self, peer: str) -> dict[str, Any]:
+        run = self.state(peer).replicas[self.incarnation].process.run
+        return {"incarnation": self.incarnation, "run": run}
+
+    def execute(self, machine: Machine, action: Any) -> None:
+        peer = machine.peer
+        match action:
+            case fx.Pause():
+                self.later(
+                    1, lambda: self.step(peer, ip.ProcessPaused, **self.run_of(peer), end=END)
+                )
+            case fx.Resume():
+                self.resumed.append(peer)
+            case fx.ReadConfirmed():
+                self.confirmed.append(action.token)
+            case _:
+                super().execute(machine, action)
+
+    def read_at_leader(self, token: int, *, strong: bool) -> None:
+        fields = {"worker": 1, "incarnation": self.incarnation, "token": token, "strong": strong}
+        self.step("p1", ip.ReadPaused, **fields)
+        self.run(10 * MILLISECOND)
+
+
+def test_P80_strong_read_needs_a_confirmation_that_is_newer_than_the_read() -> None:
+    world = Paused()
+    world.read_at_leader(1, strong=True)
+    earlier = PauseResponse(world.incarnation, END, world.now - 10 * MILLISECOND, True)
+    world.lose = only(PauseResponse)
+    world.read_at_leader(2, strong=False)
+    world.read_at_leader(3, strong=True)
+    world.step("p1", ip.Received, sender="p3", message=earlier)
+    assert world.confirmed == [1, 2]
+
+
+def test_P80_order_from_an_earlier_pause_waits_for_the_promise() -> None:
+    world = Paused()
+    world.read_at_leader(1, strong=True)
+    world.step("p2", ip.Received, sender="p1", message=ResumeOrder(world.incarnation, SECOND))
+    assert not world.resumed
+    world.run(PAUSE_PROMISE)
+    assert world.resumed[0] == "p2"
+
+
+def test_campaign_resumes_a_bare_majority_first() -> None:
+    world = Paused()
+    world.step("p1", ip.ResumeNeeded, incarnation=world.incarnation)
+    world.run(10 * MILLISECOND)
+    late = PauseResponse(world.incarnation, END, world.now - 10 * MILLISECOND, True)
+    world.step("p1", ip.Received, sender="p3", message=late)
+    world.run(10 * MILLISECOND)
+    assert world.resumed == ["p1"], "it has not requested its votes yet"
+    world.step("p1", ip.ProcessResumed, **world.run_of("p1"))
+    world.run(10 * MILLISECOND)
+    assert world.resumed == ["p1", "p2"]
+    world.step("p1", ip.LeaderChanged, **world.run_of("p1"), leader="p1.")
+    world.run(10 * MILLISECOND)
+    assert world.resumed == ["p1", "p2", "p3"]
+
+
+def test_paused_member_continues_when_the_members_have_changed() -> None:
+    """The others have run without this leader, and the member that would resume it may be gone."""
+    world = Paused()
+    before = record(world)
+    changed = evolve(before, stamp=before.stamp._replace(sequence=before.stamp.sequence + 1))
+    world.partition("p1")
+    world.step("p1", ip.Received, sender="p2", message=RecordUpdate(changed))
+    world.run(SECOND)
+    assert world.resumed == ["p1"]
