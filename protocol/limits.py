@@ -161,7 +161,7 @@ member a candidate, and a candidate ignores ``TimeoutNow``."""
 # This constant concerns reads of sleeping databases.
 PAUSE_AFTER: Final = SECOND
 """A database may be paused when it has not been written for this long."""
-PAUSE_REFUSALS: Final = 6
+PAUSE_REJECTIONS: Final = 6
 """That time doubles with each pause that a member has refused, but only this often."""
 PAUSE_POLL: Final = 500 * MILLISECOND
 PAUSE_PROMISE: Final = 400 * MILLISECOND

@@ -94,8 +94,7 @@ STEP_WORK: Final = 4 * MILLISECOND
 wake and a sleep cost three nodes 380 ms for 100 inputs."""
 PAUSE_STEP_WORK: Final = 1500
 """The same for an input of a pause, which stores nothing and starts no process. A read of a paused
-database has three of them, and costs three nodes 6 to 9 ms. A write costs them 72 ms, with the
-resume, the time until the next pause, and that pause."""
+database has three of them, which adds about 5 ms on real nodes too."""
 QUERY_WORK: Final = 1 * MILLISECOND
 """The CPU time that a gateway worker needs for one query. A real query takes 0.3 ms if there are
 many, and 2 ms if it comes alone."""

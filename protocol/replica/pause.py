@@ -18,8 +18,8 @@ expired, and members that continued together would split their votes. So the lea
 and campaigns. Then a bare majority follows, and then the rest.
 
 **Slowness resumes nothing,** or an overloaded node would get ever more load. A request that is not
-confirmed is repeated by whoever waits for it. Only a refusal, a need for rqlited, or a leader that
-is down ends a pause.
+confirmed is repeated by whoever waits for it. Only a rejection, a need for rqlited, or a leader
+that is down ends a pause.
 
 **Lost messages** are repaired with each heartbeat, by :func:`review`.
 """
@@ -91,7 +91,7 @@ def _may_pause(turn: Turn, replica: Replica) -> bool:
 def _is_quiet(turn: Turn, replica: Replica) -> bool:
     """Return whether the leader's log has rested for long enough. A member that is starting or
     copying needs a running leader, and an election would restart its transfer."""
-    rest = limits.PAUSE_AFTER << replica.process.refusals
+    rest = limits.PAUSE_AFTER << replica.process.rejections
     return (
         replica.state != "idle"
         and turn.now >= replica.process.written_at + rest
@@ -247,8 +247,8 @@ def _confirmed_at(pause: rounds.Pause) -> int:
 
 
 def on_response(turn: Turn, sender: Peer, response: PauseResponse) -> None:
-    """Count a confirmation, or resume after a refusal. A response names the time of its request, so
-    a late one counts for that time, and no request ever has to time out."""
+    """Count a confirmation, or resume after a rejection. A response names the time of its request,
+    so a late one counts for that time, and no request ever has to time out."""
     replica = turn.state.replicas.get(response.incarnation)
     if replica is None:
         return
@@ -264,10 +264,10 @@ def on_response(turn: Turn, sender: Peer, response: PauseResponse) -> None:
     if response.paused:
         pause.confirmed[sender] = max(pause.confirmed.get(sender, 0), response.at)
         if len(pause.confirmed) == len(pause.record.members) - 1:
-            replica.process.refusals = 0
+            replica.process.rejections = 0
     elif not pause.refused_at:
         pause.refused_at = turn.now
-        replica.process.refusals = min(replica.process.refusals + 1, limits.PAUSE_REFUSALS)
+        replica.process.rejections = min(replica.process.rejections + 1, limits.PAUSE_REJECTIONS)
         _need(turn, replica, pause)
     advance(turn, replica)
 
@@ -440,7 +440,7 @@ def advance(turn: Turn, replica: Replica) -> None:
 
 
 def _decide(turn: Turn, replica: Replica, pause: rounds.Pause) -> None:
-    """Choose how a leader resumes, if it has to. After a refusal it waits only a moment for a
+    """Choose how a leader resumes, if it has to. After a rejection it waits only a moment for a
     majority, because the member that has refused may be the only one that is left."""
     if not pause.needed_at:
         return

@@ -102,7 +102,7 @@ class ProcessState:
     """It is set exactly while ``state`` is ``pausing``, ``paused`` or ``resuming``."""
     written_at: int = 0
     """When this replica was last written through this node, or was started or resumed."""
-    refusals: int = 0
+    rejections: int = 0
     """How many pauses in a row another member has refused. Each doubles the wait for the next."""
     promised_until: int = 0
     """No rqlited of this replica may take part in Raft before this time, unless the paused leader
