@@ -3,6 +3,7 @@ story: |
   n3 has lost its replica, and sends a join request to both other members. The leader n1 admits it.
   The request to n2 is delayed for twenty seconds, and by then n2 leads. It sees that n3 has joined
   since, and leaves its vote and its replica alone.
+seed: 4
 lasts: 70s
 nodes: {count: 3, replication_factor: 3, leader: n1, health_interval: 1s, hibernation_timeout: 0}
 workload:
