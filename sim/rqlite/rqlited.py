@@ -51,6 +51,10 @@ def bootstrap(groups: Groups, host: Host, start: Start) -> tuple[Cause, str]:
     return "bootstrapped", ""
 
 
+def _ignore(_context: object, _outcome: Outcome, _rows: list[int], _count: int) -> None:
+    """Discard the result of a read that was made only for its log entry."""
+
+
 class Rqlited(Member):
     """One rqlited process, which begins to start as soon as this object is created.
 
@@ -444,7 +448,7 @@ class Rqlited(Member):
             return None
         if not self.group.all_applied():
             if not self.group.tail:
-                self.read(lambda *_: None, None, strong=True, counted=False)
+                self.read(_ignore, None, strong=True, counted=False)
             return None
         self.group.before_stop(self)
         self._stop()
