@@ -22,7 +22,6 @@ import trio
 from protocol.state.node import NodeState
 from protocol.state.replica import Replica
 from protocol.wire.records import Generation, LogEnd, Origin, Position
-from runtime.history import commands
 from runtime.history.directory import History, last_entry, log_writes
 from runtime.history.errors import Damaged, Gap, HistoryError
 from runtime.history.locks import Locks
@@ -411,7 +410,7 @@ def _checkpoint_due(history: History, position: Position) -> bool:
 def _write_entries(files: ReplicaFiles, after: int) -> Iterator[boltdb.Entry]:
     """The log's writes after an index, committed or not."""
     for entry in boltdb.between(files.raft_log, after + 1, 1 << 62):
-        if (command := entry.command()) is not None and commands.is_write(command):
+        if entry.write() is not None:
             yield entry
 
 

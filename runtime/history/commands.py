@@ -16,7 +16,7 @@ from runtime.sql.batch import LARGEST
 
 Value = int | float | str | bytes | None
 
-_QUERY, _EXECUTE, _NOOP, _EXECUTE_QUERY = 1, 2, 3, 6
+_EXECUTE, _EXECUTE_QUERY = 2, 6
 _DOUBLE: Final = struct.Struct("<d")
 
 
@@ -25,11 +25,6 @@ class Request(NamedTuple):
 
     transaction: bool
     statements: list[bytes]
-
-
-def is_write(command: bytes) -> bool:
-    """False for a strong read or a no-op. The type is the first field of every command."""
-    return command[:2] not in (bytes((8, _QUERY)), bytes((8, _NOOP)))
 
 
 def request(command: bytes) -> Request:

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Final
 
 from protocol.wire.records import Generation, LogEnd, Origin, Position
-from runtime.history import commands, replay
+from runtime.history import replay
 from runtime.history import segment as segments
 from runtime.history.errors import Damaged, Gap, HistoryError
 from runtime.history.segment import Pages, Segment, Write
@@ -68,7 +68,7 @@ def _writes(files: ReplicaFiles, after: int, through: int) -> Iterator[Write]:
         if entry.index != wanted:
             raise _Hole(entry.index)
         wanted += 1
-        if (command := entry.command()) is not None and commands.is_write(command):
+        if (command := entry.write()) is not None:
             yield Write(entry.index, entry.time(), command)
     if wanted <= through:
         raise _Hole(through + 1)

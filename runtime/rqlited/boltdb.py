@@ -36,6 +36,8 @@ _YEAR_ONE_S: Final = 62_135_596_800
 _HEADS: Final = {0xC4: 2, 0xC5: 3, 0xC6: 5, 0xD9: 2, 0xDA: 3, 0xDB: 5}
 """Maps the first byte of a MessagePack string to the length of its header. For any other first
 byte, the header is that byte alone."""
+_NO_WRITES: Final = (b"\x08\x01", b"\x08\x03")
+"""How a query and a no-op begin. The type is the first field of every command of rqlited."""
 
 
 class Unreadable(Exception):
@@ -53,6 +55,11 @@ class Entry(msgspec.Struct, rename="pascal"):
     def command(self) -> bytes | None:
         """Return the command that rqlited applies, or None if this is one of Raft's own entries."""
         return _contents(self.data) if self.type == _COMMAND else None
+
+    def write(self) -> bytes | None:
+        """Return the command, unless it is a strong read or a no-op."""
+        command = self.command()
+        return None if command is None or command[:2] in _NO_WRITES else command
 
     def time(self) -> int:
         """When the leader appended it, in Unix nanoseconds. The encoding depends on the version of

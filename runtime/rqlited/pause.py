@@ -53,6 +53,9 @@ async def stop(
                 # An election's entry is never applied, so have one follow it that is.
                 await run.strong_read(_TIMEOUT_S)
                 return None
+            if await _has_write_after(run, store.fsm_index):
+                # Reads of this follower's own replica would lack the write until the next resume.
+                return None
             if expected in (None, end) and not _is_busy(run):
                 run.http.paused, run.paused_under = Paused(store, counted, on_needed), run.leader
                 _send(run, signal.SIGSTOP)
@@ -65,6 +68,12 @@ async def stop(
 
 def _is_busy(run: Run) -> bool:
     return bool(run.http.active) or run.snapshot_lock.locked() or run.terminated or run.killed
+
+
+async def _has_write_after(run: Run, index: int) -> bool:
+    return await trio.to_thread.run_sync(
+        raft_log.has_write_after, run.files, index, abandon_on_cancel=True
+    )
 
 
 async def _log_end(run: Run, awaited: LogEnd | None = None) -> LogEnd:

@@ -19,7 +19,7 @@ from runtime.rqlited.supervisor import StartSpec
 from runtime.rqlited.wal import readers
 from tests.ports import free_port
 from tests.rqlited.reports import REPORT
-from tests.rqlited.rqlited_group import Group, group
+from tests.rqlited.rqlited_group import Group, group, until_applied
 from tests.rqlited.rqlited_world import NODE_ID, Run, World, world
 from tests.scripts.script import GROUP_SCRIPTS, SCRIPTS, Script
 from tests.sim.model_script import GroupStage, Stage
@@ -198,6 +198,8 @@ class RealGroup:
         end = self._log_end(self.leader)
         members = [other for other in NAMES if not self._process(other).paused]
         await self._until(lambda: all(self._log_end(other) == end for other in members))
+        for other in members:
+            await until_applied(self._process(other))
         self.paused_in_term, expected = end.term, None if name == self.leader else end
         stopped = await pause.stop(self._process(name), self.group.voters, expected, lambda: None)
         return "stopped" if stopped else "running"

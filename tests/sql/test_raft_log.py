@@ -74,7 +74,7 @@ def test_rqlited_receives_only_internal_statements_and_no_tenant_sql(db: Databas
             command = entry.command()
             if command is None:
                 continue
-            if not commands.is_write(command):
+            if entry.write() is None:
                 assert MARK.encode() not in command
                 continue
             for n, statement in enumerate(commands.request(command).statements):
