@@ -143,6 +143,10 @@ def on_request(turn: Turn, sender: Peer, request: PreVoteRequest) -> None:
     if (election := _running(replica)) is None:
         _on_early_request(turn, replica, sender, request)
         return
+    if replica.process.state == "resuming":
+        # This member campaigns, although its rqlited knows no leader. With its support, any query
+        # that waits for the resume would have it deposed.
+        return
     pause.on_member_active(turn, replica)
     # A paused follower cannot notice the loss of its leader, so any request makes it check.
     suspected = election.leader if replica.process.state == "paused" else request.leader

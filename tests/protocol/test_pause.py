@@ -95,6 +95,18 @@ def test_campaign_resumes_a_bare_majority_first() -> None:
     assert world.resumed == ["p1", "p2", "p3"]
 
 
+def test_query_that_waits_for_a_resume_starts_no_second_election() -> None:
+    """The leader's rqlited steps down as soon as it continues, while a follower still names it."""
+    world = Paused()
+    elections = world.events("election started")
+    world.step("p1", ip.ResumeNeeded, incarnation=world.incarnation)
+    world.run(10 * MILLISECOND)
+    world.step("p1", ip.LeaderChanged, **world.run_of("p1"), leader="")
+    world.step("p3", ip.LeaderSuspected, incarnation=world.incarnation)
+    world.run(100 * MILLISECOND)
+    assert world.events("election started") == elections
+
+
 def test_paused_member_continues_when_the_members_have_changed() -> None:
     """The others have run without this leader, and the member that would resume it may be gone."""
     world = Paused()
