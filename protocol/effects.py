@@ -234,6 +234,8 @@ class Pause:
     ``end``, the member must lead, and must have applied its whole log (P80). If that log ends with
     the entry of an election, which is never applied, a strong read prepares the next try.
 
+    A follower must also have applied every write in its log, because its replica is read too.
+
     While the process is stopped, any effect or other request that needs it causes a ResumeNeeded,
     and waits. SIGTERM stays pending, so :class:`Terminate` ends it only with its SIGKILL."""
 

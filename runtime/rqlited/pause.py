@@ -25,6 +25,7 @@ _TIMEOUT_S: Final = 2.0
 _CATCH_UP_S: Final = 0.1
 """How long a follower may take to store the last entry that its leader has sent."""
 _POLL_S: Final = 0.002
+_RESUME_S: Final = limits.RESUME_TIMEOUT / limits.SECOND
 
 
 async def stop(
@@ -115,10 +116,15 @@ def _send(run: Run, number: signal.Signals) -> None:
         run.process.send_signal(number)
 
 
+def _continue(run: Run) -> None:
+    run.resumed_at = trio.current_time()
+    _send(run, signal.SIGCONT)
+
+
 def resume(run: Run) -> None:
     """Continue a process if it is paused, and leave any election to Raft."""
     if run.paused:
-        _send(run, signal.SIGCONT)
+        _continue(run)
         run.http.end_pause()
 
 
@@ -129,10 +135,10 @@ async def resume_and_campaign(run: Run, on_requested: Callable[[], None]) -> Non
     try:
         term = (await _log_end(run)).term
         elected = run.leader_logged = trio.Event()
-        _send(run, signal.SIGCONT)
+        _continue(run)
         await raft.campaign_ahead(run, term)
         on_requested()
-        with trio.move_on_after(limits.RESUME_TIMEOUT / limits.SECOND):
+        with trio.move_on_after(_RESUME_S):
             await elected.wait()
     finally:
         run.http.end_pause()
@@ -142,8 +148,8 @@ def changes_leader(run: Run, leader: str) -> bool:
     """Note a leader that rqlited has logged, which is empty for none, and return whether the
     workers have to know. A resume loses the leader and elects it again. They would take that for a
     failover: a follower's would abandon their forwarded requests, and the leader's would compare
-    the replica with another one."""
-    before = run.paused_under
-    if leader:
+    the replica with another one. A follower often does so twice, because it first gets a heartbeat
+    of the old term. So the resume is over after a time, not with the first leader."""
+    if leader not in ("", run.paused_under):
         run.paused_under = None
-    return before is None or leader not in ("", before)
+    return run.paused_under is None or trio.current_time() >= run.resumed_at + _RESUME_S

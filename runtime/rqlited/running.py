@@ -87,7 +87,9 @@ class Run:
     """Bytes of Raft's log at the last snapshot, or when the process was ready."""
     installs: Installs = field(factory=Installs)
     paused_under: str | None = None
-    """The node id of the leader at the last pause, until rqlited has logged a leader again."""
+    """The node id of the leader at the last pause, until rqlited has logged another one."""
+    resumed_at: float = -math.inf
+    """When the node has last sent SIGCONT."""
 
     @property
     def paused(self) -> bool:

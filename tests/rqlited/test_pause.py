@@ -1,50 +1,79 @@
 """When the node stops a real rqlited, and when it leaves it running (decision 0086)."""
 
+from functools import partial
 from pathlib import Path
 
 import pytest
 import trio
+from trio.testing import MockClock
 
 from protocol.wire.records import LogEnd
+from runtime.machine.directories import Directories
 from runtime.rqlited import pause, raft_log
-from tests.rqlited.rqlited_group import WITHIN, group, until_applied
-
-pytestmark = pytest.mark.real
-
-SLOW_WRITE = """
-    WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c WHERE n < 5000000)
-    INSERT INTO t SELECT max(n) FROM c"""
+from runtime.rqlited.http import Paused, RqliteHttp, Store
+from runtime.rqlited.preparation import StartSpec
+from runtime.rqlited.running import Run
+from tests.rqlited.rqlited_group import WITHIN, Group, group, until_applied
+from tests.rqlited.rqlited_world import INCARNATION, NAME
 
 
+async def stop(four: Group, follower: Run, end: tuple[int, int]) -> bool:
+    """Try to stop a follower once its log ends at ``end``, and return whether it is stopped."""
+    with trio.fail_after(WITHIN):
+        while raft_log.end_of(follower.files) != end:  # noqa: ASYNC110 (another process)
+            await trio.sleep(0.001)
+    expected = LogEnd(follower.spec.generation, *end)
+    return await pause.stop(follower, four.voters, expected, lambda: None) is not None
+
+
+@pytest.mark.real
 async def test_follower_is_not_stopped_before_it_has_applied_its_writes(tmp_path: Path) -> None:
     """A follower applies a large transaction later than its leader. If it were stopped meanwhile,
-    reads with the consistency ``none`` would lack that transaction until the next write."""
-    async with group(tmp_path, heartbeat=5) as three:
-        await three.create()
-        await three.insert(1)
-        leader = await three.leader()
-        (run,) = three.worlds[leader - 1].supervisor.running()
-        await three.rows(leader)
-
-        async def stop() -> LogEnd | None:
-            end = LogEnd(run.spec.generation, *raft_log.end_of(run.files))
-            return await pause.stop(run, three.voters, end, lambda: None)
-
-        def has_slow_write() -> bool:
-            return raft_log.has_write_after(run.files, before)
-
-        _, before = raft_log.end_of(three.worlds[leader].supervisor.running()[0].files)
-        async with three.runs[leader].client() as client, trio.open_nursery() as nursery:
-            nursery.start_soon(lambda: client.execute(SLOW_WRITE, within=WITHIN))
-            with trio.fail_after(WITHIN):
-                while not has_slow_write():  # noqa: ASYNC110 (another process)
-                    await trio.sleep(0.01)
-            assert await stop() is None
-        await until_applied(run)
-
-        # A strong read changes nothing, so the follower need not have learned of its commit.
-        await three.rows(leader)
+    reads with the consistency ``none`` would lack that transaction until the next write. Here a
+    write stays unapplied because two of four members are stopped."""
+    async with group(tmp_path, 4, heartbeat=60) as four:
+        first = four.launch(0, "bootstrap")
         with trio.fail_after(WITHIN):
-            while raft_log.end_of(run.files)[1] < before + 2:  # noqa: ASYNC110
-                await trio.sleep(0.001)
-        assert await stop() is not None
+            while not await first.supervisor.campaign(INCARNATION, first.spec.run, 1, ""):  # noqa: ASYNC110
+                await trio.sleep(0.05)
+        await first.until_ready()
+        for member in (1, 2, 3):
+            await four.launch(member, "join", join=(four.address(0),)).until_ready()
+        leader, follower, *others = (world.supervisor.running()[0] for world in four.worlds)
+
+        # A strong read changes nothing, so a follower need not have learned of its commit.
+        await leader.strong_read(WITHIN)
+        term, index = raft_log.end_of(leader.files)
+        for other in others:
+            assert await stop(four, other, (term, index))
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(partial(leader.http.execute, "CREATE TABLE t (n)", within=WITHIN))
+            assert not await stop(four, follower, (term, index + 1))
+            pause.resume(others[0])
+        await until_applied(follower)
+        assert await stop(four, follower, (term, index + 1))
+
+
+async def test_workers_learn_of_a_failover_but_not_of_a_resume(
+    tmp_path: Path, mock_clock: MockClock
+) -> None:
+    def resumed() -> Run:
+        spec = StartSpec(NAME, INCARNATION, 1, "follower", 1, 2, "127.0.0.1:2")
+        run = Run(
+            spec, RqliteHttp("127.0.0.1", 1), Directories(tmp_path).replica(NAME, INCARNATION)
+        )
+        run.http.paused = Paused(Store(1, "old", False, {}, {}), 0, lambda: None)
+        run.paused_under = "old"
+        pause.resume(run)
+        return run
+
+    # Real followers log this sequence in about four of ten resumes.
+    run = resumed()
+    assert not any(pause.changes_leader(run, leader) for leader in ("", "old", "", "old"))
+    assert all(pause.changes_leader(run, leader) for leader in ("new", "", "old"))
+
+    # After a short pause rqlited logs nothing, so the next loss of its leader is a real one.
+    run = resumed()
+    mock_clock.jump(10)
+    assert pause.changes_leader(run, "")
