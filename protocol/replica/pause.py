@@ -534,8 +534,10 @@ def _leave(turn: Turn, replica: Replica, pause: rounds.Pause) -> None:
 
 
 def resume_others(turn: Turn, replica: Replica) -> None:
-    """Order the members that may still be paused to continue, unless this member is paused."""
-    if not replica.process.suspended:
+    """Order the members that may still be paused to continue, unless this member is paused, or
+    has yet to request its votes. The others would elect one of themselves meanwhile."""
+    pause = replica.process.pause
+    if pause is None or pause.ordered:
         for peer in sorted(replica.process.maybe_paused.intersection(replica.record.peers)):
             turn.send(peer, ResumeOrder(replica.incarnation, turn.now))
 

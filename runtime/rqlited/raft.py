@@ -136,6 +136,8 @@ async def campaign_ahead(run: Run, term: int) -> None:
     2. ``TimeoutNow`` starts the election in the term after that.
     3. A candidate ignores a second ``TimeoutNow``, but responds to it only after it has sent its
        requests for votes. So those are under way when this function returns.
+
+    All three are sent at once. If a busy node sent the last one late, it would depose the winner.
     """
     vote = {"ProtocolVersion": 3, "Term": term + 1, "LeadershipTransfer": True}
     request_vote = _RAFT + _REQUEST_VOTE + msgspec.msgpack.encode(vote)
@@ -144,9 +146,10 @@ async def campaign_ahead(run: Run, term: int) -> None:
         context, name = client_context(run.files.tls), server_name(run.spec.incarnation)
         async with await trio.open_tcp_stream(LOOPBACK, run.spec.raft_port) as plain:
             stream = trio.SSLStream(plain, context, server_hostname=name, https_compatible=True)
-            for request in (request_vote, timeout_now, timeout_now):
-                await stream.send_all(request)
-                await stream.receive_some()
+            await stream.send_all(request_vote + 2 * timeout_now)
+            responses = b""
+            while responses.count(b"ProtocolVersion") < 3 and (more := await stream.receive_some()):
+                responses += more
 
 
 async def reachable(run: Run, address: str, seconds: float) -> bool:

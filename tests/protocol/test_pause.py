@@ -95,6 +95,16 @@ def test_campaign_resumes_a_bare_majority_first() -> None:
     assert world.resumed == ["p1", "p2", "p3"]
 
 
+def test_slow_campaign_resumes_nobody_before_it_has_requested_its_votes() -> None:
+    """Members that continued earlier would elect one of themselves, which ends every session."""
+    world = Paused()
+    world.step("p1", ip.ResumeNeeded, incarnation=world.incarnation)
+    world.run(10 * MILLISECOND)
+    world.step("p1", ip.LeaderSuspected, incarnation=world.incarnation)
+    world.run(SECOND)
+    assert world.resumed == ["p1"]
+
+
 def test_query_that_waits_for_a_resume_starts_no_second_election() -> None:
     """The leader's rqlited steps down as soon as it continues, while a follower still names it."""
     world = Paused()
