@@ -180,6 +180,8 @@ RESUME_TIMEOUT: Final = 2 * SECOND
 CURRENT_TIMEOUT: Final = 500 * MILLISECOND
 """How long a current read waits for the members before it wakes the database (P35). They usually
 respond within 2 ms. If not, the nodes are busy, and a wake would take much longer."""
+CURRENT_LONGEST: Final = 10 * SECOND
+"""How long it waits on a crowded node, where that wake could evict another database."""
 
 # These constants concern hibernation, drops and reconfigurations.
 DRAIN_WINDOW: Final = 10 * SECOND

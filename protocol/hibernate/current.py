@@ -20,7 +20,7 @@ A client that arrives during a round waits for the next: the responses may preda
 from __future__ import annotations
 
 from protocol import limits
-from protocol.cluster import rollback
+from protocol.cluster import epochs, rollback
 from protocol.effects import CheckRestore
 from protocol.hibernate import wake
 from protocol.ids import Peer
@@ -36,7 +36,7 @@ from protocol.wire.records import enough
 
 def on_read(turn: Turn, read: ReadSealed) -> None:
     """Handle a worker's request to read the sealed copy. If its client wants the newest rows, a
-    round first proves that the copy is current. The worker always gets a prompt response."""
+    round first proves that the copy is current. The worker always gets a response."""
     replica = sealed.find(turn, read)
     if replica is not None:
         archive.note_use(turn, replica.incarnation)
@@ -52,11 +52,16 @@ def _begin(turn: Turn, replica: Replica, workers: set[int]) -> None:
     turn.state.proofs += 1
     work = replica.gate.current = CurrentRound(turn.state.proofs, turn.now, workers)
     turn.after("current", replica.incarnation, limits.CURRENT_TIMEOUT)
+    _request(turn, replica, work)
+
+
+def _request(turn: Turn, replica: Replica, work: CurrentRound) -> None:
     request = CurrentRequest(
         replica.incarnation, work.number, sealed.held(replica).epoch, replica.record.stamp
     )
     for peer in replica.record.peers:
-        turn.send(peer, request)
+        if peer not in work.asleep:
+            turn.send(peer, request)
 
 
 def on_request(turn: Turn, sender: Peer, message: CurrentRequest) -> None:
@@ -122,9 +127,19 @@ def on_response(turn: Turn, sender: Peer, message: CurrentResponse) -> None:
 
 
 def on_timer(turn: Turn, replica: Replica) -> None:
-    """End a round in which too few members have responded. Its clients take the normal path, which
-    wakes the database."""
-    sealed.end_current(turn, replica)
+    """Handle a round in which too few members have responded. Its clients take the normal path,
+    which wakes the database. But on a crowded node the round goes on: the members are probably just
+    slow, and if reads then woke and evicted databases, they would become slower still."""
+    work = replica.gate.current
+    assert work is not None
+    waited, live = turn.now - work.begun, epochs.live(turn, replica.record.peers)
+    possible = enough(set(live) - work.awake, replica.record)
+    if possible and waited < limits.CURRENT_LONGEST and not _has_spare_slots(turn, replica):
+        backoff = max(waited, limits.CURRENT_TIMEOUT)
+        turn.after("current", replica.incarnation, min(backoff, limits.CURRENT_LONGEST - waited))
+        _request(turn, replica, work)
+    else:
+        sealed.end_current(turn, replica)
 
 
 def _prove(turn: Turn, replica: Replica, work: CurrentRound) -> None:

@@ -27,6 +27,7 @@ from typing import Any, BinaryIO, Final
 
 from attrs import define, field
 
+from protocol import limits
 from protocol.workers import ReadSealed, SealedAck, SealedReadServed
 from runtime.calls import Call
 from runtime.channel.frames import SealedReplica
@@ -42,12 +43,13 @@ from runtime.sql.sandboxes import Source
 
 READERS: Final = 200
 """The maximum number of readers of one application in one worker, including those that wait for a
-process. Beyond it, a stale read fails with `busy`, and a current read wakes the database."""
+process. Beyond it, a read fails with `busy`. But if most of them read the same database, a current
+read of that one wakes it, because an awake database can answer more."""
 NODE_TIMEOUT_S: Final = 0.5
 """How long a query waits for the node's response before it goes the ordinary way."""
-NEWEST_S: Final = 1.0
+NEWEST_S: Final = limits.CURRENT_LONGEST / limits.SECOND + 1
 """How long a query waits for the node's response if the node has to consult the other members
-first."""
+first. The node gives up earlier, so a slow response never makes a read wake its database."""
 GIVEN_UP_S: Final = 0.02
 """How long a start waits for killed readers. They usually exit within milliseconds, but on a busy
 machine the start must not wait until they are scheduled."""
@@ -184,8 +186,9 @@ class SealedReader:
         if not self._fresh(replica, max_stale_s):
             return None
         if sum(other.app == call.app for other in self._readings) >= READERS:
-            if max_stale_s is None:
-                return None  # an awake database can answer more
+            same = sum(other.incarnation == replica.incarnation for other in self._readings)
+            if max_stale_s is None and 2 * same > READERS:
+                return None
             raise ApiError("busy", f"this application has {READERS} reads of sleeping databases")
         loop = asyncio.get_running_loop()
         left = call.deadline - loop.time()
@@ -264,8 +267,10 @@ class SealedReader:
                 answer = asyncio.get_running_loop().create_future()
                 check = self._checks[key] = _Check(clock(), answer)
                 self.send(ReadSealed(0, self.config.worker, *key, current=True))
-            await asyncio.wait((check.answer,), timeout=NEWEST_S)
+            await asyncio.wait((check.answer,), timeout=min(NEWEST_S, call.deadline - clock()))
             if not check.answer.done():
+                if clock() >= call.deadline:
+                    raise ApiError("query-timeout", call.too_late)
                 return None
             if check.sent_at >= came:
                 replica = check.answer.result()

@@ -219,6 +219,22 @@ def test_R39_read_wakes_nothing_if_the_node_of_another_member_is_full() -> None:
     assert "WakeIntent" not in asleep(passes("behind"), full).emitted
 
 
+def test_R39_slow_members_do_not_make_a_read_wake_its_database_on_a_crowded_node() -> None:
+    full = node(peers=lambda _, old: old | {"p3": evolve(old["p3"], full=True)})
+    trial = asleep(reads(current=True), full)
+    number = trial.first(ms.CurrentRequest).number
+    assert trial.take(passes("current")).emitted == {"CurrentRequest"}
+    trial.take(sends("p1", ms.CurrentResponse, number, True))
+    assert trial.first(fx.SealedCopy).proven
+
+
+def test_R39_read_on_a_crowded_node_stops_waiting_for_members_that_never_respond() -> None:
+    full = node(peers=lambda _, old: old | {"p3": evolve(old["p3"], full=True)})
+    trial = asleep(reads(current=True), full)
+    trial.replica.gate.current.begun -= limits.CURRENT_LONGEST
+    assert not trial.take(passes("current")).first(fx.SealedCopy).open
+
+
 def test_staleness_counts_from_the_sleep_vote() -> None:
     trial = stopping(exits("stopped"), given(wal_empty=True), database(voted_at=ago(HOUR)))
     trial.take(
