@@ -97,8 +97,15 @@ def _clients(world: World) -> list[tuple[Client, Group]]:
     ]
 
 
+def _all_ended(world: World) -> bool:
+    histories = world.histories.values()
+    return all(it.attempted == it.answered + len(it.failed) for it in histories)
+
+
 def _check_reads(world: World, run: Run) -> None:
-    # Gateways may still use a stand-in that they chose during a fault, and it needs rqlited.
+    # Gateways may still use a stand-in that a query from the time of the faults has chosen, and it
+    # needs rqlited.
+    run(world, world.schedule.now + timings.QUERY_TIMEOUT, _all_ended)
     run(world, world.schedule.now + timings.STAND_IN_TTL, None)
     clients = _clients(world)
     members = [member for _, group in clients for member in group.running.values()]
