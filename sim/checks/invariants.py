@@ -319,7 +319,9 @@ class Checks:
         after all readers of the sealed copy have ended (P34)."""
         if start.mode == "bootstrap":
             self._bootstraps(machine, start)
-        else:
+        elif start.mode == "join" or machine.disk.directory(start.incarnation) is not None:
+            # A restart without a directory runs no process. A node's twin may try one, while the
+            # node itself has yet to bootstrap (P63).
             self._ran.add(start.node_id)
         promised = self._promised.get((machine.name, start.incarnation), 0)
         self.quorums.starts(machine.peer, store, start, promised)
