@@ -30,6 +30,7 @@ database:
   replace_after: 10m            # a node that is down or unhealthy for this long is replaced; 0 = only after `torpor node retire`
   rebalance_after: 10m          # hibernating replicas move to emptier nodes once all were up for this long; 0 = never
   max_databases: 100            # awake on this node at one time; asleep they count for nothing but disk
+  keep_running: 10              # the most recently written; other awake databases are paused a second after their last write
   max_size: 10GiB               # of one database; then it takes only writes that need no more pages; 0B = no limit
   max_size_per_app: 0B          # of all databases of one application together, on this node; 0B = no limit
   port_range_http_start: 5001   # rqlited's HTTP, on loopback only

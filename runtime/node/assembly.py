@@ -131,6 +131,15 @@ class Parts:
     """How many nodes the store knows, this one included."""
 
 
+def confinement_problems() -> list[Finding]:
+    """Return a warning if this kernel lacks a feature that the sandboxes use."""
+    if not (unconfined := shortfall()):
+        return []
+    summary = "This kernel cannot fully confine the sandboxes"
+    detail = f"If a tenant exploits a bug in SQLite, then {unconfined}."
+    return [Finding("warning", "unconfined", summary, detail)]
+
+
 @frozen
 class _Process(Service):
     """Describes the node's process for ``torpor status``."""
@@ -140,11 +149,7 @@ class _Process(Service):
     executor: Executor
 
     def problems(self) -> list[Finding]:
-        if not (unconfined := shortfall()):
-            return []
-        summary = "This kernel cannot fully confine the sandboxes"
-        detail = f"If a tenant exploits a bug in SQLite, then {unconfined}."
-        return [Finding("warning", "unconfined", summary, detail)]
+        return confinement_problems()
 
     def status_fields(self) -> dict[str, Any]:
         means, config, network = self.means, self.node.state.config, self.node.network

@@ -18,12 +18,12 @@ import pytest
 import trio
 from attrs import evolve
 
-from runtime.admin import status
 from runtime.channel.sql_limits import Limits
 from runtime.gateway.node_side.settings import worker_config
 from runtime.history.replay import replay
 from runtime.machine import landlock, seccomp, uploads
 from runtime.migrations import rehearsals
+from runtime.node.assembly import confinement_problems
 from runtime.settings.sections import Settings
 from runtime.sql.messages import Run
 from runtime.sql.plans import Plan, Task
@@ -181,8 +181,7 @@ def test_status_names_the_confinement_features_that_the_kernel_lacks(
 ) -> None:
     monkeypatch.setattr(landlock, "abi", lambda: abi)
     monkeypatch.setattr(seccomp, "available", lambda: has_seccomp)
-    about = {"stalled": [], "shortage": "", "tls": None, "full": []}
-    text = " ".join(map(str, status.of_monitors(about | {"unconfined": limits.shortfall()})))
+    text = " ".join(map(str, confinement_problems()))
     assert [feature for feature in ("Landlock", "seccomp") if feature in text] == expected
 
 
