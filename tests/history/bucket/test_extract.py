@@ -74,8 +74,8 @@ async def run_and_kill(place: Path) -> Remains:
         for name in ("restored", "users"):
             await fill(node, name, 2)
             await sleep([node], name)
-        await node_rpc(node, "restore", app=APP, name="restored", at=early)
-        await node_rpc(node, "fork", app=APP, name="users", fork="users-fork")
+        await node_rpc(node, "restore", app=APP, database="restored", at=early)
+        await node_rpc(node, "fork", app=APP, database="users", name="users-fork")
         file = str(place / "users.sqlite")
         for words in (("export", f"{APP}/users", file), ("import", file, f"{APP}/imported")):
             code, said = await torpor(node, *words)

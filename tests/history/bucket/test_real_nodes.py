@@ -185,7 +185,7 @@ async def test_cluster_restored_twice_from_its_bucket_keeps_rows_keys_and_tokens
         assert (await torpor(first, *status.split()[1:]))[1].count(url) == 3
         for name in ("asleep", "dropped"):
             await fill(first, name, 1)
-        await node_rpc(first, "bookmark", app=APP, name="asleep", bookmark="one")
+        await node_rpc(first, "bookmark", app=APP, database="asleep", name="one")
         early = datetime.now(UTC).isoformat()
         await fill(first, "asleep", 2)
         await sleep(nodes, "asleep")
@@ -253,10 +253,10 @@ async def test_cluster_restored_twice_from_its_bucket_keeps_rows_keys_and_tokens
         assert (await inspected(last, "asleep"))["sleep_after"] == 77.0
         assert await inspected(last, "dropped") == {}
         assert [app["max_databases"] for app in await node_rpc(last, "apps")] == [9]
-        page = await node_rpc(last, "history", app=APP, name="asleep", grep="INSERT")
+        page = await node_rpc(last, "history", app=APP, database="asleep", grep="INSERT")
         undo = page["entries"][0]["position"]
-        await node_rpc(last, "fork", app=APP, name="asleep", fork="fork", at=early)
-        await node_rpc(last, "restore", app=APP, name="asleep", before=undo)
+        await node_rpc(last, "fork", app=APP, database="asleep", name="fork", at=early)
+        await node_rpc(last, "restore", app=APP, database="asleep", before=undo)
         await fill(last, "asleep", 5)
         await until_backed_up(tmp_path, url, asleep=[1, 5], crashed=[3, 4], fork=[1])
         assert (await node_rpc(first, "cluster status"))["problems"] == []
@@ -287,9 +287,9 @@ async def test_restore_rehearsal_does_not_write_to_the_bucket_and_a_real_restore
         files = sorted(Path(directory).rglob("*"))  # noqa: ASYNC240
         copy, _ = await site.machine("copy", f"{restore} --no-backup --at {early}")
         assert await numbers(copy, "users") == [1]
-        page = await node_rpc(copy, "history", app=APP, name="users", grep="restored to")
+        page = await node_rpc(copy, "history", app=APP, database="users", grep="restored to")
         await node_rpc(
-            copy, "restore", app=APP, name="users", before=page["entries"][0]["position"]
+            copy, "restore", app=APP, database="users", before=page["entries"][0]["position"]
         )
         assert await numbers(copy, "users") == [1, 2]
         assert (await node_rpc(copy, "status"))["problems"] == []
@@ -587,7 +587,7 @@ async def test_H7_evicted_database_supports_all_operations_and_survives_the_loss
             await eventually(gone, 60)
 
         await fill(first, "users", 1)
-        await node_rpc(first, "bookmark", app=APP, name="users", bookmark="one")
+        await node_rpc(first, "bookmark", app=APP, database="users", name="one")
         for name, value in (("users", 2), ("dropped", 7)):
             await fill(first, name, value)
             await sleep(nodes, name)
