@@ -279,6 +279,9 @@ LEAST_AWAKE: Final = 1 * SECOND
 """A database that was used within this time is not put to sleep to make room for another one."""
 WISH: Final = 3 * SECOND
 """How long a request to sleep early is valid. Then another database is chosen."""
+SLEEP_ORDER: Final = 8 * SECOND
+"""How long an operator's request to sleep is valid. An attempt takes up to two seconds, and the
+first one can fail, for example on an epoch that a restarted member has fenced."""
 LATE: Final = 500 * MILLISECOND
 """A node that handles a deadline this late is short of CPU."""
 LATE_FOR: Final = 10 * SECOND

@@ -147,6 +147,12 @@ def test_sleep_request_shortens_the_idle_timeout_temporarily() -> None:
     assert idle(order).emitted == {"Probe"}
 
 
+def test_operators_sleep_request_outlasts_a_failed_attempt_and_then_expires() -> None:
+    order = both(sends("p1", ms.SleepRequest, 0), sleeps_after(24 * HOUR))
+    for waited, state in ((2 * limits.WISH, "idle"), (limits.SLEEP_ORDER + 1, "active")):
+        assert poll(active(order), given(now=plus(waited)), UNUSED).replica.state == state
+
+
 def test_sleep_request_during_a_wake_does_not_make_the_database_idle() -> None:
     assert poll(starting(sends("p1", ms.SleepRequest, 0)).take(ready())).replica.state == "active"
 
