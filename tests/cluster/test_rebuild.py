@@ -162,11 +162,13 @@ async def test_rebuild_does_not_start_on_a_disk_without_enough_space(tmp_path: P
         await others[0].execute("users", "CREATE TABLE t (n INT)")
         await die(small)
         lose_disk(small)
-        logs = [log for node in others for log in node.data.glob("shop_users/*/rqlite/raft.db")]
         with ExitStack() as back:
-            for log in logs:  # a hole at its end makes it larger than the disk
-                back.callback(os.truncate, log, log.stat().st_size + (1 << 20))
-                os.truncate(log, shutil.disk_usage(tmp_path).total)
+            # A hole at its end makes a database file larger than the disk. Only a snapshot writes
+            # to this file. The Raft log would lose its hole whenever rqlited extends it.
+            for node in others:
+                (file,) = node.data.glob("shop_users/*/rqlite/db.sqlite")
+                back.callback(os.truncate, file, file.stat().st_size)
+                os.truncate(file, shutil.disk_usage(tmp_path).total)
             await small.start()
             await _until_shown(small, "status", "disk. A replica of shop/users needs")
         assert not small.rqliteds("shop_users")
