@@ -127,19 +127,24 @@ class Logs:
             return Page([], cursor)
         if has_log and cursor.generation == generation:
             with suppress(Gap):
-                return await self._read(cursor, count, archived=False)
-        page = await self._read(cursor, count, archived=True)
+                return await self._read(cursor, generation, count, archived=False)
+        # A majority first has to archive all counted batches. Otherwise a batch could be missing
+        # only because this member is new, cut off, or slow to archive.
+        await self._histories.resolve(record.incarnation, wake=False)
+        page = await self._read(cursor, generation, count, archived=True)
         if not page.more and (page.cursor.generation != generation or page.cursor.number < count):
             raise _lacking()
         return page
 
-    async def _read(self, cursor: Cursor, count: int, *, archived: bool) -> Page:
+    async def _read(self, cursor: Cursor, generation: int, count: int, *, archived: bool) -> Page:
         """Read on from a cursor, in history or in the replica's log. ``count`` is the number of
-        batches that the database is known to have."""
+        batches that the database was seen to have in ``generation``."""
         read = self._histories.archived_after if archived else self._histories.committed
         at, found = Position(cursor.generation, cursor.index), dict[int, _Logged]()
         while True:
             writes, reached = await read(cursor.incarnation, at)
+            if reached.generation > generation:
+                raise Unavailable("the database has just been repaired, moved or restored")
             if reached == at:
                 return _page(cursor, found, max(count, max(found, default=0)), at)
             at = reached
@@ -217,9 +222,14 @@ def _page(cursor: Cursor, found: dict[int, _Logged], settled: int, end: Position
             batches.append(Batch(str(position), logged.time / 1e9, changes))
             size += len(msgspec.msgpack.encode(changes))
         cursor = Cursor(cursor.incarnation, position.generation, position.index, cursor.number + 1)
-    if end is not None and cursor.number not in found:
-        cursor = Cursor(cursor.incarnation, end.generation, end.index, cursor.number)
-    return Page(batches, cursor)
+    if end is None:
+        return Page(batches, cursor)
+    # A batch that is not counted yet has to be read again. If its generation has ended, it was
+    # fenced.
+    pending = found.get(cursor.number)
+    if pending is not None and pending.position.generation == end.generation:
+        end = Position(end.generation, pending.position.index - 1)
+    return Page(batches, Cursor(cursor.incarnation, end.generation, end.index, cursor.number))
 
 
 def _lacking() -> Gap:
