@@ -44,6 +44,9 @@ CHECKPOINT_S: Final = 300.0
 with writes. That bounds the writes that a restore has to apply."""
 BEFORE_SNAPSHOT_S: Final = 2.0
 """The longest that a snapshot waits for the archiver."""
+KEPT_AT_REST: Final = 64
+"""The archived entries that the log of a hibernating replica keeps. A database hibernates with a
+snapshot only if all members have all entries, so no member needs older ones."""
 _DURING_SNAPSHOT_S: Final = 0.25
 _STATUS_S: Final = 2.0
 _COMMITTED_BYTES: Final = 4 << 20
@@ -325,7 +328,8 @@ class Archiver:
     async def before_snapshot(self, run: Run, kept: int) -> int:
         """Archive the log before a snapshot cuts it, and return how many entries the snapshot has
         to keep. That is ``kept``, or more if the archiver is still behind: half of ``kept`` is a
-        margin for the entries that arrive meanwhile."""
+        margin for the entries that arrive meanwhile. A replica that is about to hibernate gets no
+        more entries, and keeps little more than those that are not archived."""
         files, generation = run.files, self._directories.generation(run.files)
         if not self._keep_s or generation is None or self._reserve.shortage():
             return kept
@@ -339,8 +343,9 @@ class Archiver:
             with trio.move_on_after(BEFORE_SNAPSHOT_S):
                 await done.wait()
             left = await self.thread(behind)
-        if not run.quiet:
-            self._tasks.start_soon(self._during_snapshot, run, generation)
+        if run.quiet:
+            return left + min(kept, KEPT_AT_REST)
+        self._tasks.start_soon(self._during_snapshot, run, generation)
         return max(kept, left + kept // 2)
 
     async def _during_snapshot(self, run: Run, generation: int) -> None:

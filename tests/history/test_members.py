@@ -14,10 +14,12 @@ import pytest
 
 from protocol.wire.records import Origin, Position
 from runtime.history import commands
+from runtime.history.archiver import KEPT_AT_REST
 from runtime.history.directory import History, log_writes
 from runtime.history.errors import Gap
 from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.pages import convert, outer
+from runtime.rqlited import boltdb
 from runtime.rqlited.snapshot_files import snapshot_index
 from tests.cluster.actions import die
 from tests.launcher import Node, blocking
@@ -119,6 +121,18 @@ def test_H3_contents_at_each_position_equal_those_of_plain_sqlite(
         assert materialized(members[number % 3], index, tmp_path / str(number)) == wanted, sql
     with outer.opened(tmp_path / str(len(expected) - 1)) as restored:
         assert restored.query("SELECT count(*) FROM keys") == [(len(expected),)]
+
+
+def test_H2_hibernating_replica_drops_the_log_entries_that_history_has(db: Database) -> None:
+    db.run("CREATE TABLE t (n)")
+    for number in range(2 * KEPT_AT_REST):
+        db.run(("INSERT INTO t VALUES (?)", [number]))
+    db.seal_and_wake()
+    db.run("DELETE FROM t")
+    db.seal_and_wake()
+    for files, history in replicas(db):
+        assert len([*boltdb.backwards(files.raft_log)]) < 2 * KEPT_AT_REST
+        assert len([*history.between(1, 1, snapshot_index(files))]) >= 2 * KEPT_AT_REST + 2
 
 
 @pytest.mark.long
