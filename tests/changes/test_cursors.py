@@ -12,7 +12,7 @@ from runtime.changes.log import Cursor, Logs, Page
 from runtime.history.errors import Gap, Unavailable
 from runtime.history.segment import Segment
 from runtime.machine.directories import Directories
-from tests.history.test_service import ID, START, Cluster, cluster
+from tests.history.places import ID, START, Cluster, cluster
 
 __all__ = ["cluster"]
 
