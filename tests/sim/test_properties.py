@@ -101,7 +101,7 @@ def check(scenario: Scenario) -> None:
     outcome = play(scenario)
     if not outcome.held:
         text = writer.dumps(scenario)
-        path = Path(tempfile.gettempdir()) / "torpor-failing-example.yaml"
+        path = Path(tempfile.mkdtemp(prefix="torpor-failing-")) / "example.yaml"
         path.write_text(text, encoding="utf-8")
         pytest.fail(
             f"{outcome.broken}\nreplay: python -m sim scenario {path}\n\n{text}", pytrace=False
