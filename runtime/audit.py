@@ -15,7 +15,6 @@ from __future__ import annotations
 import math
 import re
 import sqlite3
-import time
 from collections import deque
 from collections.abc import Mapping
 from contextlib import closing
@@ -27,6 +26,7 @@ import trio
 
 from runtime.admin.operations import AUDIT, AuditEntry, AuditPage, ReadAudit
 from runtime.local_node import LocalNode
+from runtime.machine import clock
 from runtime.network.peer_query import PeerQuery
 from runtime.operations import PAGE, Identity
 from runtime.service import Service, handles
@@ -88,7 +88,7 @@ class AuditLog(Service):
             del shown["app"]
         node = self._node.names.shown().get(self._me, self._me)
         entry = AuditEntry(
-            time.time(), node, caller.key, caller.scope, app, operation, shown, outcome, request_id
+            clock.now(), node, caller.key, caller.scope, app, operation, shown, outcome, request_id
         )
         log.info("audit", key=caller.key, app=app, do=operation, arguments=shown, outcome=outcome)
         self._pending.append((f"{caller.app}/{caller.scope}", entry))

@@ -32,7 +32,7 @@ from runtime.credentials import Credentials, TokenKey
 from runtime.gateway.callers.tokens import signing_key
 from runtime.gateway.node_side.workers import GatewayHost
 from runtime.local_node import LocalNode
-from runtime.machine import state_files
+from runtime.machine import clock, state_files
 from runtime.network import identity
 from runtime.network.cluster_ca import ca_key
 from runtime.network.keyring import Keyring, Secret
@@ -168,7 +168,7 @@ class Rotation(Service):
         secret = Secret(
             self._keyring.current.number + 1,
             secrets.token_bytes(32),
-            0 if given.end_tokens is None else int(time.time() + given.end_tokens),
+            0 if given.end_tokens is None else int(clock.now() + given.end_tokens),
             tuple(sorted(members)),
             tuple(sorted(retired)),
         )
@@ -185,7 +185,7 @@ class Rotation(Service):
         await self._exchange(self._node.live())
         keyring, known = self._keyring, set(self._state.known)
         ends = [key.until for key in self.credentials.token_keys]
-        until = max((at for at in ends if at > time.time()), default=None)
+        until = max((at for at in ends if at > clock.now()), default=None)
         opens = [str(finding) for finding in self._findings() if finding.kind != "secret-untrusted"]
         if until:
             opens.append(

@@ -18,6 +18,7 @@ from protocol.report.advice import Finding, worst_first
 from runtime.admin import operations
 from runtime.admin.monitor import Monitor
 from runtime.local_node import LocalNode
+from runtime.machine import clock
 from runtime.node_names import with_names
 from runtime.operations import Arguments, Identity
 from runtime.service import Request, Service, handles
@@ -84,7 +85,7 @@ class Status(Service):
 
     def _shown(self, findings: Iterable[Finding]) -> list[dict[str, Any]]:
         own = (*self._monitor.problems_here(), *self._monitor.forecast())
-        return problems((*findings, *own), self._node.names.shown(), time.time())
+        return problems((*findings, *own), self._node.names.shown(), clock.now())
 
 
 def database(view: views.DatabaseView, now: int) -> dict[str, Any]:

@@ -18,6 +18,7 @@ import httpx
 from runtime.cli.admin import Admin, json_too, new_table, pass_admin
 from runtime.cli.history_commands import line
 from runtime.cli.target import LATE_S, Failed, options, pattern_target, target
+from runtime.machine import clock
 from torpor import Batch, Change, Changes
 from torpor.values import json_value
 
@@ -181,7 +182,7 @@ def _webhook(http: httpx.Client, url: str) -> Callable[[Changes, Batch], None]:
         unique = json.dumps(about).encode() if batch.position else os.urandom(16)
         message_id = f"msg_{hashlib.sha256(unique).hexdigest()[:32]}"
         for pause in _backoff():
-            now = int(time.time())
+            now = int(clock.wall())
             headers = {"content-type": "application/json", "webhook-id": message_id}
             headers["webhook-timestamp"] = str(now)
             headers["webhook-signature"] = signature(secret, message_id, now, body)

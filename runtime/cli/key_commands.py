@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import time
 from datetime import UTC, datetime
 from typing import get_args
 
 import click
 
 from runtime.cli.admin import Admin, json_too, new_table, pass_admin, seconds_of
+from runtime.machine import clock
 from runtime.operations import KeyScope
 
 
@@ -16,7 +16,7 @@ def _ends(_context: click.Context, _parameter: click.Parameter, text: str | None
     """The Unix time after this duration from now; 0 means never."""
     if text is None:
         return 0
-    return round(time.time() + seconds_of("--expires", text, 1.0, 100 * 365 * 86400.0))
+    return round(clock.wall() + seconds_of("--expires", text, 1.0, 100 * 365 * 86400.0))
 
 
 @click.group()
@@ -75,7 +75,7 @@ def list_keys(admin: Admin, app: str | None) -> None:
     answer = admin.request("keys", app=app)
     table = new_table("id", "application", "databases", "scope", "name", "state", "expires")
     for api_key in answer:
-        over = api_key["expires"] and api_key["expires"] <= time.time()
+        over = api_key["expires"] and api_key["expires"] <= clock.wall()
         state = "revoked" if api_key["revoked"] else "expired" if over else "good"
         ends = (
             f"{datetime.fromtimestamp(api_key['expires'], UTC):%Y-%m-%d %H:%M} UTC"

@@ -10,7 +10,6 @@ from __future__ import annotations
 import os
 import re
 import ssl
-import time
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
 from datetime import datetime
@@ -27,6 +26,7 @@ from runtime.admin import rpc
 from runtime.cli import profiles
 from runtime.cli.admin import Admin
 from runtime.cli.remote import trusting
+from runtime.machine import clock
 from torpor import (
     Client,
     Database,
@@ -215,7 +215,7 @@ def same_for_all(at: str | None) -> str | None:
             "a position belongs to one database: with --match, give a time or a bookmark"
         )
     if at is not None and not at[:10].isdecimal() and (ago := durations.seconds(at)) is not None:
-        return datetime.fromtimestamp(max(0, time.time() - ago)).astimezone().isoformat()
+        return datetime.fromtimestamp(max(0, clock.wall() - ago)).astimezone().isoformat()
     return at
 
 

@@ -92,6 +92,7 @@ from runtime.gateway.routing.sealed import SealedReader
 from runtime.gateway.routing.sessions import Sessions
 from runtime.gateway.routing.siblings import Siblings
 from runtime.gateway.routing.stalls import StallDetector
+from runtime.machine import clock
 from runtime.machine.quota import AppLimits, Full
 from runtime.machine.saturation import CpuSaturation
 from runtime.settings import tls_pair
@@ -135,7 +136,7 @@ class Components:
         self.sessions = Sessions(config, services, router, self.siblings)
         self.metrics = RequestMetrics(config, send, log)
         gate = SchemaGate(sets, router, queues, config.migration_timeout_s)
-        self.callers = Callers(config, time.time, queues.describe)
+        self.callers = Callers(config, clock.now, queues.describe)
         past = Past(Management(config, queues, storage, self.callers))
         executor = Executor(
             config,

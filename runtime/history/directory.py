@@ -11,7 +11,6 @@ from __future__ import annotations
 import os
 import shutil
 import tempfile
-import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from itertools import islice
@@ -24,6 +23,7 @@ from runtime.history import segment as segments
 from runtime.history.errors import Damaged, Gap, HistoryError
 from runtime.history.segment import Pages, Segment, Write
 from runtime.history.timeline import Plan, Step, Timeline
+from runtime.machine import clock
 from runtime.machine.directories import ReplicaFiles, sync_directory
 from runtime.pages import outer
 from runtime.pages.layout import empty_file
@@ -214,7 +214,7 @@ class History:
         if (source := snapshot_file(files)) is None:
             return None
         position = Position(generation, int(source.name.split("-")[1]))
-        timeline, latest = self.timeline(), time.time_ns()
+        timeline, latest = self.timeline(), clock.now_ns()
         with suppress(Gap):
             steps = timeline.plan(Origin(self.id, position)).steps
             own = [step.segment for step in steps if step.segment.history == self.id]
@@ -323,7 +323,7 @@ class History:
             same = (segment.history, segment.position, segment.origin, segment.end)
             if segment.kind in (kind, "link") and same == (self.id, (number, index), origin, end):
                 return None
-        mark = Segment(self.id, number, index, index, kind, time.time_ns(), origin=origin, end=end)
+        mark = Segment(self.id, number, index, index, kind, clock.now_ns(), origin=origin, end=end)
         self.create()
         self.file(mark).touch()
         return mark
@@ -433,7 +433,7 @@ class History:
         for ending in (segments.DRAFT, DAMAGED):
             for path in self.path.glob(f"*{ending}"):
                 with suppress(FileNotFoundError):
-                    if path.stat().st_ctime < time.time() - _ABANDONED_S:
+                    if path.stat().st_ctime < clock.now() - _ABANDONED_S:
                         path.unlink()
         return needless
 

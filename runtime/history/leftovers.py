@@ -12,7 +12,6 @@ would make room, and an unhealthy node would give up every replica instead of a 
 from __future__ import annotations
 
 import shutil
-import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Set
 from contextlib import suppress
@@ -29,6 +28,7 @@ from runtime.history.errors import HistoryError
 from runtime.history.handlers.dropped import Dropped
 from runtime.history.service import Histories
 from runtime.local_node import LocalNode
+from runtime.machine import clock
 from runtime.machine.directories import Aside, Directories
 from runtime.machine.reserve import DiskReserve
 from runtime.rqlited import wal
@@ -140,7 +140,7 @@ class Leftovers(Service):
             for key, note in notes.items()
             if key not in records
         ]
-        needless, now = list[Kept](), time.time()
+        needless, now = list[Kept](), clock.now()
         needed = views.scarce(self.node.state, self.node.clock())
         short = self.reserve.spare() < self.reserve.wanted
         for leftover in kept:

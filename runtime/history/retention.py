@@ -8,7 +8,6 @@ Bookmarks and the present state always stay.
 from __future__ import annotations
 
 import os
-import time
 from collections import defaultdict
 from collections.abc import Callable, Iterable
 from contextlib import suppress
@@ -25,6 +24,7 @@ from runtime.history.archiver import Archiver
 from runtime.history.directory import History
 from runtime.history.errors import Damaged, HistoryError
 from runtime.history.segment import HISTORY_ID, Segment
+from runtime.machine import clock
 from runtime.machine.directories import Directories
 from runtime.machine.reserve import DiskReserve
 from runtime.service import Service
@@ -139,7 +139,7 @@ class Retention(Service):
             if any(history.path.joinpath(name).exists() for name in OTHERS):
                 return False
             own = [segment for segment in history.segments() if segment.history == history.id]
-            age = time.time() - history.path.stat().st_mtime
+            age = clock.now() - history.path.stat().st_mtime
             if history.id.startswith(STAGED) or all(segment.kind == "pin" for segment in own):
                 return age > _UNCLAIMED_S
             return known and age > max(self._keep_s, _UNCLAIMED_S)

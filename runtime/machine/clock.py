@@ -21,3 +21,23 @@ def microseconds() -> int:
 def suspended() -> int:
     """For how many µs the machine was suspended. The engine's clock does not count this time."""
     return microseconds() - time.monotonic_ns() // 1_000
+
+
+def wall_ns() -> int:
+    """Return this machine's wall clock, in Unix nanoseconds. It may be wrong."""
+    return time.time_ns()
+
+
+def wall() -> float:
+    """Return :func:`wall_ns` in seconds."""
+    return wall_ns() / 1e9
+
+
+def now_ns() -> int:
+    """Return the time that a node and its workers record and compare, in Unix nanoseconds."""
+    return wall_ns()
+
+
+def now() -> float:
+    """Return :func:`now_ns` in seconds."""
+    return now_ns() / 1e9

@@ -16,7 +16,6 @@ import os
 import re
 import shutil
 import tempfile
-import time
 from collections.abc import Container, Iterator
 from contextlib import suppress
 from functools import cached_property
@@ -24,6 +23,8 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple, cast
 
 from attrs import frozen
+
+from runtime.machine import clock
 
 _PART: Final = re.compile(r"[a-z0-9_-]{1,255}")
 _ASIDE: Final = "aside"
@@ -297,7 +298,7 @@ class Directories:
             return None
         aside = self.histories / files.incarnation / _ASIDE
         aside.mkdir(parents=True, exist_ok=True)
-        target = Path(tempfile.mkdtemp(prefix=f"{int(time.time())}-", dir=aside), files.name)
+        target = Path(tempfile.mkdtemp(prefix=f"{int(clock.now())}-", dir=aside), files.name)
         files.path.rename(target)
         self.moves += 1
         sync_directory(target.parent)

@@ -23,6 +23,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from runtime.machine import clock
 from runtime.network import certificates
 from runtime.pins import hash_of
 from runtime.settings.kinds import HOST
@@ -42,7 +43,7 @@ log = structlog.stdlib.get_logger("gateway")
 
 
 def _now() -> dt.datetime:
-    return dt.datetime.now(dt.UTC)
+    return dt.datetime.fromtimestamp(clock.wall(), dt.UTC)
 
 
 def ca_key(secret: bytes) -> bytes:

@@ -12,7 +12,6 @@ Nothing runs yet.
 from __future__ import annotations
 
 import os
-import time
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
@@ -52,7 +51,7 @@ from runtime.history.bucket.encryption import Secret
 from runtime.history.bucket.service import place
 from runtime.history.feature import add_history
 from runtime.local_node import LocalNode
-from runtime.machine import cores, uploads
+from runtime.machine import clock, cores, uploads
 from runtime.machine.directories import Directories
 from runtime.machine.ports import Ports
 from runtime.machine.reserve import DiskReserve
@@ -335,7 +334,7 @@ async def assemble(
     )
     usage = add_statistics(node, engine)
     gateway.served = usage.served
-    started, inherited = time.time(), tuple(saved.inherited(settings))
+    started, inherited = clock.now(), tuple(saved.inherited(settings))
     history = add_history(
         node,
         settings,

@@ -34,6 +34,7 @@ from protocol import recording
 from protocol.effects import Effects
 from protocol.inputs import Input
 from protocol.node import Node
+from runtime.machine.clock import wall_ns
 from runtime.node.checkpoints import ForkedCheckpoint
 from runtime.node.driver import monotonic
 
@@ -261,7 +262,7 @@ class Recorder:
     def _begin(self, *, follows: int) -> None:
         """Begin a segment with the engine's state as it is now."""
         header = recording.Header(
-            recording.SHAPE, self._version, time.time_ns() // 1_000, self._clock(), follows
+            recording.SHAPE, self._version, wall_ns() // 1_000, self._clock(), follows
         )
         state = self._engine.state
         if len(state.records) + len(state.names) + len(state.keys) <= INLINE:

@@ -8,7 +8,6 @@ founding is the last step (P60), so after a crash the same command can be repeat
 from __future__ import annotations
 
 import secrets
-import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
@@ -26,6 +25,7 @@ from runtime.history.errors import HistoryError
 from runtime.history.handlers import rebuild
 from runtime.history.handlers.backups import WAIVER
 from runtime.history.handlers.past import moment
+from runtime.machine import clock
 from runtime.machine.directories import write_atomic
 from runtime.network import identity
 from runtime.network.addresses import advertised_host, parse
@@ -142,7 +142,7 @@ class _Founder:
         if (file := options.secret_file or self.settings.history.secret_file) is None:
             raise NotFounded("--from needs --secret-file, the old cluster's history secret")
         try:
-            at = None if options.at is None else moment(options.at, time.time_ns())
+            at = None if options.at is None else moment(options.at, clock.wall_ns())
         except Rejected:
             forms = "a duration (10m), or a past time with its zone (2026-01-31T12:00:00Z)"
             raise NotFounded(f"--at takes {forms}") from None
@@ -253,7 +253,7 @@ def join(config: Path | None, changes: Sequence[str], url: str, text: str) -> st
 def _catch_up(data_dir: Path, url: str, token: Token | None) -> str:
     """Fetch the newest secret for a node that a rotation has left out. A failure must not keep a
     node from starting: a container repeats its command, with a token that has long been used."""
-    if token is None or token.expires <= time.time():
+    if token is None or token.expires <= clock.wall():
         return ""
     try:
         theirs = Keyring.parse(client.request(url, token)[0].secret)

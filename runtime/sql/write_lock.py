@@ -20,7 +20,6 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-import time
 import zlib
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
@@ -34,6 +33,7 @@ from attrs import define, frozen
 
 from runtime.calls import Call
 from runtime.compression import decompress
+from runtime.machine import clock
 from runtime.machine.quota import NOTHING
 from runtime.problems import IN_DOUBT, ApiError, Retry
 from runtime.sql import batch
@@ -399,7 +399,7 @@ class Writer:
             encoded = encode(msgspec.structs.replace(outcome, results=empty))
         elif len(encoded) > _DEFLATE_BYTES:  # the results of a batch are much alike
             encoded = zlib.compress(encoded, 1)
-        now = int(time.time())
+        now = int(clock.now())
         return Key(key, digest, encoded, now, now - self._services.key_ttl_s)
 
     async def commit(

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import time
 from typing import Any, Final
 
 import trio
 
 from protocol.node import Node
 from runtime.local_node import LocalNode
-from runtime.machine import state_files
+from runtime.machine import clock, state_files
 from runtime.service import Erased, Service
 from runtime.statistics.top import Top
 from runtime.statistics.usage import Usage, Use
@@ -22,7 +21,7 @@ last save."""
 
 def add_statistics(node: LocalNode, engine: Node) -> Usage:
     """Add the services to the node, and return the counts, which the node feeds."""
-    usage = Usage(engine, state_files.read(node.data_dir / FILE, dict[str, Use]), time.time)
+    usage = Usage(engine, state_files.read(node.data_dir / FILE, dict[str, Use]), clock.now)
     node.add(_Upkeep(node, usage), Top(node, usage))
     return usage
 

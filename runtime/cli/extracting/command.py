@@ -6,7 +6,6 @@ import asyncio
 import os
 import shutil
 import tempfile
-import time
 from collections.abc import Callable
 from contextlib import ExitStack
 from fnmatch import fnmatchcase
@@ -21,6 +20,7 @@ from runtime.cli.extracting.sources import Built, Failed, Source
 from runtime.history.bucket import backup
 from runtime.history.bucket.encryption import Secret
 from runtime.history.errors import HistoryError
+from runtime.machine import clock
 from runtime.machine.directories import sync_directory
 from runtime.node.version_file import WrongRelease
 from runtime.operations import Rejected
@@ -102,7 +102,7 @@ def _moment(at: str | None) -> int | None:
     from runtime.history.handlers.past import moment
 
     try:
-        return moment(at, time.time_ns())
+        return moment(at, clock.wall_ns())
     except Rejected:
         forms = "a duration (10m), or a past time with its zone (2026-01-31T12:00:00Z)"
         raise click.UsageError(f"--at takes {forms}") from None

@@ -30,6 +30,7 @@ from runtime.gateway.api.endpoint import begin_call, error_headers
 from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.callers.authentication import Callers, check_application
 from runtime.gateway.edge.exchange import Exchange, Handler
+from runtime.machine import clock
 from runtime.problems import ApiError, shortened
 from runtime.sql import lexer
 from runtime.sql.messages import Consistency, Form, Outcome, Request, Statement, writes
@@ -190,7 +191,7 @@ def _response_of(
     if request.form.timings:
         body += b',"time":%.6f' % (time.monotonic() - began)
     if "queue" in options:  # the write is already committed, which is more than the client requires
-        body += b',"sequence_number":%d' % time.time_ns()
+        body += b',"sequence_number":%d' % clock.now_ns()
     if "pretty" in options and len(body) < _PRETTY_BYTES and b"9e999" not in body:
         return orjson.dumps(orjson.loads(body + b"}"), option=orjson.OPT_INDENT_2)
     return body + b"}"

@@ -18,6 +18,7 @@ import structlog
 import trio
 from cryptography import x509
 
+from runtime.machine import clock
 from runtime.settings import tls_pair
 from runtime.settings.tls_pair import InvalidPair, Pair
 
@@ -54,7 +55,7 @@ class PublicTls:
         while True:
             if (
                 trio.current_time() - warned >= _AGAIN_S
-                and self.ends < dt.datetime.now(dt.UTC) + _SOON
+                and self.ends < dt.datetime.fromtimestamp(clock.now(), dt.UTC) + _SOON
             ):
                 warned = trio.current_time()
                 log.warning(

@@ -16,7 +16,6 @@ from __future__ import annotations
 import asyncio
 import re
 import secrets
-import time
 import zlib
 from collections import OrderedDict
 from collections.abc import Awaitable
@@ -29,6 +28,7 @@ from runtime.calls import Call
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.routing.router import Local, Router
 from runtime.gateway.routing.siblings import Siblings
+from runtime.machine import clock
 from runtime.machine.quota import NOTHING
 from runtime.problems import IN_DOUBT, ApiError, Retry
 from runtime.sql import lexer
@@ -193,7 +193,7 @@ class Sessions:
         name = request.database
         sandbox = await self._services.sandboxes.for_session(call.app, name, local.replica.source)
         unique = f"{_short(permit.incarnation)}{secrets.token_hex(12)}"
-        id_ = f"{int(time.time()):x}-{unique}-{call.caller.credential}"
+        id_ = f"{int(clock.now()):x}-{unique}-{call.caller.credential}"
         token = Token(self._config.peer, self._worker_id, id_, name)
         own = self._services.gates.again(permit)
         now = self._clock()
@@ -441,7 +441,7 @@ class Sessions:
         """Return the outcome that is stored under the key of a step whose session is lost. If there
         is none, the step has not committed, and a failure is stored under its key so that it never
         can."""
-        if time.time() - token.began > self._config.idempotency_ttl_s / 2:
+        if clock.now() - token.began > self._config.idempotency_ttl_s / 2:
             raise ApiError(
                 GONE, "the transaction's outcome is no longer stored: check the data", call.writes
             )

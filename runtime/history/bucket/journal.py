@@ -10,7 +10,6 @@ another one hangs, or cannot reach the bucket. The copies are equal (H1); a comp
 
 from __future__ import annotations
 
-import time
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from typing import Final, NamedTuple
@@ -27,6 +26,7 @@ from runtime.history.bucket.prefix import BATCH, Entry, Prefix, Range, Serial
 from runtime.history.errors import Gap, HistoryError
 from runtime.history.service import Histories
 from runtime.history.timeline import Timeline
+from runtime.machine import clock
 
 RETRY_S: Final = 1.0
 _READERS: Final = 4
@@ -113,7 +113,7 @@ class Journal:
         """Send what is new every ``lag`` seconds, until cancelled. The next attempt comes sooner
         after a failure, or if a log was not read to its end."""
         while True:
-            due, recent = trio.current_time() + lag, time.time() - RETRY_S
+            due, recent = trio.current_time() + lag, clock.now() - RETRY_S
             if not await self.flush():
                 due = trio.current_time() + RETRY_S
             elif any(not lag.because or lag.since > recent for lag in self._behind.values()):
@@ -135,7 +135,7 @@ class Journal:
     async def _send(self) -> bool:
         node = self._state.config.peer[-8:]
         if not self._entry.serials:
-            number = max(time.time_ns(), self._number + 1)
+            number = max(clock.now_ns(), self._number + 1)
             self._entry.serials, self._number = [Serial(node, number, self._number)], number
         if not await self._attempt(partial(self._prefix.append, node, self._entry)):
             return False
@@ -166,7 +166,7 @@ class Journal:
         # If there are more writes than fit into one object, the databases that have waited longest
         # go first.
         waiting = {key: lag.since for key, lag in self._behind.items()}
-        queue = iter(sorted(applying, key=lambda key: waiting.get(key, time.time())))
+        queue = iter(sorted(applying, key=lambda key: waiting.get(key, clock.now())))
 
         async def read() -> None:
             for incarnation in queue:
@@ -175,14 +175,14 @@ class Journal:
         async with trio.open_nursery() as nursery:
             for _ in range(min(_READERS, len(applying))):
                 nursery.start_soon(read)
-        entry.catalog.merge(self.changes.take(now := time.time()))
+        entry.catalog.merge(self.changes.take(now := clock.now()))
         if entry.ranges or entry.catalog:
             self.waiting_since = now
 
     async def _read(self, incarnation: str, generation: int) -> None:
         """Add a database's new writes to the next object. If the end of its log is not reached, for
         whatever reason, the database is left in ``_behind``."""
-        began, ranges = time.time(), self._entry.ranges
+        began, ranges = clock.now(), self._entry.ranges
         replica, cursor = self._state.replicas.get(incarnation), self._cursors.get(incarnation)
         pause = replica.process.stopped_by if replica else None
         if pause and cursor and cursor.pause is pause:

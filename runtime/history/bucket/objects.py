@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from runtime.history import errors
 from runtime.history.bucket.encryption import BLOCK, BucketError, Secret
+from runtime.machine import clock
 from runtime.machine.directories import sync_directory
 
 if TYPE_CHECKING:
@@ -57,7 +58,7 @@ class Stored(NamedTuple):
 
 def timestamp() -> str:
     """A name that sorts by time, for people who look into the bucket. No rule relies on it."""
-    return time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
+    return time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(clock.now()))
 
 
 class Objects:

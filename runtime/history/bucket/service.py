@@ -12,7 +12,6 @@ import math
 import random
 import re
 import shutil
-import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
@@ -39,6 +38,7 @@ from runtime.history.locks import Locks
 from runtime.history.service import Histories
 from runtime.history.timeline import Timeline
 from runtime.local_node import LocalNode
+from runtime.machine import clock
 from runtime.machine.directories import write_atomic
 from runtime.service import Erased, Service
 
@@ -138,7 +138,7 @@ class Bucket(Service):
         self._lag = Lag(state, histories.archiver, self._journal, self._uploaded_through, node.live)
         self._age = min(JOURNAL_S, max(schedule.keep, schedule.lag))
         self._tried, self._open, self._compared = trio.Event(), False, False
-        self._unknown_since: float | None = time.time()
+        self._unknown_since: float | None = clock.now()
         self._errors: dict[str, str] = {}
         """The error of each task whose last attempt has failed. The key of an upload is the id of
         its history."""
@@ -240,7 +240,7 @@ class Bucket(Service):
             return None
         due = (upload.since for upload in self._due.values())
         times = (self._lag.oldest, self._journal.waiting_since, *due)
-        return max(0.0, time.time() - min(filter(None, times), default=math.inf))
+        return max(0.0, clock.now() - min(filter(None, times), default=math.inf))
 
     def about(self) -> dict[str, Any]:
         objects, behind = self._prefix.objects, self.behind
@@ -278,7 +278,7 @@ class Bucket(Service):
         because = next(iter((*errors, *self._journal.errors)), self._unknown() or "it is slow")
         detail = f"Databases keep working, and this node retries. The cause: {because}."
         if behind is None:
-            if errors or time.time() > (self._unknown_since or math.inf) + LATE_S:
+            if errors or clock.now() > (self._unknown_since or math.inf) + LATE_S:
                 summary = "It is unknown whether the bucket has all writes"
                 yield Finding("warning", "bucket-behind", summary, detail)
         elif behind and (errors or behind > self._schedule.lag + LATE_S):
@@ -308,7 +308,7 @@ class Bucket(Service):
             due.through = due.through and through and max(due.through, through)
             due.checkpoints |= checkpoints
         elif through is None or self._uploaded_through(history) < through:
-            self._due[history] = _Due(through, checkpoints, time.time())
+            self._due[history] = _Due(through, checkpoints, clock.now())
             self._tasks.start_soon(self._insist, history)
 
     async def _insist(self, history: str) -> None:
@@ -378,7 +378,7 @@ class Bucket(Service):
             # The entries after the last write are not published, and change nothing.
             last = Position(through.generation, ours.archived(through.generation))
             through = min(through, last)
-        current = known is not None and not 0 < known.expires < time.time()
+        current = known is not None and not 0 < known.expires < clock.now()
         unchanged = known and known.files == files and known.through >= (through or known.through)
         if known and current and unchanged and not (verify or listed):
             return known, known.through
@@ -456,7 +456,7 @@ class Bucket(Service):
 
         def compact() -> None:
             nonlocal left
-            node, now = self._state.config.peer[-8:], time.time()
+            node, now = self._state.config.peer[-8:], clock.now()
             found = self._prefix.journal()
             old = [
                 stored
@@ -518,7 +518,7 @@ class Bucket(Service):
         incarnation = erased.incarnation
         if self._erased.setdefault(incarnation, False):
             return ""
-        drop = Catalog(dropped={incarnation: time.time()})
+        drop = Catalog(dropped={incarnation: clock.now()})
 
         def erase() -> None:
             self._prefix.update(drop)
@@ -546,7 +546,7 @@ class Bucket(Service):
         due = 0.0
         while True:
             await trio.sleep(_POLL_S)
-            self._unknown_since = (self._unknown_since or time.time()) if self._unknown() else None
+            self._unknown_since = (self._unknown_since or clock.now()) if self._unknown() else None
             # The engine stops retrying when another member has uploaded, and so the warning ends.
             for history in self._errors.keys() - {*_TASKS, *self._state.uploads, *self._due}:
                 del self._errors[history]
@@ -568,7 +568,7 @@ class Bucket(Service):
 
     def _is_stale(self, history: str) -> bool:
         known = self._uploaded.get(history)
-        if known is not None and 0 < known.expires < time.time():
+        if known is not None and 0 < known.expires < clock.now():
             return True
         try:
             ours = Timeline(history, self._histories.history(history).timeline().published())
@@ -579,7 +579,7 @@ class Bucket(Service):
     async def _expire_dropped(self) -> None:
         # Expire a database only when the journal has none of its writes, because a compaction would
         # put them back.
-        before = time.time() - self._schedule.keep - 3 * self._age
+        before = clock.now() - self._schedule.keep - 3 * self._age
         dropped = self._journal.changes.known.dropped
         expired = [key for key, at in dropped.items() if at < before]
 
@@ -692,7 +692,7 @@ class Bucket(Service):
             log.info("restore tested", incarnation=history, position=str(position))
             self._failed_tests.pop(history, None)
         self._tests += 1
-        self._tested_at = time.time()
+        self._tested_at = clock.now()
 
     async def _upload_again(self, history: str) -> None:
         if (known := self._uploaded.get(history)) is not None:

@@ -30,6 +30,7 @@ from runtime.history.errors import HistoryError
 from runtime.history.handlers.origins import Contents, Origins, internal_of
 from runtime.history.service import Histories
 from runtime.local_node import LocalNode
+from runtime.machine import clock
 from runtime.machine.directories import Directories, ReplicaFiles, write_atomic
 from runtime.network.peer_query import PeerQuery
 from runtime.operations import OfApp, Rejected
@@ -140,7 +141,7 @@ class Dropped(Service):
             return
         if key in self.notes or (key in self._deleted and not files.path.exists()):
             return
-        note = Note(name.app, name.name, action.internal, key, time.time(), 0)
+        note = Note(name.app, name.name, action.internal, key, clock.now(), 0)
         with suppress(OSError):
             note = replace(note, size=wal.size(files))
         if record is not None:

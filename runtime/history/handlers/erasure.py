@@ -8,7 +8,6 @@ that have not confirmed it. A node that was down thus gets it from whichever is 
 from __future__ import annotations
 
 import secrets
-import time
 from typing import Any, Final
 
 import msgspec
@@ -22,7 +21,7 @@ from runtime.history.handlers.dropped import STAGED_FOR, Dropped, latest, origin
 from runtime.history.handlers.origins import internal_of
 from runtime.history.service import Histories
 from runtime.local_node import LocalNode
-from runtime.machine import state_files, uploads
+from runtime.machine import clock, state_files, uploads
 from runtime.machine.directories import Directories
 from runtime.network.peer_query import PeerQuery
 from runtime.operations import OneDatabase, Rejected
@@ -76,7 +75,7 @@ class Erasures(Service):
         known = {note.incarnation for note in notes if note.internal == internal}
         known = known.union(dropped, *(earlier.incarnations for earlier in pending))
         erased = known & {given.incarnation} if given.incarnation else known
-        before = 0.0 if given.incarnation else time.time()
+        before = 0.0 if given.incarnation else clock.now()
         order = Order(secrets.token_hex(8), database, internal, tuple(sorted(erased)), before)
         stored = await self._keep.send(self._node.live(), msgspec.json.encode(order).decode())
         if because := stored.get(self._state.config.peer):

@@ -15,7 +15,6 @@ import math
 import re
 import secrets
 import shutil
-import time
 from collections.abc import Callable, Generator, Iterable
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime, timedelta
@@ -36,6 +35,7 @@ from runtime.history.handlers.reconfiguration import restore
 from runtime.history.operations import NOW
 from runtime.history.service import Histories
 from runtime.local_node import LocalNode
+from runtime.machine import clock
 from runtime.network.peer_query import WITHIN, PeerQuery
 from runtime.operations import PAGE, Identity, Named, Rejected
 from runtime.service import Erased, Request, Service, handles
@@ -107,7 +107,7 @@ class Past(Service):
                 return await resolve(incarnation, at=Position.parse(at))
             if _BOOKMARK.fullmatch(at):
                 return await resolve(incarnation, at=_bookmarked(record, at))
-            return await resolve(incarnation, time=moment(at, time.time_ns()))
+            return await resolve(incarnation, time=moment(at, clock.now_ns()))
 
     @handles(operations.RESOLVE)
     async def resolve(self, given: operations.Resolve, request: Request) -> operations.Resolved:
@@ -241,7 +241,7 @@ class Past(Service):
         if not all(room.values()):
             detail = f"the size limit of {app} has no room for a copy of this database"
             raise Rejected(f"{detail}: drop one, or have the limit raised", "quota-reached")
-        expires = math.ceil(time.time() + ttl_s) if ttl_s else 0
+        expires = math.ceil(clock.now() + ttl_s) if ttl_s else 0
         incarnation = await self._node.command(
             lambda number: CreateFrom(0, number, app, given.name, origin, sources, expires=expires)
         )
@@ -297,7 +297,7 @@ class Past(Service):
             self._expiries = []
             for incarnation in records:
                 self._note_expiry(incarnation)
-        while self._expiries and self._expiries[0][0] <= time.time():
+        while self._expiries and self._expiries[0][0] <= clock.now():
             self._due.add(heapq.heappop(self._expiries)[1])
         self._due = {incarnation for incarnation in self._due if incarnation in records}
         due = [

@@ -13,7 +13,6 @@ from __future__ import annotations
 import hmac
 import re
 import socket
-import time
 from collections.abc import Callable
 from datetime import UTC, datetime
 from http import HTTPStatus
@@ -24,6 +23,7 @@ import structlog
 import trio
 
 from protocol.wire.versions import Versions
+from runtime.machine import clock
 from runtime.network.cluster_ca import ClusterCa, der
 from runtime.network.join.tokens import LIFETIME_S, Token
 from runtime.settings import tls_pair
@@ -64,7 +64,7 @@ def invitation(
 ) -> dict[str, Any]:
     """A new token under the cluster's current ``secret``: its ``token``, the ``url`` of ``at``,
     when it ``expires`` (Unix seconds), and the ``command`` with which a machine joins."""
-    token = Token.issue(secret, ca.hash, round(time.time() + lifetime_s))
+    token = Token.issue(secret, ca.hash, round(clock.now() + lifetime_s))
     url = f"https://{at}"
     command = f"torpor join {url} --token {token.text}"
     return {"url": url, "token": token.text, "expires": token.expires, "command": command}
@@ -165,7 +165,7 @@ class JoinServer:
         token = Token.issue(self._secret(), self._ca.hash, int(found[1]))
         if not hmac.compare_digest(token.request_proof(certificate).encode(), found[2]):
             reason = "the token is wrong, or older than the last rotation of the cluster's secret"
-        elif token.expires <= time.time():
+        elif token.expires <= clock.now():
             reason = f"the token expired at {_utc(token.expires)}"
         elif (welcome := self._welcome()) is None:
             later = b"it is still syncing with its cluster; try again, or use another node"

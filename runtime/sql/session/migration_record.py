@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import time
 
+from runtime.machine import clock
 from runtime.pages.layout import AppliedMigration
 from runtime.pages.outer import OuterFile
 from runtime.sql.plans import Migration, Plan
@@ -45,7 +46,7 @@ class MigrationRecord:
             plan: The database's plan.
             added: By a migration's name, who has applied it: ``torpor``, ``tool`` or ``baseline``.
         """
-        entries, now = self.read(), time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime())
+        entries, now = self.read(), time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(clock.wall()))
         record: list[AppliedMigration] = []
         complete = True
         for migration in plan.migrations:
