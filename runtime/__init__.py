@@ -35,4 +35,4 @@ The files beside this one are shared by several features:
 package ``torpor``.
 """
 
-__version__ = "0.3.0"
+__version__ = "0.4.0"

@@ -10,18 +10,24 @@ upgrade, in two phases, like CockroachDB's fence versions:
 One phase would not do, because a node can be rolled back just after it has announced its release.
 Both numbers only grow and spread with heartbeats, so there is no coordinator to lose. A node that
 is down delays the second phase until it is back or retired.
+
+The upgrade from 0.3.0 is *offline*, because the two releases cannot run together. A node prepares
+the new version as it starts, and has no active version until most nodes have done so. That decides
+who stops if the releases meet: before that moment the upgraded node, and afterwards the old one. So
+one node with the wrong release never stops a cluster that serves.
 """
 
 from __future__ import annotations
 
 from protocol import limits
+from protocol.cluster.known_nodes import majority
 from protocol.effects import Halt
 from protocol.ids import Peer
 from protocol.state.node import NodeState, Refused
 from protocol.turn import Turn
 from protocol.wire import codec
 from protocol.wire.messages import Message
-from protocol.wire.versions import UNKNOWN, ClusterVersion, Versions, mismatch
+from protocol.wire.versions import UNKNOWN, ClusterVersion, Versions, mismatch, upgrades_offline
 
 KEY = "version"
 """The key of the row :class:`ClusterVersion`."""
@@ -32,7 +38,9 @@ def load(turn: Turn, rows: list[ClusterVersion], founds: bool) -> None:
     driver has already checked the row with :func:`protocol.wire.versions.directory_mismatch`."""
     state = turn.state
     state.versions = own = Versions(state.config.release, *state.config.protocols)
-    if rows:
+    if rows and upgrades_offline(own, rows[0].active):
+        _store(turn, prepared=own.oldest, active=0)
+    elif rows:
         state.versions = own._replace(prepared=rows[0].prepared, active=rows[0].active)
         if (row := row_of(state)) != rows[0]:
             turn.write(KEY, row)
@@ -124,8 +132,14 @@ def activate(turn: Turn) -> None:
     waits, because it may not know all nodes yet (P61)."""
     state = turn.state
     own = state.versions
-    if own.active < own.prepared and state.whole and not unprepared(state):
+    if own.active == own.prepared or not state.whole:
+        return
+    missing = len(unprepared(state))
+    if not missing:
         raise_to(turn, own.prepared, own.prepared, "all nodes have prepared it")
+    elif own.written == own.prepared and len(state.known) - missing >= majority(len(state.known)):
+        # After an offline upgrade the node writes the new formats already.
+        raise_to(turn, own.prepared, own.prepared, "most nodes have been upgraded")
 
 
 def possible(state: NodeState) -> int:

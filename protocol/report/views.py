@@ -142,7 +142,7 @@ def node(state: NodeState, now: int) -> NodeView:
         paused=paused(state),
         max_databases=state.config.max_databases,
         workers=len(state.workers),
-        protocol=state.versions.active,
+        protocol=state.versions.written,
         peers=peers(state, now),
         advice=tuple(advice.of_node(turn)),
     )

@@ -40,7 +40,7 @@ def violations(
 
 def _rows(state: NodeState) -> Iterator[tuple[str, Any]]:
     yield "identity", state.identity
-    if (versions := state.versions).active:
+    if (versions := state.versions).prepared:
         yield "version", ClusterVersion(versions.prepared, versions.active, versions.release)
     yield from ((f"name/{internal}", promise) for internal, promise in state.names.items())
     yield from ((f"record/{incarnation}", record) for incarnation, record in state.records.items())

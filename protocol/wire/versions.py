@@ -11,13 +11,16 @@ from typing import Final, NamedTuple
 
 from attrs import frozen
 
-OLDEST: Final = 2
+OLDEST: Final = 3
 """The oldest protocol version that this release speaks. It is at most the :data:`NEWEST` of the
-previous release, so that the two releases can work together. The only exception is
-:data:`EXPORT_ONLY`."""
-NEWEST: Final = 2
+previous release, so that the two releases can work together. The exceptions are
+:data:`STORED_ONLY` and :data:`EXPORT_ONLY`."""
+NEWEST: Final = 3
 """The newest protocol version that this release speaks. The first change of a format after a
 release raises it by one."""
+STORED_ONLY: Final = 2
+"""The version of Torpor 0.3.0. The next version reads all that it has stored, but has other
+messages, so all nodes must be stopped for that upgrade."""
 EXPORT_ONLY: Final = 1
 """The version of Torpor 0.2.0, whose replicas store rows instead of pages. No later release reads
 them, so no sequence of upgrades leads away from this version."""
@@ -38,7 +41,8 @@ class Versions(NamedTuple):
     The node runs ``release``, which speaks the protocol versions ``oldest`` to ``newest``. It
     writes the formats of ``active``. Its data directory refuses any release that cannot read
     ``prepared``. Both ``active`` and ``prepared`` are 0 until a new node has learned them from its
-    cluster.
+    cluster. After an upgrade from :data:`STORED_ONLY`, ``active`` is 0 until most nodes have been
+    upgraded.
     """
 
     release: str = ""
@@ -87,9 +91,16 @@ def directory_mismatch(node: Versions, stored: ClusterVersion) -> str:
     it can."""
     if node.newest < stored.prepared:
         return _too_old(node, "this data directory", stored.prepared, stored.release)
-    if stored.active < node.oldest:
-        return _too_new(node, "this data directory", stored.active, stored.release)
+    written = stored.active or stored.prepared
+    if written < node.oldest and not upgrades_offline(node, written):
+        return _too_new(node, "this data directory", written, stored.release)
     return ""
+
+
+def upgrades_offline(node: Versions, version: int) -> bool:
+    """Return whether ``node`` can take over a data directory of this protocol version, although it
+    cannot run beside nodes that use the version."""
+    return version == STORED_ONLY == node.oldest - 1
 
 
 def _too_old(node: Versions, what: str, needed: int, release: str) -> str:
@@ -105,6 +116,11 @@ def _too_new(node: Versions, what: str, active: int, release: str) -> str:
             f"Torpor {node.release} cannot use {what}, which has the formats of Torpor {release}; "
             f"run Torpor {release} on it, save each database with `torpor export`, and load the "
             "files into a new cluster with `torpor import`"
+        )
+    if upgrades_offline(node, active):
+        return (
+            f"Torpor {node.release} cannot run beside Torpor {release}; stop all nodes of {what}, "
+            f"and then start each with Torpor {node.release}"
         )
     return (
         f"Torpor {node.release} is too new for {what}, which is at protocol version {active} "

@@ -6,10 +6,13 @@
 - ``messages.json``: one message or row of each tag, as bytes and by field (:mod:`.samples`).
 - ``node.tar.gz``: a data directory and its bucket. Their keys were made for it, and open nothing
   else (:mod:`.directory`).
+- ``cluster.tar.gz``: the same of three nodes, with tokens and cursors (:mod:`.cluster`).
 - ``*.writes``: a history segment from that directory, and in ``segment.json`` what it says.
 
 The tests also write these fixtures for this tree, so the writer and the checks are tested before
 the next release. Of 0.2.0 only the archive is kept, to test that its data directory is refused.
+Of 0.3.0's declarations and messages only those are kept that are stored, or by which the releases
+recognize each other, because no later release runs beside it.
 
 :mod:`.next_release` makes a following release, for the test of a rolling upgrade.
 """

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+import subprocess
 import sys
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -10,7 +11,8 @@ from tempfile import TemporaryDirectory
 import trio
 
 from runtime import __version__
-from tests.formats import HERE, ROOT, directory, fixtures
+from tests.formats import HERE, ROOT, cluster, directory, fixtures
+from tests.harness.network import unshare
 
 
 def main() -> None:
@@ -21,6 +23,8 @@ def main() -> None:
         new.mkdir()
         fixtures.write(new)
         trio.run(directory.make, Path(scratch) / "node", new)
+        private = unshare("--net") or sys.exit("this machine allows no network namespace")
+        subprocess.run([*private, sys.executable, "-m", cluster.__name__, new], check=True)
         shutil.rmtree(HERE / __version__, ignore_errors=True)
         shutil.copytree(new, HERE / __version__)
     print(f"wrote tests/formats/{__version__}/")

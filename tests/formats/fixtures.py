@@ -6,7 +6,7 @@ import json
 from pathlib import Path
 
 from protocol.wire import codec
-from protocol.wire.versions import NEWEST
+from protocol.wire.versions import NEWEST, OLDEST
 from tests.formats import declarations, samples
 
 
@@ -31,7 +31,11 @@ def changes(release: Path) -> list[str]:
     """How this tree breaks with the declarations, messages and rows in this folder."""
     declared = json.loads((release / "declarations.json").read_text())
     version = declared.pop("protocol")
-    found = declarations.changes(declared, declarations.as_of(version))
+    current = declarations.as_of(version)
+    if version < OLDEST:
+        # This tree does not run beside that release, so it may have messages that the release lacks.
+        current = {name: current[name] for name in current.keys() & declared.keys()}
+    found = declarations.changes(declared, current)
     for name, sample in json.loads((release / "messages.json").read_text()).items():
         data = bytes.fromhex(sample["bytes"])
         try:

@@ -14,7 +14,7 @@ import pytest
 import trio
 
 from protocol.wire import codec, structure
-from protocol.wire.versions import NEWEST, OLDEST
+from protocol.wire.versions import NEWEST, OLDEST, Versions, upgrades_offline
 from runtime.spawned_cluster import node_rpc
 from tests.formats import ROOT, directory, fixtures, next_release, releases
 from tests.formats.directory import APP, BOOKMARK, ROWS, SELECT
@@ -49,7 +49,8 @@ def release(request: pytest.FixtureRequest, own: Path) -> Path:
 def test_each_release_has_fixtures_and_this_tree_supports_the_protocol_of_the_last() -> None:
     released = re.findall(r"^## \[(.+)\] - \d", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
     assert {*released} - {*FOLDERS} == {"0.2.0"}, "only 0.2.0 is refused instead of read"
-    assert OLDEST <= max(map(fixtures.protocol, releases()), default=NEWEST) <= NEWEST
+    last = max(map(fixtures.protocol, releases()))
+    assert OLDEST <= last <= NEWEST or upgrades_offline(Versions(), last)
     for kind in codec.TAGS.values():
         assert max(getattr(kind, "SINCE", 0), structure.newest_in(kind)) <= NEWEST, "raise NEWEST"
 
@@ -123,7 +124,8 @@ async def test_node_starts_on_the_data_directory_of_each_release(
         await node_rpc(node, "undrop", app=APP, name="dropped")
         assert await rows(client, "fork") == await rows(client, "dropped") == ROWS[:1]
         assert (await node_rpc(node, "apps"))[0]["max_databases"] == 77
-        assert (await node_rpc(node, "status"))["protocol"] == fixtures.protocol(release)
+        protocol = (await node_rpc(node, "status"))["protocol"]
+        assert protocol == max(OLDEST, fixtures.protocol(release))
 
 
 @pytest.mark.real

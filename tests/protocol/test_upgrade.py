@@ -15,7 +15,7 @@ from protocol.limits import MISMATCH_SHOWN, SECOND
 from protocol.report import views
 from protocol.turn import Turn
 from protocol.wire import codec, messages, rows, structure
-from protocol.wire.versions import OLDEST, Since
+from protocol.wire.versions import OLDEST, STORED_ONLY, Since
 from sim.world.releases import NEW, RELEASES, installed
 from tests.protocol.several import Several
 
@@ -115,6 +115,39 @@ def test_P75_heartbeat_of_a_later_release_is_read() -> None:
     envelope = cbor2.loads(codec.encode(beat))
     envelope[2] += [{"not": "known yet"}, [1, 2]]
     assert codec.decode(cbor2.dumps(envelope)) == beat
+
+
+# --- the offline upgrade from 0.3.0 ---------------------------------------------------------------
+
+
+def cluster_of_0_3_0() -> Several:
+    world = Several(3, release="0.3.0", protocols=(STORED_ONLY, STORED_ONLY))
+    world.run(5 * SECOND)
+    return world
+
+
+def running(world: Several) -> list[str]:
+    return [peer for peer, machine in world.machines.items() if machine.node is not None]
+
+
+def test_node_that_is_upgraded_alone_stops_and_the_cluster_of_0_3_0_goes_on() -> None:
+    world = cluster_of_0_3_0()
+    install(world, "old", "p3")
+    assert running(world) == ["p1", "p2"]
+    world.crash("p2")
+    install(world, "old", "p1", "p2", "p3")
+    assert (active(world), status(world)) == ([OLDEST] * 3, {})
+
+
+def test_forgotten_node_of_0_3_0_stops_and_the_upgraded_cluster_goes_on() -> None:
+    world = cluster_of_0_3_0()
+    world.crash("p2")
+    world.crash("p3")
+    install(world, "old", "p1", "p2")
+    world.boot("p3")
+    world.run(3 * SECOND)
+    assert running(world) == ["p1", "p2"]
+    assert "Torpor 0.3.0 is too old for this cluster" in status(world)["version-mismatch"]
 
 
 # --- a message and a row that the new release has added -------------------------------------------
