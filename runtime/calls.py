@@ -44,6 +44,20 @@ def public_path(path: str) -> str:
     return f"/v1/{path}" if path.startswith("admin/") else CLIENTS + path
 
 
+class Validity(msgspec.Struct, frozen=True, array_like=True):
+    """What can end a key or token after it was accepted. It has no secret, and travels with a
+    forwarded call, so that the worker in whose queue the call waits can check it too."""
+
+    expires: float
+    """Unix seconds, or infinity."""
+    sha256: bytes = b""
+    """The digest of an API key. It is empty for a token."""
+    generation: int = 0
+    """The token generation in which the cluster has issued a token (P24)."""
+    secret: str = ""
+    """The id of the cluster secret that has signed such a token."""
+
+
 class Caller(msgspec.Struct, frozen=True):
     """The application that calls, and what it may do."""
 
@@ -68,6 +82,21 @@ class Caller(msgspec.Struct, frozen=True):
     credential: str = ""
     """A digest of its key or token, in 24 hexadecimal digits. Unlike ``key_id``, it tells two
     tokens apart. Empty for the node's own calls."""
+    validity: Validity | None = None
+    """None for the node's own calls, which nothing revokes."""
+    checker: Callable[[Caller], None] | None = None
+    """This worker's :meth:`runtime.gateway.callers.authentication.Callers.check`."""
+
+    def check(self) -> None:
+        """Raise :class:`ApiError` (``unauthorized``) if the key or token has been revoked or has
+        expired by now. Call it after the last wait before a change is made or data is sent, and
+        never after a change, whose client must learn of it (decision 0095)."""
+        if self.checker is not None:
+            self.checker(self)
+
+    def unchecked(self) -> Caller:
+        """Return this caller for cleaning up after it, which a revocation must not prevent."""
+        return msgspec.structs.replace(self, validity=None)
 
     @property
     def who(self) -> tuple[str, str, str, str]:

@@ -156,8 +156,8 @@ class Operation(Struct, Generic[A], frozen=True, kw_only=True):
     heavy: bool = False
     """Whether it takes one of the few slots that a worker has for reading history."""
     waits: bool = False
-    """Whether it is a long poll. It then waits beside others of its kind, does not count as a use
-    of a database, and has its caller's key checked again before the response."""
+    """Whether it is a long poll. It then waits beside others of its kind, and does not count as a
+    use of a database."""
 
     # Functions of the arguments.
 

@@ -47,7 +47,8 @@ def merge(turn: Turn, record: Record) -> Record | None:
 
 def _store(turn: Turn, record: Record) -> None:
     state, incarnation = turn.state, record.incarnation
-    if incarnation in state.described:
+    # Any worker may have a request in a queue whose token another node has accepted.
+    if state.workers and incarnation in state.records:
         notify_workers(turn, state.records[incarnation], record)
     state.catalog.put(record)
     state.records[incarnation] = record

@@ -348,7 +348,8 @@ class NodeState:
     revocations: dict[str, Revocation] = Factory(dict[str, Revocation])
     """The revocations that this node coordinates, by their ``round``."""
     described: set[str] = Factory(set[str])
-    """The living incarnations whose token generation a gateway worker may have cached (P24)."""
+    """The living incarnations that a gateway worker has looked up, so that it must learn of their
+    drop (P24)."""
     history_grace: dict[str, int] = Factory(dict[str, int])
     """For each application, until when its new size limit does not apply to its histories."""
     key_leaves: dict[int, int] = Factory(dict[int, int])

@@ -137,7 +137,7 @@ class Components:
         self.metrics = RequestMetrics(config, send, log)
         gate = SchemaGate(sets, router, queues, config.migration_timeout_s)
         self.callers = Callers(config, clock.now, queues.describe)
-        past = Past(Management(config, queues, storage, self.callers))
+        past = Past(Management(config, queues, storage))
         executor = Executor(
             config,
             queues,

@@ -288,7 +288,7 @@ class Writer:
             write = self._queue[0]
             if group and (write.alone or group[0].alone or write.request.key in keys):
                 break
-            if not self._queue.popleft().answer.done():
+            if _is_wanted(self._queue.popleft()):
                 group.append(write)
                 size += len(write.call.body)
                 keys.update(filter(None, [write.request.key]))
@@ -371,9 +371,9 @@ class Writer:
             self._check_quota(reply.changes, keyed=keyed)
             last = max((write.call for write, _ in ran), key=lambda call: call.deadline)
             await self._stage(last, permit, reply.changes)
-            if any(write.answer.done() for write, _ in ran):
-                # A client has timed out, and its error promised that the write did not happen. So
-                # the batch must not be sent.
+            if not all(_is_wanted(write) for write, _ in ran):
+                # A client has timed out or lost its credential, and its error promised that the
+                # write did not happen. So the batch must not be sent.
                 await self._unstage(permit, reply.changes)
                 return
             for write, _ in ran:
@@ -418,6 +418,11 @@ class Writer:
         except _OverQuota as error:
             raise ApiError(error.failure.type, error.failure.detail) from None
         await self._stage(call, permit, changes)
+        try:
+            call.caller.check()
+        except ApiError:
+            await self._unstage(permit, changes)
+            raise
         await self._send(permit, Batch(origins, changes, keys), call.deadline)
 
     async def set_foreign_keys(self, call: Call, permit: Permit, enabled: bool) -> None:
@@ -425,6 +430,7 @@ class Writer:
         await self.acquire(call.deadline)
         try:
             await self._ready(call, permit)
+            call.caller.check()
             about = origin(call, [Statement("-- settings", "", entry=0)], Effect())
             await self._send(permit, Batch([about], foreign_keys=enabled), call.deadline)
         finally:
@@ -595,6 +601,15 @@ class Writer:
 def _locked() -> ApiError:
     detail = "database is locked: another transaction has kept the write lock for too long"
     return ApiError("conflict", detail, code="SQLITE_BUSY")
+
+
+def _is_wanted(write: _Write) -> bool:
+    """Reject a write whose credential has ended, and return whether the write is unanswered."""
+    try:
+        write.call.caller.check()
+    except ApiError as problem:
+        _answer(write, problem)
+    return not write.answer.done()
 
 
 def _answer(write: _Write, answer: Outcome | Exception) -> None:

@@ -518,7 +518,7 @@ def endpoints() -> tuple[Endpoint, ...]:
     """The table of a gateway's endpoints, which cannot be run."""
     nothing: Any = SimpleNamespace(run=None, slots=None, of=print)
     config = WorkerConfig({})
-    sql = Handlers(config, *[nothing] * 5, Past(Management(config, nothing, nothing, nothing)))
+    sql = Handlers(config, *[nothing] * 5, Past(Management(config, nothing, nothing)))
     return endpoints_of(sql, TokenEndpoints(config, nothing, nothing))
 
 

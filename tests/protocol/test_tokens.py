@@ -146,10 +146,10 @@ def test_P24_workers_are_notified_of_a_revocation_and_a_drop() -> None:
     describe(world, "p2")
     revoke(world, "p1")
     assert drop(world, "p1") == ""
-    assert world.described[1:] == [
-        ("p2", fx.Described(None, incarnation, "active", 1)),
-        ("p2", fx.Described(None, incarnation, None)),
-    ]
+    _, *revocations, dropped = world.described
+    revoked = fx.Described(None, incarnation, "active", 1)
+    assert dict(revocations) == dict.fromkeys(("p1", "p2", "p3"), revoked)
+    assert dropped == ("p2", fx.Described(None, incarnation, None))
 
 
 def test_dropped_database_is_not_confused_with_a_newer_one_of_its_name() -> None:

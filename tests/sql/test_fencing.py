@@ -22,6 +22,7 @@ from runtime.rqlited.tls import server_name
 from tests.launcher import APP, Line, Node, blocking, blocking_cluster, event
 from tests.sql.database import Database, Problem, Session
 from tests.sql.hrana import Stream
+from tests.sql.revocation import revoke_in_queue
 from tests.sql.scripts import COUNTER, INCREMENT, INCREMENT_TWIN, VALUE
 from tests.waits import until, until_leader
 
@@ -314,3 +315,10 @@ def test_a_write_that_the_gateway_retries_for_a_libSQL_client_happens_once(
         else:
             stream.run("COMMIT")
             assert (first, others.run(VALUE)) == ([["2"]], [(6,)])
+
+
+def test_without_a_check_in_the_queue_a_revoked_token_writes(three: list[Node]) -> None:
+    with closing(Database(three, "without-recheck")) as database:
+        database.run("CREATE TABLE t (v)")
+        revoke_in_queue(database, "token")
+        assert database.run("SELECT * FROM t")

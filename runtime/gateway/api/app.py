@@ -19,6 +19,7 @@ from typing import Any, Final
 
 import msgspec
 from attrs import evolve
+from msgspec.structs import replace
 from starlette.exceptions import HTTPException
 from starlette.routing import Route, Router
 
@@ -159,6 +160,7 @@ class Gateway:
                     request.scheduler = scheduler
                     if request.query:
                         await scheduler.yield_if_large(caller.app, request.query)
+                    caller.check()
                     await handler(request)
             finally:
                 scheduler.leave(caller.app, request.held)
@@ -197,6 +199,7 @@ class Gateway:
         began, app, scheduler = time.monotonic(), call.caller.app, self._scheduler
         status, problem_type = 200, ""
         resumes = isinstance(work, Request) and work.resumes
+        call = replace(call, caller=replace(call.caller, checker=self._callers.check))
         try:
             if (admitted := scheduler.admit(app, resumes)) is not None:
                 await admitted

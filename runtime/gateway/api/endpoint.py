@@ -116,8 +116,6 @@ class Endpoint:
     """A body or parameters for ``/docs``. The examples work in the order of the endpoints."""
     access: str = ""
     """For a management endpoint, its :attr:`runtime.operations.Operation.access`."""
-    authenticate: Callable[[ByName], Awaitable[object]] | None = None
-    """Checks the key of a request again before its response, if the request may wait for long."""
 
     def answer(self, exchange: Exchange) -> Awaitable[None]:
         """Read the request, run it, and send its response. Raises :class:`ApiError`."""
@@ -160,8 +158,9 @@ class Endpoint:
             return
         run: Any = self.run
         page: bytes | Page = await (run(call, _pieces(exchange)) if self.file else run(call))
-        if self.authenticate is not None:
-            await self.authenticate(exchange.headers)
+        if not (self.writes or call.changes):
+            # A long poll, for example, may have read what was written after a revocation.
+            call.caller.check()
         if isinstance(page, bytes):
             await exchange.respond(page)
         else:
@@ -170,6 +169,7 @@ class Endpoint:
     async def _stream(self, call: Call, exchange: Exchange) -> None:
         async def sink(chunk: bytes) -> None:
             if not exchange.response_started:
+                call.caller.check()
                 exchange.begin(200, self.file_type)
             await exchange.write(chunk)
 
@@ -245,7 +245,10 @@ def query_as_json(query_string: bytes) -> bytes:
     return orjson.dumps(members)
 
 
-def error_headers(problem: ApiError) -> Headers:
-    """The headers of an error response, with ``Retry-After`` if the cause passes soon."""
+def error_headers(problem: ApiError, scheme: bytes = b"Bearer") -> Headers:
+    """The headers of an error response, with ``Retry-After`` if the cause passes soon. ``scheme``
+    is how the clients of this dialect authenticate."""
     headers = tuple((name.encode(), value.encode()) for name, value in problem.headers)
+    if problem.type == "unauthorized":
+        return (*headers, (b"www-authenticate", b'%b realm="torpor"' % scheme))
     return (*headers, (b"retry-after", b"1")) if problem.type in RETRY_AFTER else headers

@@ -199,6 +199,7 @@ class Handlers:
             if found.incarnation != incarnation:
                 detail = f"nothing was dropped: {name!r} has the id {found.incarnation}"
                 raise ApiError("conflict", detail)
+        call.caller.check()
         await self.queues.drop(call.app, name, call.deadline, incarnation)
         return _SUCCESS
 

@@ -204,6 +204,8 @@ class Imports:
         self, call: Call, operation: Operation[Any], /, name: str, **given: object
     ) -> bytes:
         """Run one of the node's import operations, as the node itself."""
+        if operation is not operations.END_IMPORT:  # That one only cleans up.
+            call.caller.check()
         as_node = msgspec.structs.replace(call, caller=NODE_ITSELF)
         arguments = orjson.dumps({"app": call.app, "name": name} | given)
         return await self.sql.queues.operate(operation, as_node, arguments)

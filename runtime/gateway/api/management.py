@@ -16,11 +16,10 @@ from typing import Any, Final, TypeVar
 import msgspec
 import orjson
 
-from runtime.calls import NO_APP, Call, checked
+from runtime.calls import Call, checked
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.api import bodies
 from runtime.gateway.api.endpoint import DATABASE, Bounds, Endpoint
-from runtime.gateway.callers.authentication import Callers
 from runtime.gateway.callers.scheduler import Slots
 from runtime.gateway.callers.tokens import DROPPED, unauthorized
 from runtime.gateway.routing.queues import Queues
@@ -45,10 +44,7 @@ N = TypeVar("N", bound=Named)
 class Management:
     """Passes the operations of one worker to its node."""
 
-    def __init__(
-        self, config: WorkerConfig, queues: Queues, storage: Storage, callers: Callers
-    ) -> None:
-        self._authenticate = partial(callers.of, app=NO_APP)
+    def __init__(self, config: WorkerConfig, queues: Queues, storage: Storage) -> None:
         self._config, self._queues, self._storage = config, queues, storage
         self._heavy = Slots(config.transfers * 4)
         self._locks: defaultdict[tuple[str, str], asyncio.Lock] = defaultdict(asyncio.Lock)
@@ -71,7 +67,6 @@ class Management:
                 summary=operation.summary,
                 example=operation.example,
                 access=operation.access,
-                authenticate=self._authenticate if operation.waits else None,
             )
             for operation in OPERATIONS.values()
             if operation.path and operation.access != "database"
@@ -122,7 +117,6 @@ class Management:
             problems=(*DATABASE, *operation.problems),
             summary=operation.summary,
             example=operation.example,
-            authenticate=self._authenticate if operation.waits else None,
         )
 
     async def on_database(

@@ -29,6 +29,7 @@ from runtime.gateway.api import bodies, statements
 from runtime.gateway.api.endpoint import begin_call, error_headers
 from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.callers.authentication import Callers, check_application
+from runtime.gateway.callers.tokens import unauthorized
 from runtime.gateway.edge.exchange import Exchange, Handler
 from runtime.machine import clock
 from runtime.problems import ApiError, shortened
@@ -82,12 +83,7 @@ class RqliteInterface:
                 "pages in a browser may not use rqlite's interface: use /v1/database/ instead",
             )
         exchange.database, key = credentials(exchange.headers)
-        try:
-            caller = await self._callers.who(key)
-        except ApiError as problem:
-            raise (
-                challenge(problem.detail) if problem.type == "unauthorized" else problem
-            ) from None
+        caller = await self._callers.who(key)
         check_application(exchange.headers, caller)
         if exchange.path not in self.handlers:
             raise ApiError(
@@ -317,16 +313,11 @@ def credentials(headers: ByName) -> tuple[str, str]:
         if not colon:
             raise ValueError
     except (ValueError, binascii.Error):
-        raise challenge(
+        raise unauthorized(
             "use basic authentication, with the database as the user and the API key as the "
             "password"
         ) from None
     return user, password
-
-
-def challenge(detail: str) -> ApiError:
-    """An error that shows the client how to authenticate."""
-    return ApiError("unauthorized", detail, headers=(("www-authenticate", 'Basic realm="torpor"'),))
 
 
 async def send_error(exchange: Exchange, problem: ApiError) -> None:
@@ -336,4 +327,4 @@ async def send_error(exchange: Exchange, problem: ApiError) -> None:
         await exchange.respond(_errors(1, problem.detail), _JSON)
         return
     text = f"{problem.type}: {problem.detail}\n".encode()
-    await exchange.respond(text, _TEXT, problem.status, error_headers(problem))
+    await exchange.respond(text, _TEXT, problem.status, error_headers(problem, b"Basic"))

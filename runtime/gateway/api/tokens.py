@@ -85,6 +85,7 @@ class TokenEndpoints:
                 "never expires",
             )
         database = await self.queues.describe(call.app, name, call.deadline)
+        call.caller.check()
         issued = self.callers.tokens.issue(call.app, name, database, body.scope, lifetime_s)
         return msgspec.json.encode(bodies.CreatedToken(*issued))
 
@@ -92,5 +93,6 @@ class TokenEndpoints:
         name = checked(call, bodies.decode(call.body, bodies.Named).database)
         call.audit("token revoke", name=name)
         database = await self.queues.describe(call.app, name, call.deadline)
+        call.caller.check()
         await self.queues.revoke_tokens(database.incarnation, call.deadline)
         return orjson.dumps({"success": True})

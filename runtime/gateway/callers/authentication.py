@@ -6,6 +6,8 @@
 - Only an operator key lets the request choose the application. It could create a key for any (R70).
 - A key or a token is rejected as soon as its revocation arrives. A worker requests the token
   generation of a database once, and the node reports every later change (P24).
+- That also holds for requests that have begun: their caller is checked again whenever it acts
+  (:meth:`runtime.calls.Caller.check`).
 - In a worker that has just started, a request with an unknown key waits until the node has sent all
   keys, so that its client need not retry.
 """
@@ -23,7 +25,7 @@ from msgspec.structs import replace
 
 from protocol.ids import DatabaseName, InvalidName
 from protocol.workers import Described, Keys
-from runtime.calls import APPLICATION, NO_APP, ByName, Caller
+from runtime.calls import APPLICATION, NO_APP, ByName, Caller, Validity
 from runtime.channel.worker_config import WorkerConfig
 from runtime.credentials import TokenKey
 from runtime.gateway.callers.key_ring import KeyRing, digest_of, id_of, local_key
@@ -68,9 +70,9 @@ class Callers:
         self._describe = describe
         self._generations = OrderedDict[str, int | None]()
         """The token generation of each incarnation, or None for one that was dropped."""
-        self._known: dict[str, tuple[Caller, float]] = {}
-        """The callers of recent credentials, and when each expires. Every frame that could revoke
-        one replaces this by an empty dictionary."""
+        self._known: dict[str, Caller] = {}
+        """The callers of recent credentials. Every frame that could change one replaces this by an
+        empty dictionary."""
         self._synced = asyncio.Event()
         self._wall = wall
         self._keys_arrived = asyncio.Event()
@@ -121,22 +123,48 @@ class Callers:
         """The caller with this key or token. An operator key acts for ``app``. Raises
         :class:`ApiError`."""
         known = self._known  # a frame that arrives during the check discards its result
-        if (found := known.get(text)) is None or found[1] <= self._wall():
-            found = await self._authenticated(text)
+        if (caller := known.get(text)) is None:
+            credential = digest_of(f"credential {text}")[:24]
+            caller = await self._authenticated(text)
+            caller = replace(caller, credential=credential, checker=self.check)
             if len(known) >= REMEMBERED:
                 known.clear()
-            known[text] = found
-        caller = found[0]
+            known[text] = caller
+        self.check(caller)
         return replace(caller, app=_acted_for(app)) if caller.operator else caller
 
-    async def _authenticated(self, text: str) -> tuple[Caller, float]:
-        """The caller, and when its credential expires in Unix seconds."""
-        credential = digest_of(f"credential {text}")[:24]
+    def check(self, caller: Caller) -> None:
+        """Raise :class:`ApiError` if this worker knows that the caller's credential has ended.
+
+        Another gateway may have accepted the credential, so one that is unknown here passes. So
+        does a token of a higher generation than this node has learned of."""
+        validity = caller.validity
+        if validity is None:
+            return
+        has_expired = validity.expires < math.inf and validity.expires <= self._wall()
+        if validity.sha256:
+            if self._ring.is_revoked(validity.sha256):
+                raise unauthorized(f"the API key {caller.key_id} was revoked: use another one")
+            if has_expired:
+                raise unauthorized(f"the API key {caller.key_id} has expired: use another one")
+        elif caller.incarnation:
+            self.tokens.check_secret(validity.secret)
+            generation = self._generations.get(caller.incarnation, validity.generation)
+            if generation is None:
+                raise unauthorized(DROPPED)
+            if validity.generation < generation:
+                raise unauthorized("the token was revoked: get a new one")
+        if has_expired:
+            raise unauthorized("the token has expired")
+
+    async def _authenticated(self, text: str) -> Caller:
+        """Return the caller of a genuine credential, which may have been revoked."""
         if is_token(text):
             token = await self._verified(text)
-            if token.caller.incarnation:
-                await self._check_generation(token)
-            return _of_tenant(replace(token.caller, credential=credential)), token.expires
+            if token.caller.incarnation and token.caller.incarnation not in self._generations:
+                await self._fetch_generation(token.caller)
+            validity = Validity(token.expires, generation=token.generation, secret=token.secret)
+            return _of_tenant(replace(token.caller, validity=validity))
         key_id = id_of(text)
         if key_id is None:
             raise unauthorized(
@@ -155,16 +183,12 @@ class Callers:
             raise unauthorized(
                 f"the API key {key_id} is not known: check that it is for this cluster"
             )
-        if key.revoked:
-            raise unauthorized(f"the API key {key_id} was revoked: use another one")
-        if key.expires and key.expires <= self._wall():
-            raise unauthorized(f"the API key {key_id} has expired: use another one")
         if key.scope == "operator":
             key_id = LOCAL if key.sha256 == self._local else key_id
             caller = Caller(NO_APP, "admin", key_id, operator=True)
         else:
             caller = _of_tenant(Caller(key.app, key.scope, key_id, databases=key.databases))
-        return replace(caller, credential=credential), key.expires or math.inf
+        return replace(caller, validity=Validity(key.expires or math.inf, key.sha256))
 
     async def _verified(self, text: str) -> Verified:
         """Verify a token. If its secret is unknown, wait for a rotation, because another node may
@@ -182,21 +206,6 @@ class Callers:
             raise ApiError("unavailable", detail)
         raise unauthorized("the token was signed with a secret that this cluster does not have")
 
-    async def _check_generation(self, token: Verified) -> None:
-        """Raise :class:`ApiError` if the token was revoked or its database was dropped. A token
-        with a higher generation than the known one is valid, because this node has yet to learn of
-        that generation."""
-        incarnation = token.caller.incarnation
-        if incarnation not in self._generations:
-            await self._fetch_generation(token.caller)
-        if incarnation not in self._generations:
-            detail = "this node knows another database of this name than the token's: retry"
-            raise ApiError("unavailable", detail)
-        if (generation := self._generations[incarnation]) is None:
-            raise unauthorized(DROPPED)
-        if token.generation < generation:
-            raise unauthorized("the token was revoked: get a new one")
-
     async def _fetch_generation(self, caller: Caller) -> None:
         """Request the token generation of the caller's database from the node. The response is
         cached by :meth:`described`."""
@@ -211,6 +220,9 @@ class Callers:
                 raise unauthorized(DROPPED) from None
             detail = f"the token cannot be checked now: {problem.detail}"
             raise ApiError("unavailable", detail) from None
+        if caller.incarnation not in self._generations:
+            detail = "this node knows another database of this name than the token's: retry"
+            raise ApiError("unavailable", detail)
 
 
 def _of_tenant(caller: Caller) -> Caller:

@@ -66,6 +66,11 @@ class KeyRing:
         for key in keys:
             self._found_by.setdefault(key.sha256[:_INDEXED], {})[key.sha256] = key
 
+    def is_revoked(self, sha256: bytes) -> bool:
+        """Whether the key with this digest is known to be revoked."""
+        key = self._found_by.get(sha256[:_INDEXED], {}).get(sha256)
+        return key is not None and key.revoked
+
     def find(self, text: str) -> ApiKey | None:
         """The key with this text, or None when it is unknown.
 

@@ -58,9 +58,7 @@ class UnknownSecret(Exception):
 
 
 def unauthorized(detail: str) -> ApiError:
-    return ApiError(
-        "unauthorized", detail, headers=(("www-authenticate", 'Bearer realm="torpor"'),)
-    )
+    return ApiError("unauthorized", detail)
 
 
 def is_token(text: str) -> bool:
@@ -105,6 +103,8 @@ class Verified:
     generation: int = 0
     """The token generation in which the token was issued. It applies only if ``caller.incarnation``
     is set."""
+    secret: str = ""
+    """The id of the cluster secret that has signed it, under the same condition."""
 
 
 class Tokens:
@@ -198,15 +198,21 @@ class Tokens:
                     problem = _token_error(error, issuer)
                 continue
             verified = self._from_claims(claims, issuer)
-            if issuer is not _OWN or own is None or not own.until:
+            if issuer is not _OWN or own is None:
                 return verified
-            if self._wall() >= own.until:
+            self.check_secret(own.secret)
+            expires = min(verified.expires, own.until or math.inf)
+            return evolve(verified, expires=expires, secret=own.secret)
+        assert problem is not None
+        raise problem
+
+    def check_secret(self, secret: str) -> None:
+        """Raise :class:`ApiError` if the tokens of the cluster secret with this id have ended."""
+        for key in self._keys:
+            if key.secret == secret and key.until and self._wall() >= key.until:
                 raise unauthorized(
                     "a rotation of the cluster secret has ended the token: get a new one"
                 )
-            return evolve(verified, expires=min(verified.expires, own.until))
-        assert problem is not None
-        raise problem
 
     def _from_claims(self, claims: dict[str, Any], issuer: Issuer) -> Verified:
         """Read the application and scope from a token with a valid signature."""

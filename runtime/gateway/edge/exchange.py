@@ -124,7 +124,8 @@ class Exchange(ClientRequest):
 
     async def read(self) -> bytes:
         """Return the next part of the request's body. It is the last one if :attr:`more_body` is
-        false afterwards. Raises :class:`ApiError` if the client has left."""
+        false afterwards. Raises :class:`ApiError` if the client has left, or if its credential has
+        ended meanwhile."""
         while self.more_body and not self.body and not self.disconnected:
             if not self._continued and self.headers.get(b"expect", b"").lower() == b"100-continue":
                 self._continued = True
@@ -132,6 +133,7 @@ class Exchange(ClientRequest):
             await self._wait()
         if self.disconnected:
             raise ApiError("bad-request", "the client left before its request was complete")
+        self.caller.check()
         body, self.body = self.body, b""
         return body
 
@@ -184,8 +186,9 @@ class Exchange(ClientRequest):
     async def write(self, body: bytes, *, last: bool = False) -> None:
         """Send a part of the response's body, and wait while the client does not read. Does nothing
         if the client has left. Raises ValueError if the body has another length than its head
-        says."""
+        says, and :class:`ApiError` if the caller's credential has ended during a stream."""
         flow = self.flow
+        continues_stream = self._left is None and self.sent > 0 and body != b""
         if self._left is not None:
             self._left -= len(body)
             if self._left < 0 or (last and self._left):
@@ -201,6 +204,8 @@ class Exchange(ClientRequest):
                 await flow.drain()
             if self.disconnected or flow.transport.is_closing():
                 return
+            if continues_stream:
+                self.caller.check()
             piece, head, self._head = body[at : at + size], self._head, b""
             self.sent += len(piece)
             self.unsent = len(body) - at - len(piece)

@@ -63,6 +63,7 @@ class Executor:
         ``files``: read these instead, which are no replica but, for example, a past state."""
         began, error = time.monotonic(), "internal-error"
         try:
+            call.caller.check()
             if files is not None:
                 outcome = _unless_behind(
                     (await self.sandboxes.read(call, request, files)).outcomes[0]
@@ -71,6 +72,9 @@ class Executor:
                 outcome = await self.schema_gate.run(call, request, self._dispatch)
             else:
                 outcome = await self._dispatch(call, request)
+            if request.step is None and not writes(request.statements):
+                # The read may have waited, and seen what was written after a revocation.
+                call.caller.check()
             error = _error_type(request, outcome)
             return outcome
         except Retry as retry:  # the files cannot be opened

@@ -11,7 +11,7 @@ from typing import Any, Final, Literal
 import msgspec
 from msgspec import Struct
 
-from runtime.calls import Call, Caller
+from runtime.calls import Call, Caller, Validity
 from runtime.migrations.operations import Fault
 from runtime.sql.messages import Outcome, Request, encode
 
@@ -68,6 +68,7 @@ class Forwarded(Struct, array_like=True):
     key_id: str
     incarnation: str
     credential: str
+    validity: Validity | None
     request_id: str
     timeout_s: float
     seconds_left: float
@@ -115,6 +116,7 @@ def pack(call: Call, work: Work, now: float) -> bytes:
             caller.key_id,
             caller.incarnation,
             caller.credential,
+            caller.validity,
             call.request_id,
             call.timeout_s,
             call.deadline - now,
@@ -143,6 +145,7 @@ def unpack(message: bytes, now: float) -> tuple[Call, Work]:
         forwarded=True,
         incarnation=sent.incarnation,
         credential=sent.credential,
+        validity=sent.validity,
     )
     call = Call(
         caller,

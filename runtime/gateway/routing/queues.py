@@ -234,6 +234,7 @@ class Queues:
     async def operate(self, operation: Operation[Any], call: Call, arguments: bytes) -> bytes:
         """Have the node run an operation, and return the body of the response. Raises
         :class:`ApiError`."""
+        call.caller.check()
         what = (operation.name, arguments, call.caller.who, call.request_id)
         order = Operate(self._config.worker, self._next(), *what, time.monotonic())
         try:

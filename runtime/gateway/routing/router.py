@@ -245,6 +245,7 @@ class Router:
             if permit is not None:
                 self._suspicion.watch(permit)
             try:
+                call.caller.check()  # It may have waited for a wake, or for a leader.
                 attempt = _Try(work, place, here, permit)
                 result = await self._round(call, attempt, hops, detours_from, tries)
                 served = True

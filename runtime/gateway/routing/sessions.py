@@ -329,6 +329,7 @@ class Sessions:
         def run(lock: Position | None, batches: int = 0) -> Awaitable[Reply]:
             if sandbox.source is not replica.source:
                 raise Retry(ApiError("unavailable", "the database's replica has restarted: retry"))
+            call.caller.check()
             restrict(request, call)
             message = Run(replica.source.name, [request], lock, batches, mode)
             stages = None if session.locked_at is None else session.local.writer.stages
@@ -445,7 +446,11 @@ class Sessions:
             raise ApiError(
                 GONE, "the transaction's outcome is no longer stored: check the data", call.writes
             )
-        resolving = msgspec.structs.replace(call, once=True, creates=False, settling=True)
+        # The step may have committed before a revocation, and `unauthorized` would deny that.
+        caller = call.caller.unchecked()
+        resolving = msgspec.structs.replace(
+            call, caller=caller, once=True, creates=False, settling=True
+        )
         try:
             return await self._router.run(resolving, lost, "writer", self._fence)
         except ApiError as problem:

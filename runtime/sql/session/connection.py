@@ -122,6 +122,7 @@ class Connection:
         """The last successful check of :meth:`lacks`: a head, and the migration that was found
         there."""
         self._created = False
+        self._has_irreversible_pragma = False
         self._pragmas: dict[str, str] = {}
         self._defaults: dict[str, str] = {}
         self._state: State | None = None
@@ -154,6 +155,9 @@ class Connection:
     @property
     def has_temporary(self) -> bool:
         """Whether it has temporary tables, views or triggers."""
+        if not self._has_opened_temp:  # The query below would open it.
+            self._created = self._created and self._db.in_transaction
+            return False
         try:
             found = self._created and bool(self._query("SELECT 1 FROM temp.sqlite_schema LIMIT 1"))
         except (SnapshotLost, Damaged):  # SQLite has tried to read the main schema again
@@ -161,6 +165,17 @@ class Connection:
         if not (found or self._db.in_transaction):
             self._created = False  # so later requests need not look again
         return found
+
+    @property
+    def _has_opened_temp(self) -> bool:
+        """Whether SQLite has opened the database ``temp``, which it does at its first use."""
+        return self._db.db_filename("temp") is not None
+
+    @property
+    def is_reusable(self) -> bool:
+        """Whether :meth:`adopt` can make it behave like a new connection. Even without a table,
+        ``temp`` has a header and settings that the next client would see."""
+        return not (self._has_irreversible_pragma or self._has_opened_temp)
 
     @property
     def position(self) -> Position:
@@ -287,7 +302,8 @@ class Connection:
         self._counters_known = counters_known
         self._rebuilds.forget()
         wanted = {} if state is None else state.pragmas
-        if wanted != self._pragmas:
+        # Any statement of ours may have switched defer_foreign_keys off since it was set.
+        if wanted != self._pragmas or "defer_foreign_keys" in wanted:
             for name in [*self._pragmas]:
                 self._set(name, self._defaults[name])
             self._pragmas = {}
@@ -318,6 +334,7 @@ class Connection:
             found = self._query(f"PRAGMA {name}")
             self._defaults[name] = str(found[0][0]) if found else "0"
         self._pragmas[name] = value
+        self._has_irreversible_pragma |= name in pragmas.IRREVERSIBLE
 
     def _apply_foreign_keys(self) -> None:
         value = self._pragmas.get("foreign_keys")
@@ -406,16 +423,22 @@ class Connection:
                 self._publish_statistics()
             if defines_table and error is None:
                 self._rebuilds.after()
+            if "defer_foreign_keys" in self._pragmas and not db.in_transaction:
+                self._forget_deferral()
         except apsw.Error as ours:  # of a statement that was not the client's
             failure = failed(ours).failure
             raise Aborted(failure.type, failure.detail, failure.code) from None
         if not db.in_transaction:
             self._rebuilds.pragma_ignored = False
-            if verb != "pragma":  # SQLite switches it off at each commit
-                self._pragmas.pop("defer_foreign_keys", None)
         if error is not None:
             raise error
         return counts, cursor, rows
+
+    def _forget_deferral(self) -> None:
+        """Forget ``defer_foreign_keys`` if SQLite has switched it off. It does so at each commit,
+        but a statement that touches no table commits nothing."""
+        if self._query("PRAGMA defer_foreign_keys") == [(0,)]:
+            del self._pragmas["defer_foreign_keys"]
 
     def _publish_statistics(self) -> None:
         """Raise the schema cookie after ANALYZE. SQLite reads statistics together with the schema.

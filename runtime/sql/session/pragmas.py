@@ -33,6 +33,9 @@ SETTINGS: Final = SEMANTIC | _names(
     trusted_schema"""
 )
 """The pragmas that a session remembers."""
+IRREVERSIBLE: Final = _names("case_sensitive_like")
+"""Setting these back does not restore the connection. With any value, ``case_sensitive_like``
+registers a LIKE that is not deterministic, so a schema with LIKE in an index becomes malformed."""
 ANSWERED: Final = {
     "journal_mode": "SELECT 'wal' AS journal_mode",
     "locking_mode": "SELECT 'normal' AS locking_mode",

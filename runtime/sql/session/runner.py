@@ -116,7 +116,7 @@ class Runner:
 
     def run(self, run: Run) -> Reply:
         """Run the worker's requests, and return the reply. If this raises :class:`FilesReplaced`,
-        nothing has run."""
+        nothing has taken effect, and the run has to be repeated on a new connection."""
         began = time.monotonic()
         self._connection.cpu_deadline = time.thread_time() + QUICK_S if run.quick else math.inf
         while True:
@@ -138,6 +138,8 @@ class Runner:
                 if run.session:
                     outcomes[-1].error = Failure("conflict", _TOO_OLD, "SQLITE_BUSY_SNAPSHOT")
                 elif time.monotonic() < began + run.requests[0].seconds:
+                    if not self._connection.is_reusable:
+                        raise FilesReplaced from None
                     continue
                 else:
                     outcomes = [
@@ -167,7 +169,7 @@ class Runner:
     def reset(self) -> None:
         """End the session, if there is one."""
         self._abort()
-        self.broken = self.broken or self._connection.has_temporary
+        self.broken = self.broken or not self._connection.is_reusable
 
     def close(self) -> None:
         self._connection.close()
@@ -244,7 +246,7 @@ class Runner:
             return True
         # CPU time needs a system call, and never passes faster than the clock.
         half = QUICK_S / 2
-        return connection.has_temporary or (
+        return not connection.is_reusable or (
             seconds > half and time.thread_time() > connection.cpu_deadline - half
         )
 

@@ -3,9 +3,10 @@ between two of their calls wakes for the second."""
 
 from __future__ import annotations
 
+import base64
 import warnings
 from collections.abc import AsyncGenerator, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
@@ -22,6 +23,7 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
 
 from runtime.spawned_cluster import node_rpc
 from tests.launcher import APP, ELSE, Node, cluster
+from tests.sql.revocation import Pending
 from tests.waits import until_asleep
 
 pytestmark = [pytest.mark.real, pytest.mark.filterwarnings("ignore:unclosed:ResourceWarning")]
@@ -256,6 +258,16 @@ async def test_R36_a_rejected_client_gets_a_challenge(tmp_path: Path) -> None:
             page = {"Origin": "https://elsewhere.example", "Content-Type": "text/plain"}
             answer = await asking.post("/db/execute", content=b'["DROP TABLE t"]', headers=page)
             assert answer.status_code == 403, "a browser sends the password by itself"
+        made = await node_rpc(one.node, "key create", app=APP, scope="write")
+        basic = base64.b64encode(f"users:{made['key']}".encode()).decode()
+        with closing(
+            Pending(one.url, f"Basic {basic}", "/db/execute", ["CREATE TABLE t (v)"])
+        ) as late:
+            await node_rpc(one.node, "key revoke", id=made["id"])
+            async with httpx.AsyncClient(base_url=one.url, auth=("users", made["key"])) as revoked:
+                assert (await revoked.get("/status")).status_code == 401
+            late.send_body()
+            assert late.response().headers["www-authenticate"] == 'Basic realm="torpor"'
         for bad in ("../up", "", "a/b"):
             async with client(one, database=bad) as asking:
                 assert (await asking.get("/db/query?q=SELECT%201")).status_code == 400

@@ -80,7 +80,6 @@ def problem(call: Callable[[], object]) -> str:
     with pytest.raises(ApiError) as caught:
         call()
     assert caught.value.type == "unauthorized"
-    assert dict(caught.value.headers)["www-authenticate"].startswith("Bearer")
     return caught.value.detail
 
 

@@ -102,6 +102,19 @@ def between_gateways() -> None:
     Forwarding.send = faulty_send
 
 
+def in_queues() -> None:
+    from runtime.sql import write_lock
+
+    is_wanted = write_lock._is_wanted
+
+    def maybe_unchecked(write):
+        if "without-recheck" in write.request.database:
+            return not write.answer.done()
+        return is_wanted(write)
+
+    write_lock._is_wanted = maybe_unchecked
+
+
 def in_sandbox() -> None:
     from runtime.sql.session.connection import Connection
     from runtime.sql.session.runner import Runner
@@ -125,5 +138,6 @@ def in_sandbox() -> None:
 if "runtime.gateway.worker" in sys.orig_argv:
     in_worker()
     between_gateways()
+    in_queues()
 if "runtime.sql.session.process" in sys.orig_argv:
     in_sandbox()

@@ -413,6 +413,11 @@ class Socket:
         return b'{"type":"open_cursor"}'
 
     async def _fetch(self, opened: _Open, count: int) -> bytes:
+        try:
+            await self._shared.callers.who(self._token)
+        except ApiError as problem:
+            # The cursor's batch has run already, and only its entries would show the outcome.
+            raise evolve(problem, may_have_committed=opened.stream.may_have_committed) from None
         entries = [*islice(opened.entries, count)]
         done = b"true" if len(entries) < count else b"false"
         return b'{"type":"fetch_cursor","entries":[%b],"done":%b}' % (b",".join(entries), done)

@@ -160,9 +160,12 @@ class Stream:
         self.closing: bool | asyncio.Future[bool] = False
         """Whether the client closes the stream after the request that is being answered. On a
         socket, only its next message shows that."""
+        self.may_have_committed = False
+        """Whether the last message has sent a statement that commits."""
 
     def receive(self, call: Call) -> None:
         self._call = call
+        self.may_have_committed = False
         self._broken: Error | None = None
         """The error with which the rest of this message fails, if any."""
         self._statements_left = PER_TEXT * self._config.statements
@@ -206,7 +209,7 @@ class Stream:
         if saved.session is not None:
             # Use the read scope, so that a lost session is not fenced. Fencing it would need a
             # write.
-            caller = replace(self._call.caller, scope="read", charge=None)
+            caller = replace(self._call.caller.unchecked(), scope="read", charge=None)
             call = replace(self._call, caller=caller, deadline=time.monotonic() + _CLOSE_S)
             step = SessionStep(saved.session, saved.number + 1, close=True)
             request = Request([], _FORM, saved.state, database=self._database, step=step)
@@ -469,6 +472,7 @@ class Stream:
             return ApiError("query-timeout", call.too_late)
         try:
             commits = _commits(statements, saved.in_transaction, in_session)
+            self.may_have_committed |= commits
             ran = await self._runs.execute(call, request, commits=commits)
             if ran.nonce == nonce:
                 return ran
