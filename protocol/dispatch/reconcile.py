@@ -170,8 +170,6 @@ def on_status(turn: Turn, sender: Peer, message: ReplicaStatus) -> None:
     observe.note_present(replica, sender)
     change.on_joined(turn, replica, sender, message.promised)
     schedule.update_state(turn, replica)
-    if message.state in SERVING:
-        requests.bypass(turn, replica)
     if replica.state == "hibernating" and message.state in replica_status.RUNNING:
         doubted = (
             replica.sleep.doubt != ""
@@ -186,6 +184,8 @@ def on_status(turn: Turn, sender: Peer, message: ReplicaStatus) -> None:
         stopping.share_doubt(replica)
     elif message.state != replica_status.DROP_PREPARED:
         wake.call_sleeper(turn, replica, sender, message.slept)
+    if message.state in SERVING:
+        requests.bypass(turn, replica)
 
 
 def leave(turn: Turn, replica: Replica) -> list[int]:

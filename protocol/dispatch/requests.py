@@ -60,7 +60,7 @@ def on_request(turn: Turn, query: DatabaseRequest) -> None:
     if replica is not None:
         unhealthy.stand_back(turn, replica)
     elsewhere = query.elsewhere or (query.disk_short and health.dispensable(turn, record))
-    if replica is not None and replica.starting and turn.now < replica.gate.bypassed_until:
+    if replica is not None and replica.starting and _is_bypassed(turn, replica):
         elsewhere = True
     if replica is None or _lost(replica) or (elsewhere and routing.serves(turn, record)):
         routing.route(turn, record, query.request)
@@ -172,13 +172,22 @@ def reroute_waiters(turn: Turn, replica: Replica) -> None:
 
 
 def bypass(turn: Turn, replica: Replica) -> None:
-    """Route this member's clients to another member that serves, if the local start is slow or
-    cannot reach the leader. That continues for as long as the polls for a quorum confirm that the
-    other member serves."""
+    """Route this member's clients to another member that serves, if the local start is queued, is
+    slow, or cannot reach the leader. That continues for as long as the polls for a quorum confirm
+    that the other member serves."""
     slow = replica.starting and turn.now >= replica.process.woken_at + limits.QUORUM_POLL
-    if slow and routing.serves(turn, replica.record):
+    if (slow or replica.process.queued is not None) and routing.serves(turn, replica.record):
         replica.gate.bypassed_until = turn.now + 2 * limits.QUORUM_POLL
         _route_waiters(turn, replica)
+
+
+def _is_bypassed(turn: Turn, replica: Replica) -> bool:
+    """Return whether the clients of this starting member go to another one. A queued start does not
+    poll, so what it has learned holds until the first poll after its spawn can have a response."""
+    process = replica.process
+    learned = replica.gate.bypassed_until >= process.woken_at + 2 * limits.QUORUM_POLL
+    unpolled = process.queued is not None or turn.now < process.spawned_at + 2 * limits.QUORUM_POLL
+    return turn.now < replica.gate.bypassed_until or (learned and unpolled)
 
 
 def bypass_queue(turn: Turn) -> None:

@@ -100,6 +100,16 @@ def spawn(turn: Turn, replica: Replica) -> None:
     turn.state.queued_starts.discard(replica.incarnation)
     turn.state.starting.add(replica.incarnation)
     turn.after("start", replica.incarnation, limits.START_SHARE)
+    _renew_deadline(turn, replica)
+
+
+def _renew_deadline(turn: Turn, replica: Replica) -> None:
+    """Give a start its whole time if it has waited long in the queue, as most do after a restart of
+    the node. It would otherwise be taken for hung just after its spawn, and be queued again."""
+    waited = turn.now >= replica.process.woken_at + limits.START_SHARE
+    first = not (replica.process.failures or replica.process.hung or replica.membership.joining)
+    if waited and first and replica.starting and replica.record.phase == "active":
+        turn.after("wake", replica.incarnation, turn.state.config.wake_deadline)
 
 
 def _own(turn: Turn, replica: Replica) -> Member:

@@ -5,6 +5,7 @@ Start with ``operations``, which declares what they can do. ``feature`` adds the
 - ``control`` receives the operations of all features, from the control socket and from the
   gateway, and notes each change in :mod:`runtime.audit`. ``rpc`` is the client of that socket.
 - ``databases``, ``applications`` and ``nodes`` have the handlers for those subjects.
+- ``redundancy`` checks whether a node can be stopped.
 - ``rotation`` replaces the cluster secret while the cluster serves.
 - ``monitor`` collects the view of the whole cluster, and ``status`` turns it into the JSON of
   ``torpor status``. ``health``, ``pace`` and ``raft_ports`` each contribute one kind of finding.

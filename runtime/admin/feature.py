@@ -10,6 +10,7 @@ from runtime.admin.health import Consumption
 from runtime.admin.metrics.supervisor import MetricsHost
 from runtime.admin.monitor import Monitor
 from runtime.admin.nodes import Nodes
+from runtime.admin.redundancy import Redundancy
 from runtime.admin.status import Status
 from runtime.gateway.node_side.bind import bound
 from runtime.gateway.node_side.workers import GatewayHost
@@ -43,6 +44,7 @@ async def add_admin(
         Databases(node, monitor),
         Applications(node),
         Nodes(node, monitor, gateway, joins),
+        Redundancy(node),
     )
     if settings.metrics.listen is not None:
         listener = await bound(str(settings.metrics.listen), "metrics.listen")

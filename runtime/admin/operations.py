@@ -460,6 +460,27 @@ RETIRE: Final = Operation(
 """A forced retirement takes long, because it compares the logs of all of the node's replicas."""
 
 
+class NodeCheck(Struct, frozen=True):
+    """If `safe` is true, any one node can be stopped. Otherwise `missing` says what to wait for.
+    `unprotected` counts the databases that have too few members to spare one."""
+
+    safe: bool
+    missing: list[str]
+    unprotected: int
+
+
+CHECK_NODES: Final = Operation(
+    name="node check",
+    access="operator",
+    takes=Arguments,
+    gives=NodeCheck,
+    timeout_s=60.0,
+    path="node/check",
+    summary="Whether any one node can be stopped now; wakes databases whose replicas are behind",
+)
+"""Its handler is in ``redundancy``."""
+
+
 FINALIZE_UPGRADE: Final = Operation(
     name="upgrade finalize",
     access="operator",

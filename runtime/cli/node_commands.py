@@ -3,18 +3,12 @@
 from __future__ import annotations
 
 import time
-from typing import Any, Final
+from typing import Any
 
 import click
 
 from runtime.cli.admin import Admin, json_too, new_table, pass_admin, seconds_of
 from runtime.cli.progress import progress
-
-_NOT_REDUNDANT: Final = (
-    *("node-down", "node-unhealthy", "raft-port-blocked", "unresponsive", "slow", "no-majority"),
-    *("syncing", "under-replicated", "rebuilding", "restoring", "address-changed"),
-)
-"""While there is a finding of these kinds, stopping a node can cost a database its quorum."""
 
 
 @click.command()
@@ -176,20 +170,20 @@ def decommission(admin: Admin, peer: str | None, *, undo: bool) -> None:
 @json_too
 @pass_admin
 def wait(admin: Admin, timeout: str) -> None:
-    """Wait until all nodes are up and all databases have their replicas.
+    """Wait until any one node can be stopped without a failed request.
 
-    Run it before you stop a node for a restart or an upgrade."""
+    Run it before you stop a node for a restart or an upgrade. It checks that all nodes are up, and
+    that all replicas have caught up. It wakes hibernating databases whose replicas are behind."""
     deadline = time.monotonic() + seconds_of("--timeout", timeout, 0.001, 86400)
     with progress("Waiting for nodes and replicas"):
-        while True:
-            problems = admin.request("cluster status")["problems"]
-            left = [problem["text"] for problem in problems if problem["kind"] in _NOT_REDUNDANT]
-            if not left:
-                break
+        while not (check := admin.request("node check"))["safe"]:
             if time.monotonic() >= deadline:
-                raise click.ClickException(f"do not stop a node yet: {' '.join(left)}")
+                raise click.ClickException(f"do not stop a node yet: {' '.join(check['missing'])}")
             time.sleep(0.25)
-    detail = "All nodes are up, and all databases have their replicas."
+    detail = "All nodes are up, and all replicas have caught up."
+    if count := check["unprotected"]:
+        have = "1 database has" if count == 1 else f"{count} databases have"
+        detail += f" But {have} too few replicas to serve while one of them is down."
     admin.show({"detail": detail}, detail)
 
 

@@ -120,6 +120,21 @@ UNHEALTHY: Final[tuple[Ablation, ...]] = (
         ),
     ),
     Ablation(
+        "queued-start",
+        "forwarded requests wait for the queue of starts although other members serve",
+        replaced(requests, "_is_bypassed", never),
+        UnitTest(
+            "test_admission",
+            "test_R68_no_request_waits_for_a_restarted_replica_while_another_member_serves",
+        ),
+    ),
+    Ablation(
+        "queued-start",
+        "the time in the queue counts towards the deadline of a start",
+        replaced(process, "_renew_deadline", nothing),
+        "restart_with_a_long_queue",
+    ),
+    Ablation(
         "slow-start",
         "the progress of a new replica does not count",
         replaced(observe, "note_progress", nothing),

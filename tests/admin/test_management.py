@@ -353,6 +353,9 @@ def test_R70_both_python_clients_have_every_operation(three: Cluster, tmp_path: 
         with three.admin(key.key) as revoked, pytest.raises(Unauthorized):
             revoked.whoami()
         assert [peer.live for peer in (await call("status")).peers] == [True] * 3
+        with trio.fail_after(30):
+            while not (await call("check_nodes")).safe:  # noqa: ASYNC110
+                await trio.sleep(0.05)
         await call("decommission", "node2")
         leaving: list[str] = []
         with trio.fail_after(30):

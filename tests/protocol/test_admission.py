@@ -11,7 +11,7 @@ from protocol import inputs as ip
 from protocol import limits
 from protocol.limits import MILLISECOND, SECOND
 from protocol.node import Config
-from protocol.wire.messages import SleepRequest
+from protocol.wire.messages import ReplicaStatus, SleepRequest
 from tests.protocol.setups import asleep, record, run_until, until
 from tests.protocol.several import Several
 from tests.protocol.solo import Solo
@@ -92,7 +92,8 @@ def test_full_member_makes_room_for_a_wake_that_another_member_started() -> None
     assert not world.events("wake refused")
 
 
-def test_clients_of_a_restarted_node_do_not_wait_for_its_queue_of_starts() -> None:
+def restarted() -> Several:
+    """Return a cluster with eight awake databases, whose node p2 has just booted again."""
     world = Several(3, starts=1, hibernation_timeout=600 * SECOND)
     for number in range(8):
         world.run(2 * SECOND)
@@ -100,16 +101,32 @@ def test_clients_of_a_restarted_node_do_not_wait_for_its_queue_of_starts() -> No
     world.run(2 * SECOND)
     world.crash("p2")
     world.boot("p2")
-    state = world.state("p2")
-    run_until(world, lambda: len(state.queued_starts) > 1)
-    last = max((state.replicas[key] for key in state.queued_starts), key=lambda r: r.process.run)
-    own = world.query("p2", last.record.creation.name)
-    forwarded = world.query("p2", last.record.creation.name, forwarded=True)
+    return world
+
+
+def test_clients_of_a_restarted_node_do_not_wait_for_its_queue_of_starts() -> None:
+    """The node does not know yet whether another member serves, so a forwarded request waits."""
+    world = restarted()
+    world.lose = lambda _from, _to, message: isinstance(message, ReplicaStatus)
+    run_until(world, lambda: not world.state("p2").syncing)
+    own = world.query("p2", "d0")
+    forwarded = world.query("p2", "d0", forwarded=True)
     assert own in world.answers
     assert world.hops(own)
     assert forwarded not in world.answers
     world.run(2 * SECOND)
     assert (world.problem(forwarded), world.hops(forwarded)) == (None, [])
+
+
+def test_R68_no_request_waits_for_a_restarted_replica_while_another_member_serves() -> None:
+    world = restarted()
+    state = world.state("p2")
+    run_until(world, lambda: len(state.queued_starts) > 1)
+    last = max((state.replicas[key] for key in state.queued_starts), key=lambda r: r.process.run)
+    name = last.record.creation.name
+    forwarded = world.query("p2", name, forwarded=True)
+    assert forwarded in world.answers
+    assert world.problem(forwarded) == "not-a-member", "its gateway tries the next member"
 
 
 def test_concurrent_creations_are_limited() -> None:

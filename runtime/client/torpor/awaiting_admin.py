@@ -45,6 +45,7 @@ hour. For example, an undrop copies a database to its members."""
 SET_S: Final = 125.0
 """The timeout in seconds for calls about a migration set. A change waits for all nodes, and a
 status reads all databases of the set."""
+CHECK_S: Final = 65.0
 RETIRE_S: Final = 605.0
 """The timeout in seconds for a retirement. A forced one compares the logs of all of the node's
 replicas, which may take up to ten minutes."""
@@ -531,6 +532,11 @@ class AsyncAdmin:
     async def node_usage(self) -> managed.NodeUsage:
         """Return the resources of each node, and the load of the last minutes. For operators."""
         return await self._client.request(managed.get("node/usage", managed.NodeUsage))
+
+    async def check_nodes(self) -> managed.NodeCheck:
+        """Check once whether any one node can be stopped, as ``torpor node wait`` does. For
+        operators."""
+        return await self._client.request(managed.get("node/check", managed.NodeCheck), CHECK_S)
 
     async def list_nodes(self) -> tuple[NodeInfo, ...]:
         """List the nodes. For operators."""

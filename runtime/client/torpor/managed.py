@@ -79,6 +79,16 @@ class NodeUsage:
 
 
 @frozen
+class NodeCheck:
+    """If ``safe`` is true, any one node can be stopped. Otherwise ``missing`` says what to wait
+    for. ``unprotected`` counts the databases that have too few replicas to spare one."""
+
+    safe: bool
+    missing: list[str]
+    unprotected: int
+
+
+@frozen
 class Inspected:
     """A database as one node sees it, with that node's last ``decisions`` about it."""
 

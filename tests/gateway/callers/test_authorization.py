@@ -147,6 +147,7 @@ CASES = [
     # The cluster.
     *cases(OPERATOR, "GET /v1/admin/", "status audit node/list node/usage backup/status"),
     *cases(OPERATOR, "GET /v1/admin/", "database/inspect database/replicas secret/status"),
+    Case(OPERATOR, "GET /v1/admin/node/check"),
     Case(OPERATOR, "POST /v1/admin/key/create", {"scope": "operator"}),
     Case(OPERATOR, "POST /v1/admin/database/sleep", {"all": True}),
     *cases(OPERATOR, "POST /v1/admin/", "database/recover app/set node/decommission node/retire"),

@@ -1,0 +1,157 @@
+"""A rolling restart by the guide fails no request, and ``torpor node wait`` returns only when the
+next node can stop (R68)."""
+
+from __future__ import annotations
+
+import random
+from collections import Counter
+from itertools import count
+from pathlib import Path
+
+import pytest
+import trio
+
+from runtime.machine.directories import Directories
+from runtime.rqlited import raft_log
+from runtime.spawned_cluster import node_rpc
+from tests.cli.command import torpor
+from tests.cluster.actions import holdable, starts_held
+from tests.launcher import APP, POLL_INTERVAL, WAIT_TIMEOUT, Node, cluster, event
+from tests.waits import (
+    inspected,
+    until_asleep,
+    until_down,
+    until_eligible,
+    until_leader,
+    until_live,
+)
+
+pytestmark = pytest.mark.real
+
+CREATE = "CREATE TABLE t (n INT)"
+INSERT = "INSERT INTO t VALUES (1)"
+
+
+async def wait(node: Node) -> None:
+    code, text = await torpor(node, "node", "wait", "--timeout", "2m")
+    assert code == 0, text
+
+
+async def missing(node: Node) -> str:
+    """Return the error of a ``torpor node wait`` that must fail."""
+    code, text = await torpor(node, "node", "wait", "--timeout", "1ms")
+    assert code == 1, text
+    return " ".join(text.split())
+
+
+async def log_end(node: Node, database: str) -> tuple[int, int]:
+    incarnation = (await inspected(node, database))["incarnation"]
+    return raft_log.end_of(Directories(node.data).replica(f"{APP}_{database}", incarnation))
+
+
+async def test_R68_node_wait_returns_only_when_all_replicas_have_caught_up(tmp_path: Path) -> None:
+    database = {"keep_running": 0}
+    async with cluster(tmp_path, rqlite=holdable(tmp_path), database=database) as nodes:
+        first, second, restarted = nodes
+        for name in ("users", "sealed", "behind"):
+            await first.execute(name, CREATE)
+        await torpor(first, "sleep", "shop/sealed")
+        await until_asleep(nodes, "sealed", sealed=True)
+
+        # The check does not resume a paused database.
+        with trio.fail_after(WAIT_TIMEOUT):
+            for node in nodes:
+                while (await node_rpc(node, "cluster status"))["paused"] < 2:  # noqa: ASYNC110
+                    await trio.sleep(POLL_INTERVAL)
+        resumes = [node.count(event("resumed")) for node in nodes]
+        await wait(second)
+        assert [node.count(event("resumed")) for node in nodes] == resumes
+
+        await restarted.stop()
+        assert "node2 is stopped for maintenance" in await missing(first)
+        for name in ("users", "behind"):
+            await first.execute(name, INSERT)
+        await until_down(first, restarted)
+        await until_down(second, restarted)
+        await torpor(first, "sleep", "shop/behind")
+        await until_asleep([first, second], "behind")
+        written = await log_end(first, "behind")
+        with starts_held(restarted):
+            await restarted.start()
+            await until_live(nodes)
+            await until_eligible(nodes)
+            text = await missing(first)
+            assert "shop/users: the replica on node2 does not serve yet" in text
+            assert "shop/behind: the replica on node2 has not caught up" in text
+            assert "the replica on node2 does not serve yet" in await missing(restarted)
+        await wait(second)
+        assert await log_end(restarted, "behind") >= written
+        assert not any(node.rqliteds("shop_sealed") for node in nodes)
+
+
+async def test_R68_node_wait_names_a_follower_that_runs_but_is_behind(three: list[Node]) -> None:
+    await three[0].execute("users", CREATE)
+    await wait(three[0])
+    leader = await until_leader(three)
+    follower = next(node for node in three if node is not leader)
+    (process,) = follower.rqliteds(f"{follower.app}_users")
+    process.suspend()
+    try:
+        await leader.execute("users", INSERT)
+        assert f"on {follower.directory.name} has not caught up" in await missing(leader)
+    finally:
+        process.resume()
+    await wait(follower)
+
+
+@pytest.mark.long
+async def test_R68_rolling_restart_with_60_tenants_fails_no_request(tmp_path: Path) -> None:
+    """Five requests a second go to the nodes that are ready, as behind a load balancer. They have
+    no idempotency key, and are not retried."""
+    names = [f"t{number}" for number in range(60)]
+    failures: list[str] = []
+    inserted = Counter[str]()
+    choose = random.Random(0).choice
+    settings = {"database": {"max_databases": 100}, "logging": {"level": "info"}}
+    async with cluster(tmp_path, each=[settings] * 3) as nodes:
+        for name in names:
+            await nodes[0].execute(name, CREATE)
+        ready = list(nodes)
+        in_flight = Counter[Node]()
+        done = trio.Event()
+
+        async def request(node: Node, name: str, sql: str) -> None:
+            reply = await node.post("sql", name, sql)
+            in_flight[node] -= 1
+            inserted[name] += sql == INSERT
+            if reply.is_error:
+                failures.append(reply.text)
+
+        async def load(nursery: trio.Nursery) -> None:
+            for number in count():
+                if done.is_set():
+                    return
+                node = choose(ready)
+                in_flight[node] += 1
+                sql = "SELECT count(*) FROM t" if number % 4 else INSERT
+                nursery.start_soon(request, node, choose(names), sql)
+                await trio.sleep(0.2)
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(load, nursery)
+            await wait(nodes[0])
+            for node in nodes:
+                ready.remove(node)
+                while in_flight[node]:  # noqa: ASYNC110
+                    await trio.sleep(POLL_INTERVAL)
+                assert await node.stop() == 0
+                await node.start()
+                async with node.client() as client:
+                    while (await client.get("/readyz")).is_error:  # noqa: ASYNC110
+                        await trio.sleep(POLL_INTERVAL)
+                ready.append(node)
+                await wait(nodes[0])
+            done.set()
+        assert failures == []
+        for name, rows in inserted.items():
+            assert await nodes[0].rows(name, "SELECT count(*) AS n FROM t") == [{"n": rows}]
