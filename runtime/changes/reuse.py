@@ -70,9 +70,9 @@ async def since(
                 reuse.add(later)
             passed = passed or origin.get("request") == request
 
-    await histories.resolve(incarnation)  # All acknowledged writes are archived now.
+    present = await histories.resolve(incarnation)
     while True:
-        writes, reached = await histories.archived_after(incarnation, at)
+        writes, reached = await histories.writes_after(incarnation, at, present=present)
         if reached == at:
             return reuse.found
         await trio.to_thread.run_sync(add, writes)

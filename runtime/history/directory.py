@@ -3,7 +3,8 @@
 No segment belongs to two histories: a fork has hard links or copies of what it needs. So retention
 looks at one directory, and to erase a history is to delete it.
 
-The caller runs one of ``archive``, ``checkpoint``, ``keep_tail`` and ``prune`` at a time.
+The caller runs one of ``archive``, ``checkpoint``, ``keep_tail`` and ``prune`` at a time. Readers
+take no lock, so a compaction may replace a file between their listing and their read.
 """
 
 from __future__ import annotations
@@ -11,11 +12,13 @@ from __future__ import annotations
 import os
 import shutil
 import tempfile
-from collections.abc import Callable, Iterable, Iterator
+import threading
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
+from functools import lru_cache
 from itertools import islice
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeVar
 
 from protocol.wire.records import Generation, LogEnd, Origin, Position
 from runtime.history import replay
@@ -29,6 +32,8 @@ from runtime.pages import outer
 from runtime.pages.layout import empty_file
 from runtime.rqlited import boltdb, verification
 from runtime.rqlited.snapshot_files import snapshot_end, snapshot_file
+
+T = TypeVar("T")
 
 CHAIN: Final = 32
 """The most checkpoints that follow a base in one chain."""
@@ -93,21 +98,58 @@ def last_entry(files: ReplicaFiles) -> tuple[int, int]:
     return max([*last, snapshot_end(files)])
 
 
-class History:
-    """The directory ``path``, whose name is the history's id. It is made on demand."""
+class _Listing:
+    """The last listing of a directory. Its timeline is reused while the names stay the same."""
 
     def __init__(self, path: Path) -> None:
+        self.lock = threading.Lock()
+        """Held while the directory is listed, and while a segment is deleted. A listing is not
+        atomic, and could otherwise miss both a merged segment and those that it replaces."""
+        self.names: list[str] = []
+        self.timeline = Timeline(path.name, ())
+
+
+_listing_of: Final = lru_cache(256)(_Listing)
+
+
+class History:
+    """The directory ``path``, whose name is the history's id. It is made on demand. ``on_listed``
+    is called with that id and the number of segments, in whichever thread lists them."""
+
+    def __init__(
+        self, path: Path, on_listed: Callable[[str, int], None] = lambda _, __: None
+    ) -> None:
         self.path = path
         self.id = path.name
+        self._on_listed = on_listed
 
     def segments(self) -> list[Segment]:
-        try:
-            return segments.parse_all(os.listdir(self.path))  # noqa: PTH208
-        except FileNotFoundError:
-            return []
+        return [*self.timeline().segments]
 
     def timeline(self) -> Timeline:
-        return Timeline(self.id, self.segments())
+        """Return what the directory has now. The caller must not change the result."""
+        listing = _listing_of(self.path)
+        with listing.lock:
+            try:
+                names = os.listdir(self.path)  # noqa: PTH208
+            except FileNotFoundError:
+                names = []
+            if names != listing.names:
+                listing.timeline = Timeline(self.id, segments.parse_all(names))
+                listing.names = names
+            self._on_listed(self.id, len(listing.timeline.segments))
+            return listing.timeline
+
+    def read(self, reader: Callable[[], T]) -> T:
+        """Call a function that lists and reads segments. If one of them is replaced in between, the
+        function is called again."""
+        while True:
+            before = self.timeline().segments
+            try:
+                return reader()
+            except FileNotFoundError:
+                if self.timeline().segments == before:
+                    raise
 
     def file(self, segment: Segment) -> Path:
         return self.path / segment.name
@@ -152,7 +194,7 @@ class History:
         ]
         new = self._copy(files, generation, archived, through, idle[0].after if idle else archived)
         if idle and new[0].after == idle[0].after:
-            self.file(idle[0]).unlink(missing_ok=True)
+            self.delete(idle)
         return new
 
     def keep_tail(self, files: ReplicaFiles, generation: int) -> LogEnd | None:
@@ -355,9 +397,8 @@ class History:
         """Yield the writes of one step, in ascending order. Raises :class:`Damaged`."""
         segment, after, through = step
         if after < through:
-            for write in segments.read_entries(self.file(segment), segment):
-                if after < write.index <= through:
-                    yield write
+            indexes = range(after + 1, through + 1)
+            yield from segments.read_entries(self.file(segment), segment, indexes)
 
     def first_contents(self, generation: Generation) -> Origin:
         """Return where this history has the contents with which a generation begins. That is its
@@ -371,8 +412,11 @@ class History:
         and of the compressed writes after that. Raises :class:`Gap` and :class:`Damaged`."""
         plan = self.timeline().plan(origin)
         pages = sum(segments.file_size(self.file(segment), segment) for segment in plan.chain[-1:])
-        writes = {step.segment for step in plan.steps if not step.segment.empty}
-        return pages + sum(self.file(segment).stat().st_size for segment in writes)
+        sizes = self.sizes(step.segment for step in plan.steps)
+        return pages + sum(
+            sizes.get(segment, 0) * (through - after) // max(1, segment.through - segment.after)
+            for segment, after, through in plan.steps
+        )
 
     def between(self, generation: int, after: int, through: int) -> Iterator[Write]:
         """The writes of ``(after, through]``. Raises :class:`Gap` and :class:`Damaged`."""
@@ -416,7 +460,38 @@ class History:
                 poll()
                 yield write.command
 
-    # Deleting.
+    # Compacting and deleting.
+
+    def sizes(self, wanted: Iterable[Segment]) -> dict[Segment, int]:
+        """Return the bytes of each of these segments that has contents."""
+        files = {segment: self.file(segment) for segment in wanted if not segment.empty}
+        return {segment: file.stat().st_size for segment, file in files.items()}
+
+    def join(self, sources: Sequence[Segment]) -> Segment:
+        """Return a durable and intact segment with all writes of the sources of a
+        :class:`runtime.history.compaction.Merge`. Raises :class:`Damaged`."""
+        joined = first = sources[0]
+
+        def writes() -> Iterator[Write]:
+            reached = first.after
+            for source in sources:
+                yield from self.writes(Step(source, reached, source.through))
+                reached = source.through
+
+        if len(sources) > 1:
+            through = sources[-1].through
+            joined = segments.write_entries(
+                self.path, first.history, first.generation, first.after, through, writes()
+            )
+        segments.verify(self.file(joined), joined)
+        sync_directory(self.path)  # The name of an idle range is not durable by itself.
+        return joined
+
+    def delete(self, needless: Iterable[Segment]) -> None:
+        """Delete these segments, in this order."""
+        with _listing_of(self.path).lock:
+            for segment in needless:
+                self.file(segment).unlink(missing_ok=True)
 
     def discard(self, name: str) -> None:
         """Take a damaged segment out of the history, so that an intact copy can take its place."""
@@ -428,8 +503,7 @@ class History:
         return that."""
         needless = self.timeline().needless(cutoff, bookmarks)
         # Delete in reverse order, so that a child goes before its parent.
-        for segment in reversed(needless):
-            self.file(segment).unlink(missing_ok=True)
+        self.delete(reversed(needless))
         for ending in (segments.DRAFT, DAMAGED):
             for path in self.path.glob(f"*{ending}"):
                 with suppress(FileNotFoundError):

@@ -1,4 +1,5 @@
-"""Deletes the history that is older than ``history.keep``, or for which there is no room.
+"""Deletes the history that is older than ``history.keep``, or for which there is no room, and
+compacts the rest (:mod:`runtime.history.compaction`).
 
 History never stops a write. If the disk gets short, or an application's histories hold more than
 its databases may, the largest histories lose their oldest parts early, and the status says so.
@@ -19,7 +20,8 @@ import trio
 from protocol.cluster import directory
 from protocol.report.advice import Finding
 from protocol.state.node import NodeState
-from protocol.wire.records import Origin, Position
+from protocol.wire.records import Position
+from runtime.history import compaction
 from runtime.history.archiver import Archiver
 from runtime.history.directory import History
 from runtime.history.errors import Damaged, HistoryError
@@ -82,6 +84,11 @@ class Retention(Service):
         record = self._state.records.get(history)
         return [] if record is None else [*record.bookmarked.values()]
 
+    def window(self, history: str) -> compaction.Window:
+        """Return what a history keeps if there is room for it."""
+        keep = round(self._keep_s * 1e9)
+        return compaction.Window(self._archiver.cutoff(), keep, self.bookmarks(history))
+
     def problems(self) -> list[Finding]:
         cutoff, counts = self._archiver.cutoff(), defaultdict[str, int](int)
         self._shortened = {
@@ -103,7 +110,16 @@ class Retention(Service):
         ]
 
     async def run(self) -> None:
-        """Delete expired history, and make room when it is short, until cancelled."""
+        """Delete expired history, make room when it is short, and compact, until cancelled."""
+        async with trio.open_nursery() as nursery:
+            # A long compaction must not delay making room.
+            nursery.start_soon(self._expire)
+            while True:
+                await trio.sleep(POLL_S)
+                if not self._state.syncing:
+                    await self.compact()
+
+    async def _expire(self) -> None:
         due = 0.0
         while True:
             await trio.sleep(POLL_S)
@@ -121,11 +137,60 @@ class Retention(Service):
 
     async def sweep(self) -> None:
         """Apply the retention to every history of this node."""
+        await self._archiver.archive_running([*self._state.replicas])
         for history in map(self._archiver.history, await self._archiver.thread(self.ids)):
             if history.id in self._state.replicas:
                 await self._prune(history, self._archiver.cutoff())
             else:
                 await self._collect(history)
+
+    async def compact(self) -> None:
+        """Compact the histories that have grown by many files. Errors are logged, and the next
+        attempt follows when the history has grown again."""
+        archiver = self._archiver
+        for history in map(archiver.history, archiver.growth.due()):
+            if history.id not in self._state.replicas:
+                archiver.growth.forget(history.id)
+                continue
+            try:
+                await self._compact(history)
+            except (HistoryError, OSError) as error:
+                log.warning("history not compacted", incarnation=history.id, because=str(error))
+            with suppress(OSError):
+                archiver.growth.compacted(history.id, len(await archiver.thread(history.segments)))
+            self._changed.add(history.id)
+
+    async def _compact(self, history: History) -> None:
+        archiver = self._archiver
+        window = self.window(history.id)
+
+        def plan() -> list[compaction.Merge]:
+            timeline = history.timeline()
+            return compaction.merges(timeline, history.sizes(timeline.segments), window)
+
+        def run(merge: compaction.Merge, spare: int) -> None:
+            if sum(history.sizes(merge.sources).values()) > spare:
+                raise HistoryError("this node has too little free disk space")
+            history.join(merge.sources)
+            history.delete(merge.replaced)
+
+        def thin() -> None:
+            history.delete(compaction.surplus_checkpoints(history.timeline(), window))
+
+        while merges := await archiver.thread(lambda: history.read(plan)):
+            for merge in merges:
+                async with archiver.files_lock(history.id):
+                    try:
+                        await archiver.long_thread(run, merge, self._reserve.spare())
+                    except FileNotFoundError:
+                        break  # A segment has expired since the plan was made.
+                    except Damaged as error:
+                        archiver.discard(history, error)
+                        if error.segment not in {source.name for source in merge.sources}:
+                            raise  # The disk has damaged the new segment.
+        # Merging reads the writes, so it goes first: damaged writes replace no checkpoint.
+        async with archiver.files_lock(history.id):
+            await archiver.thread(thin)
 
     async def _collect(self, history: History) -> None:
         """Delete the history of a database that this node is no member of, after a while."""
@@ -154,7 +219,7 @@ class Retention(Service):
 
         def prune() -> tuple[list[Segment], Position | None, int]:
             deleted = history.prune(cutoff, bookmarks)
-            return deleted, _stale_head(history, cutoff), history.usage()
+            return deleted, compaction.stale_head(history.timeline(), cutoff), history.usage()
 
         deleted: list[Segment] = []
         for again in (True, False):
@@ -230,22 +295,3 @@ class Retention(Service):
                 self._least.add(history.id)
                 if before is None:
                     self._shortened.pop(history.id, None)
-
-
-def _stale_head(history: History, cutoff: int) -> Position | None:
-    """Return the head if it should be compacted, or else None. Without that, expired pages and
-    writes would keep deleted rows for ever. There are two cases:
-
-    - The head still needs an expired write. A database that stays awake gets a checkpoint only with
-      a Raft snapshot, and with few writes that may take months.
-    - The window has passed its last write, and it needs more than a single base checkpoint."""
-    timeline = history.timeline()
-    if (head := timeline.head()) is None:
-        return None
-    needed = [
-        segment for segment in timeline.plan(Origin(history.id, head)).segments if not segment.empty
-    ]
-    if any(segment.kind == "writes" and segment.time <= cutoff for segment in needed):
-        return head
-    single = [segment.kind for segment in needed] in ([], ["checkpoint"])
-    return None if single or any(segment.time > cutoff for segment in needed) else head

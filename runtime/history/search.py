@@ -24,6 +24,8 @@ from runtime.sql.messages import Effect
 SEARCH_S: Final = 5.0
 """After this time a search returns what it has found, with a cursor."""
 _READ_BYTES: Final = 4 << 20
+_FIRST_PIECE, _LARGEST_PIECE = 1 << 10, 1 << 15
+"""The numbers of log entries that a search decodes at one time."""
 
 T = TypeVar("T")
 
@@ -134,6 +136,7 @@ async def _entries(
     gaps: list[str] = []
     for generation in reversed(timeline.generations()):
         above, steps = None, timeline.steps(generation)
+        epochs: dict[int, int] = {}
         if 0 < max((step.segment.time for step in steps), default=0) < transfer.cutoff():
             # A bookmark keeps these writes, and those that followed may have expired.
             above = timeline.end(generation) or timeline.archived(generation)
@@ -146,21 +149,33 @@ async def _entries(
             above = after
             limited = before is not None and before.generation == generation
             step = Step(segment, after, min(last, before.index - 1) if before and limited else last)
-            if not segment.empty:
-                read = partial(_matches, step=step, wanted=wanted, limit=limit - len(found))
+            for piece in _pieces(step):
+                left = limit - len(found)
+                read = partial(_matches, step=piece, wanted=wanted, limit=left, epochs=epochs)
                 if (more := await transfer.read(segment, read)) is None:
                     raise _Vanished
                 found += more
-            if len(found) >= limit:
-                return Page(tuple(found), found[-1].position, tuple(gaps))
-            if trio.current_time() > deadline:
-                return Page(tuple(found), Position(generation, after + 1), tuple(gaps))
+                if len(found) >= limit:
+                    return Page(tuple(found), found[-1].position, tuple(gaps))
+                if trio.current_time() > deadline:
+                    return Page(tuple(found), Position(generation, piece.after + 1), tuple(gaps))
         link = timeline.link(generation)
         if link is not None and (before is None or link.position < before):
             found += [entry for entry in _restore(link) if wanted.matches(entry.parts[0])]
             if len(found) >= limit:
                 return Page(tuple(found), link.position, tuple(gaps))
     return Page(tuple(found), None, tuple(gaps))
+
+
+def _pieces(step: Step) -> Iterator[Step]:
+    """Divide a step's writes into growing pieces, the newest first. A merged segment may have the
+    writes of hours, and most searches need only the last few."""
+    segment, after, through = step
+    size = _FIRST_PIECE
+    while through > after and not segment.empty:
+        yield Step(segment, max(after, through - size), through)
+        through -= size
+        size = min(2 * size, _LARGEST_PIECE)
 
 
 def _restore(link: Segment) -> Iterator[Entry]:
@@ -176,8 +191,12 @@ def _changes_rows(link: Segment) -> bool:
     return (end := ended(link)) is not None and end[:2] != link.origin[:2]
 
 
-def _matches(history: History, step: Step, wanted: Filter, limit: int) -> list[Entry]:
-    found, epochs = deque[tuple[int, int, Entry]](maxlen=limit), dict[int, int]()
+def _matches(
+    history: History, step: Step, wanted: Filter, limit: int, epochs: dict[int, int]
+) -> list[Entry]:
+    """Return the last matching writes of a step, the newest first. ``epochs`` has the highest epoch
+    of each batch number that the search has seen, and is updated."""
+    found = deque[tuple[int, int, Entry]](maxlen=limit)
     for write in history.writes(step):
         if (batch := commands.batch(write.command)) is None:
             continue
@@ -219,7 +238,7 @@ async def writes_after(
             continue
         step = Step(segment, max(first, after.index), last)
         if (found := await transfer.read(segment, partial(_first_writes, step=step))) is None:
-            raise Unavailable("a part of history cannot be read now")
+            return await writes_after(transfer, history, after)
         return found[0], Position(generation, found[1])
     for link in filter(None, map(timeline.link, timeline.generations())):
         if link.end is not None and link.end.generation == generation:

@@ -23,6 +23,7 @@ import re
 import secrets
 import struct
 import zlib
+from bisect import bisect_right
 from collections.abc import Callable, Container, Generator, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import lru_cache
@@ -55,6 +56,7 @@ _WRITE: Final = struct.Struct(">QQI")
 _SHAPE: Final = struct.Struct(">II")
 """The first block of a checkpoint: the page size in bytes, and the number of pages in the file."""
 _WRITES, _SIZE, _HASHES, _PAGES, _END = b"w", b"s", b"h", b"p", b"e"
+_ALL: Final = range(1 << 62)
 _CHECKPOINT_ID: Final = re.compile(r"[0-9a-f]{32}")
 
 
@@ -178,11 +180,12 @@ class _Writer:
 
 
 def _blocks(
-    path: Path, wanted: Container[bytes], segment: Segment | None
+    path: Path, wanted: Container[bytes], segment: Segment | None, numbers: range = _ALL
 ) -> Iterator[tuple[bytes, bytes]]:
-    """The blocks of the wanted types. Others are skipped, unchecked."""
+    """Yield the blocks that have one of the wanted types and one of these numbers, counted from 0.
+    Others are skipped, unchecked."""
     name = path.name if segment is None else segment.name
-    headers = 0
+    headers = number = 0
     with path.open("rb") as file:
         if file.read(len(MAGIC)) != MAGIC:
             raise Damaged(name, "it does not begin like one")
@@ -190,7 +193,7 @@ def _blocks(
             kind, size, checksum = _HEADER.unpack(header)
             if size > _LARGEST:
                 break
-            if kind != _END and kind not in wanted:
+            if kind != _END and not (kind in wanted and number in numbers):
                 file.seek(size, os.SEEK_CUR)
             else:
                 if len(packed := file.read(size)) != size or zlib.crc32(packed) != checksum:
@@ -207,6 +210,7 @@ def _blocks(
                     return
                 yield kind, data
             headers = zlib.crc32(header, headers)
+            number += 1
     raise Damaged(name, "it is cut short")
 
 
@@ -291,19 +295,44 @@ def write_entries(
     return segment
 
 
-def read_entries(path: Path, segment: Segment | None = None) -> Iterator[Write]:
-    """The writes of a file, in ascending order. Raises :class:`Damaged` and OSError. That the file
-    is complete, and is ``segment``, is known only at the end."""
+def read_entries(
+    path: Path, segment: Segment | None = None, indexes: range = _ALL
+) -> Iterator[Write]:
+    """Yield the writes of a file that have these indexes, in ascending order. Raises
+    :class:`Damaged` and OSError. That the file is complete, and is ``segment``, is known only at
+    the end."""
     if segment.empty if segment is not None else path.name.endswith(".idle"):
         return
-    for _, block in _blocks(path, (_WRITES,), segment):
+    first, stop = _ALL.start, _ALL.stop
+    # A merged segment may be large, so only the blocks with these indexes are decompressed.
+    if segment is not None and indexes.start > segment.after + 1:
+        first = _block_with(path, segment, indexes.start)
+    if segment is not None and indexes.stop <= segment.through:
+        stop = _block_with(path, segment, indexes.stop - 1) + 1
+    for _, block in _blocks(path, (_WRITES,), segment, range(first, stop)):
         at = 0
         while at < len(block):
             if at + _WRITE.size > len(block):
                 raise Damaged(path.name, "a write is cut short")
             index, time, size = _WRITE.unpack_from(block, at)
             at += _WRITE.size + size
-            yield Write(index, time, block[at - size : at])
+            if index in indexes:
+                yield Write(index, time, block[at - size : at])
+
+
+def _block_with(path: Path, segment: Segment, index: int) -> int:
+    """Return the number of the block in which a write with this index would be. A file does not say
+    how many blocks it has, so this is an exponential search."""
+
+    def first_index(number: int) -> int:
+        for _, block in _blocks(path, (_WRITES,), segment, range(number, number + 1)):
+            return int.from_bytes(block[:8])
+        return index + 1
+
+    bound = 1
+    while first_index(bound) <= index:
+        bound *= 2
+    return bisect_right(range(bound), index, lo=bound // 2 + 1, key=first_index) - 1
 
 
 # Checkpoints.

@@ -9,9 +9,11 @@ is the origin of its generation, which is planned in the same way, then the writ
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from functools import cached_property
 from typing import NamedTuple
 
 from attrs import frozen
@@ -60,15 +62,20 @@ def _named(tail: Segment) -> Origin:
     return Origin(tail.history, tail.position, tail.term)
 
 
+def _order(segment: Segment) -> tuple[Position, bool, int, str]:
+    """Of several checkpoints of one position, a plan takes the last. That has to be the base, or
+    the chain that it was made to replace would never expire."""
+    is_base = segment.kind == "checkpoint" and not segment.parent
+    return segment.position, is_base, segment.time, segment.name
+
+
 class Timeline:
     """What these segments hold of ``history``. They may include those of the histories that it was
     forked from."""
 
     def __init__(self, history: str, segments: Iterable[Segment]) -> None:
         self.history = history
-        self.segments = sorted(
-            set(segments), key=lambda segment: (segment.position, segment.time, segment.name)
-        )
+        self.segments = sorted(set(segments), key=_order)
         self._links: dict[_Key, Segment] = {}
         self._ranges = defaultdict[_Key, list[Segment]](list)
         """The committed ranges of each generation, in ascending order of ``through``."""
@@ -184,7 +191,24 @@ class Timeline:
 
     def covers(self, generation: int, after: int, through: int) -> bool:
         """Whether all writes of ``(after, through]`` are here."""
-        return _reach(self.ranges(generation), through, after)[0] <= after
+        if through <= after:
+            return True
+        spans = self._spans.get((self.history, generation), [])
+        earlier = bisect_right(spans, after, key=lambda span: span[0])
+        return earlier > 0 and spans[earlier - 1][1] >= through
+
+    @cached_property
+    def _spans(self) -> dict[_Key, list[tuple[int, int]]]:
+        """The longest ranges ``(after, through]`` without a gap, in ascending order."""
+        joined: dict[_Key, list[tuple[int, int]]] = {}
+        for key, ranges in self._ranges.items():
+            spans = joined[key] = []
+            for segment in ranges:
+                after = segment.after
+                while spans and spans[-1][1] >= after:
+                    after = min(after, spans.pop()[0])
+                spans.append((after, segment.through))
+        return joined
 
     # Plans.
 
@@ -289,6 +313,7 @@ class Timeline:
         needed = {
             segment for segment in self.segments if self._is_wanted(segment, cutoff, head, current)
         }
+        needed.update(self._checkpoints_within(needed))
         for segment in [*needed]:
             if segment in self._parents:
                 needed.update(self.chain(segment))
@@ -346,6 +371,16 @@ class Timeline:
                     reached[segment.generation] = max(
                         segment.through, reached.get(segment.generation, 0)
                     )
+
+    def _checkpoints_within(self, ranges: Iterable[Segment]) -> list[Segment]:
+        """Return the checkpoints that lie within these ranges. A merged range outlives their times,
+        and the writes after it build on them once it has expired."""
+        covers = Timeline(self.history, ranges).covers
+        return [
+            checkpoint
+            for checkpoint in self.checkpoints()
+            if covers(checkpoint.generation, checkpoint.through - 1, checkpoint.through)
+        ]
 
 
 def _reach(ranges: list[Segment], index: int, floor: int) -> tuple[int, list[Step]]:

@@ -1,13 +1,15 @@
 """Brings segments into one directory from wherever they are.
 
 Members cut their segments at different indexes, so a file often has one holder only. If that fails,
-or its copy is damaged, the position is planned again without it.
+or its copy is damaged, the position is planned again without it. The places are listed again first,
+because a compaction may have replaced the file.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from itertools import filterfalse
 from typing import Final, TypeVar
 
 import structlog
@@ -25,6 +27,10 @@ from runtime.history.timeline import Timeline
 T = TypeVar("T")
 
 _DOWNLOADS: Final = 4
+_RELISTS: Final = 5
+
+_Place = tuple[Source, str]
+"""A source, and the id of one of its histories."""
 
 log = structlog.stdlib.get_logger("history")
 
@@ -56,7 +62,12 @@ class Transfer:
         self._archiver, self.into = archiver, into
         self._here: set[Segment] = set()
         self._local: dict[Segment, History] = {}
-        self._remote = defaultdict[Segment, list[tuple[Source, str]]](list)
+        self._remote = defaultdict[Segment, list[_Place]](list)
+        self._directories: Sequence[History] = ()
+        self._places: list[_Place] = []
+        """The places that have responded to a listing."""
+        self._failures: dict[tuple[_Place, Segment], HistoryError] = {}
+        self._relists = 0
         self._downloads = trio.CapacityLimiter(_DOWNLOADS)
         self.errors: list[HistoryError | OSError] = []
         """Why a place was not listed, or a segment not received."""
@@ -69,28 +80,56 @@ class Transfer:
         def listed() -> list[tuple[History, list[Segment]]]:
             return [(history, history.segments()) for history in (self.into, *histories)]
 
+        self._directories = histories
         (_, here), *others = await self._archiver.thread(listed)
         self._here = set(here)
         self._local = {segment: history for history, found in others for segment in found}
 
     async def list_remote(
-        self, places: Sequence[tuple[Source, str]], enough: Callable[[], bool] = lambda: False
+        self, places: Sequence[_Place], enough: Callable[[], bool] = lambda: False
     ) -> None:
         """List these histories of these sources, all at once, until ``enough()``."""
 
-        async def list_place(place: tuple[Source, str]) -> bool:
-            for segment in await place[0].segments(place[1]):
-                self._remote[segment].append(place)
+        async def list_place(place: _Place) -> bool:
+            listed = set(await place[0].segments(place[1]))
+            self._places.append(place)
+            for segment in listed:
+                if (place, segment) not in self._failures:
+                    self._remote[segment].append(place)
+            # The failure to fetch a segment is no error if that has been replaced.
+            for failed_at, segment in [*self._failures]:
+                if failed_at == place and segment not in listed:
+                    self.errors.remove(self._failures.pop((place, segment)))
             return enough()
 
-        self.errors += await run_for_each(places, list_place)
+        self.errors.extend(await run_for_each(places, list_place))
+
+    async def _list_again(self) -> None:
+        """Repeat all listings after a segment could not be read."""
+        self._relists += 1
+        if self._relists > _RELISTS:
+            self.errors.append(Unavailable("the history changes too fast to be read"))
+            return
+        places = [*dict.fromkeys(self._places)]
+        self._places.clear()
+        self._remote.clear()
+        await self.list_remote(places)
+        await self.list_local(*self._directories)
 
     def cutoff(self) -> int:
         """See :meth:`Archiver.cutoff`."""
         return self._archiver.cutoff()
 
     def timeline(self, history: str) -> Timeline:
-        return Timeline(history, (*self._here, *self._local, *self._remote))
+        """Return what all listed places have. Other places' copies of writes that are on this disk
+        are left out, so that no plan downloads them."""
+        near = Timeline(history, (*self._here, *self._local))
+
+        def is_near(segment: Segment) -> bool:
+            is_range = segment.history == history and segment.kind in ("writes", "idle")
+            return is_range and near.covers(segment.generation, segment.after, segment.through)
+
+        return Timeline(history, (*near.segments, *filterfalse(is_near, self._remote)))
 
     def holds(self, origin: Origin) -> bool:
         return self.timeline(origin.history).holds(origin)
@@ -138,7 +177,7 @@ class Transfer:
                     try:
                         self.into.adopt(self._local.get(segment, self.into), [segment])
                         self._here.add(segment)
-                    except FileNotFoundError:  # Retention has just deleted the segment.
+                    except FileNotFoundError:  # The segment has just expired, or was merged.
                         del self._local[segment]
 
         if wanted:
@@ -148,7 +187,9 @@ class Transfer:
         ):
             raise errors[0]
         complete = self._here.issuperset(wanted)
-        self.lost = self.lost or not complete
+        if not complete:
+            self.lost = True
+            await self._list_again()
         return complete
 
     async def _download(self, segment: Segment) -> None:
@@ -161,6 +202,7 @@ class Transfer:
                     except HistoryError as error:
                         log.warning("segment not fetched", segment=segment.name, because=str(error))
                         self.errors.append(error)
+                        self._failures[(source, history), segment] = error
                         continue
                     await self._archiver.thread(segments.publish, path, segment)
                 self._here.add(segment)
@@ -181,4 +223,5 @@ class Transfer:
                 self.errors.append(error)
             self._local.pop(segment, None)
             self._here.discard(segment)
+            await self._list_again()
             return None

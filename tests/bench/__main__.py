@@ -25,6 +25,7 @@ from tests.bench import figures, tenants
 from tests.bench.failover import failover
 from tests.bench.figures import BenchFailed, Figure
 from tests.bench.fleet import fleet
+from tests.bench.followed import followed
 from tests.bench.idle import idle
 from tests.bench.lifecycle import lifecycle
 from tests.bench.query import CASES, query
@@ -138,6 +139,10 @@ def _parsed(arguments: Sequence[str] | None) -> Any:
     command.add_argument("--seconds", type=_at_least(1), default=15, help="(default: 15)")
     command.set_defaults(run=_idle, shown=("seconds",), beside="")
 
+    command = commands.add_parser("followed", help="files and CPU time after many followed writes")
+    command.add_argument("--writes", type=_at_least(1), default=50_000, help="(default: 50000)")
+    command.set_defaults(run=_followed, shown=("writes",), beside="at first")
+
     _add_tenants(commands.add_parser("tenants", help="many tenants, of which few are busy"))
 
     for command in commands.choices.values():
@@ -221,6 +226,10 @@ async def _failover(directory: Path, given: Any, console: Console) -> list[Figur
 
 async def _idle(directory: Path, given: Any, console: Console) -> list[Figure]:
     return await idle(directory, given.seconds, console)
+
+
+async def _followed(directory: Path, given: Any, console: Console) -> list[Figure]:
+    return await followed(directory, given.writes, console)
 
 
 async def _scale(directory: Path, given: Any, console: Console) -> list[Figure]:

@@ -12,8 +12,8 @@ from runtime.history.directory import History
 from runtime.history.segment import Segment
 from runtime.machine.directories import Directories
 from tests.cli.command import answer, torpor
-from tests.history.bucket.backups import eventually, fill, sleep
-from tests.launcher import APP, single_node
+from tests.history.bucket.backups import eventually, fill, opened, settings, sleep, until_backed_up
+from tests.launcher import APP, event, single_node
 from tests.waits import inspected
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -65,9 +65,9 @@ async def test_history_of_a_database_that_is_always_written_expires(tmp_path: Pa
 
         async def write() -> set[Segment]:
             await fill(node, "users", 1)
-            await answer(node, "history", f"{APP}/users")  # This archives the write at once.
             return {segment for segment in history.segments() if segment.kind == "writes"}
 
+        await eventually(write)
         first = await write()
         assert first
 
@@ -75,3 +75,38 @@ async def test_history_of_a_database_that_is_always_written_expires(tmp_path: Pa
             return first.isdisjoint(await write())
 
         await eventually(expired)
+
+
+@pytest.mark.parametrize("state", ["awake", "hibernating", "evicted"])
+async def test_only_the_present_is_left_on_the_disk_and_in_the_bucket_after_the_retention(
+    tmp_path: Path, state: str
+) -> None:
+    """A database that hibernates has a base with the deleted row, and a child without it."""
+    (url := tmp_path / "bucket").mkdir()
+    more = {"keep": "10s", "evict_after": "2s"} if state == "evicted" else {"keep": "5s"}
+    history = settings(tmp_path, str(url), **more)
+    async with single_node(tmp_path, history=history, hibernation_timeout="1h") as node:
+        await fill(node, "users", 1, 2)
+        for sql in ("CREATE TABLE b AS SELECT randomblob(200000)", "DELETE FROM t WHERE n = 1"):
+            await node.execute("users", sql)
+            if state != "awake":
+                await sleep([node], "users")
+        incarnation = (await inspected(node, "users"))["incarnation"]
+        own = History(Directories(node.data).histories / incarnation)
+        await until_backed_up(tmp_path, str(url), users=[2])
+        prefix = opened(tmp_path, str(url))
+        if state == "evicted":
+            await node.until(event("files evicted"))
+
+        async def expired() -> bool:
+            disk, bucket = (
+                [segment.kind for segment in place if not segment.empty]
+                for place in (own.segments(), prefix.listing(incarnation))
+            )
+            on_disk = [] if state == "evicted" else ["checkpoint"]
+            return (disk, bucket) == (on_disk, ["checkpoint"]) and not prefix.journal()
+
+        await eventually(expired)
+        await until_backed_up(tmp_path, str(url), users=[2])
+        await fill(node, "users", 3)
+        await until_backed_up(tmp_path, str(url), users=[2, 3])

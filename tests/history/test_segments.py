@@ -70,6 +70,19 @@ def test_every_changed_byte_and_every_truncation_of_a_segment_is_detected(tmp_pa
                 segments.verify(file, segment)
 
 
+def test_any_range_of_a_segment_with_many_blocks_is_read(tmp_path: Path) -> None:
+    written = [Write(index, 1, bytes(600_000)) for index in range(2, 24, 2)]
+    segment = segments.write_entries(tmp_path, "h", 1, 0, 24, written)
+    for indexes in (range(first, first + size) for first in range(25) for size in (1, 6)):
+        read = segments.read_entries(tmp_path / segment.name, segment, indexes)
+        assert [w.index for w in read] == [w.index for w in written if w.index in indexes]
+
+
+def test_new_base_replaces_the_chain_of_its_position() -> None:
+    chain = [checkpoint(5, 1), checkpoint(9, 2, parent=1)]
+    assert Timeline("h", [*chain, checkpoint(9, 2)]).needless(100, []) == chain
+
+
 def test_each_checkpoint_of_a_chain_reproduces_its_file(tmp_path: Path) -> None:
     history, source, chance = History(tmp_path / "h"), tmp_path / "db", random.Random(1)
     files: dict[int, bytes] = {}

@@ -13,6 +13,7 @@ Start with ``service``, which is a node's use of its bucket.
 - ``objects`` stores objects, after ``encryption``. ``prefix`` is the layout above.
 - ``journal`` sends the newest writes, and ``lag`` measures how far the bucket is behind.
   ``catalog`` has what a new cluster needs beside the histories.
+- ``rewriting`` merges the objects of a history, and replaces those that have expired.
 - ``source`` fetches histories from the bucket, and ``restore_test`` proves that this works.
 - ``backup`` reads the prefix of an earlier cluster, and ``copying`` copies it for its successor.
 """

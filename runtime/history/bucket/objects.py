@@ -83,11 +83,19 @@ class Objects:
         self._timeout = timedelta(seconds=timeout)
         self._directory = Path(url) if url.startswith("/") else None
 
-    def put(self, stem: str, chunks: Iterable[bytes]) -> str:
-        """Store a new object durably, and return its name: ``stem``, ``~`` and a random part."""
+    def put(self, stem: str, chunks: Iterable[bytes], *, read_back: bool = False) -> str:
+        """Store a new object durably, and return its name: ``stem``, ``~`` and a random part.
+        With ``read_back``, it is then downloaded and authenticated by :meth:`get`."""
         name = f"{stem}~{secrets.token_hex(8)}"
         path = self._path(name)
-        blocks = self.secret.encrypt(path, chunks)
+        size = 0
+
+        def counted(block: bytes) -> bytes:
+            nonlocal size
+            size += len(block)
+            return block
+
+        blocks = map(counted, self.secret.encrypt(path, chunks))
         first = list(islice(blocks, _PART // BLOCK))
         with self._request("put"):
             if len(first) < _PART // BLOCK:
@@ -102,6 +110,9 @@ class Objects:
                     os.fsync(opened.fileno())
                 for parent in file.parents[: path.count("/") + 1]:
                     sync_directory(parent)
+        if read_back:
+            for _ in self.get(Stored(name, size, 0.0)):
+                pass
         return name
 
     def get(self, stored: Stored) -> Iterator[bytes]:

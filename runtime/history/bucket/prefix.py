@@ -22,6 +22,7 @@ from runtime.compression import decompress
 from runtime.history.bucket.catalog import Catalog
 from runtime.history.bucket.encryption import BLOCK, Damaged, WrongSecret
 from runtime.history.bucket.objects import Missing, Objects, Stored, Unavailable, timestamp
+from runtime.history.compaction import Growth
 from runtime.history.errors import Gap
 from runtime.history.segment import Segment, Write, pack_entries, parse_all, verify
 from runtime.history.timeline import Timeline
@@ -77,6 +78,7 @@ class Prefix:
 
     def __init__(self, objects: Objects) -> None:
         self.objects = objects
+        self.growth: Final = Growth()
         self.unreadable: dict[str, str] = {}
         """Object → why it was rejected. Until it has been read, it counts as absent, so an upload
         replaces it."""
@@ -90,16 +92,18 @@ class Prefix:
         for stored in (self.objects.list if unreadable else self._list)(f"db/{history}"):
             for segment in parse_all([stored.stem]):
                 found.setdefault(segment, []).append(stored)
+        self.growth.listed(history, len(found))
         return found
 
-    def put(self, history: str, segment: Segment, path: Path) -> None:
+    def put(self, history: str, segment: Segment, path: Path, *, read_back: bool = False) -> None:
         """Upload a segment's file, and delete any unreadable copies of it. The file is verified
         first, because encryption would otherwise vouch for a file that this disk has corrupted. So
-        this also raises OSError and :class:`runtime.history.errors.Damaged`."""
+        this also raises OSError and :class:`runtime.history.errors.Damaged`. With ``read_back``,
+        the new object is then downloaded and authenticated."""
         verify(path, segment)
         stem = f"db/{history}/{segment.name}"
         with path.open("rb") as file:
-            self.objects.put(stem, iter(partial(file.read, BLOCK), b""))
+            self.objects.put(stem, iter(partial(file.read, BLOCK), b""), read_back=read_back)
         self._delete([name for name in [*self.unreadable] if name.startswith(f"{stem}~")])
 
     def get(self, copies: Sequence[Stored], path: Path | None) -> None:
@@ -120,14 +124,21 @@ class Prefix:
     def prune(self, history: str, cutoff: int, bookmarks: Iterable[Position]) -> Timeline:
         """Delete what is older than ``cutoff`` (Unix ns), and needless by what the bucket itself
         lists (H8). Returns what is left."""
-        found = self.listing(history)
-        for segment in Timeline(history, found).needless(cutoff, bookmarks):
-            self._delete(stored.name for stored in found.pop(segment))
-        return Timeline(history, found)
+        # A listing is not atomic. If another node merges meanwhile, it may miss both the old
+        # segments and the new one, and what comes before that gap would seem needless.
+        found = self.listing(history) | self.listing(history)
+        needless = Timeline(history, found).needless(cutoff, bookmarks)
+        self.delete(found, needless)
+        return Timeline(history, found.keys() - needless)
+
+    def delete(self, listing: Listing, segments: Iterable[Segment]) -> None:
+        """Delete the listed copies of these segments, in this order."""
+        self._delete(stored.name for segment in segments for stored in listing[segment])
 
     def erase(self, history: str) -> None:
         """Delete all segments of a history."""
         self._delete(stored.name for stored in self.objects.list(f"db/{history}"))
+        self.growth.forget(history)
 
     # The journal.
 
@@ -159,10 +170,11 @@ class Prefix:
 
     def compact(
         self, objects: Iterable[Stored], erased: Container[str] = (), only: str = ""
-    ) -> None:
+    ) -> list[Segment]:
         """Move what these objects of the journal have into segments and catalog, and delete them.
         Most of it is there already. Writes of ``erased`` histories are left out. With ``only``,
-        objects that have nothing of that incarnation stay."""
+        objects that have nothing of that incarnation stay. Returns the new segments."""
+        new: list[Segment] = []
 
         def wanted(entry: Entry) -> bool:
             named = {
@@ -179,12 +191,14 @@ class Prefix:
                     ):
                         segment, data = pack_entries(*entry_range)
                         self.objects.put(f"db/{history}/{segment.name}", [data])
+                        new.append(segment)
             entry.catalog.compacted = {
                 serial.node: serial.number for serial in sorted(entry.serials)
             }
             if entry.catalog:
                 self.update(entry.catalog)
             self._delete(stored.name for stored in read)
+        return new
 
     # The catalog.
 

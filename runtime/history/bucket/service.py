@@ -15,7 +15,7 @@ import shutil
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 import msgspec
 import structlog
@@ -25,22 +25,26 @@ from attrs import define, frozen
 from protocol.effects import Upload
 from protocol.report.advice import Finding
 from protocol.wire.records import Origin, Position
-from runtime.history.bucket import backup, restore_test
+from runtime.history import compaction
+from runtime.history.bucket import backup, restore_test, rewriting
 from runtime.history.bucket.catalog import Catalog, Profile
 from runtime.history.bucket.encryption import BucketError
 from runtime.history.bucket.journal import Journal
 from runtime.history.bucket.lag import NOTHING, Lag
-from runtime.history.bucket.objects import Objects
-from runtime.history.bucket.prefix import Prefix, lacking
+from runtime.history.bucket.objects import Missing, Objects
+from runtime.history.bucket.prefix import Listing, Prefix, lacking
 from runtime.history.bucket.source import BucketSource, thread
 from runtime.history.errors import Damaged, Gap, HistoryError
 from runtime.history.locks import Locks
+from runtime.history.segment import Segment
 from runtime.history.service import Histories
 from runtime.history.timeline import Timeline
 from runtime.local_node import LocalNode
 from runtime.machine import clock
 from runtime.machine.directories import write_atomic
 from runtime.service import Erased, Service
+
+T = TypeVar("T")
 
 DIRECTORY: Final = ".bucket"
 """The name of the folder in the data directory that holds the node's own files about the bucket."""
@@ -58,7 +62,8 @@ _RESURVEY_S: Final = 10.0
 """A survey of a running cluster may find a loss that an upload is about to fix. So a loss counts
 only if a second survey, so much later, finds it too."""
 _SURVEY: Final = "survey"
-_TASKS: Final = ("catalog", "journal", "compaction", "retention", _SURVEY)
+_REWRITING: Final = "rewriting"
+_TASKS: Final = (_REWRITING, "catalog", "journal", "compaction", "retention", _SURVEY)
 _SPOOLED: Final = 2
 """A survey copies the journal to the disk, and needs up to so many times its size."""
 _POSITION: Final = re.compile(r"\d+\.\d+")
@@ -145,6 +150,9 @@ class Bucket(Service):
         self._due: dict[str, _Due] = {}
         self._uploaded: dict[str, _Uploaded] = {}
         self._saved = True
+        self._stale: set[str] = set()
+        """The histories whose head in the bucket needs expired objects, although this member has
+        uploaded all that it has."""
         self._verified: set[str] = set()
         self._erased: dict[str, bool] = {}
         """Incarnation → whether this node has finished its erasure."""
@@ -175,12 +183,13 @@ class Bucket(Service):
             nursery.start_soon(self._lag.run)
             nursery.start_soon(self._compact_journal)
             nursery.start_soon(self._sweep)
+            nursery.start_soon(self._rewrite_histories)
             nursery.start_soon(self._test_restores)
 
     def _begin(self) -> None:
         """Read the catalog, and load the list of earlier uploads. This comes first, because nothing
         may be written until this node's secret is known to be that of the other nodes."""
-        for scratch in (restore_test.SCRATCH, _SURVEY):
+        for scratch in (restore_test.SCRATCH, rewriting.SCRATCH, _SURVEY):
             shutil.rmtree(self._directory / scratch, ignore_errors=True)
         known = self._journal.changes.known = self._prefix.update(Catalog())
         try:
@@ -344,9 +353,8 @@ class Bucket(Service):
             # Do not use the member's own cutoff here, because a full disk advances that.
             window = self._histories.archiver.cutoff(), retention.bookmarks(history)
             try:
-                known, head = await thread(
-                    self._put, history, through, checkpoints, verify, listed, *window
-                )
+                put = partial(self._put, history, through, checkpoints, verify, listed, *window)
+                known, head = await thread(lambda: self._histories.history(history).read(put))
             except Damaged as error:
                 self._histories.archiver.discard(self._histories.history(history), error)
                 raise
@@ -385,6 +393,11 @@ class Bucket(Service):
         theirs = Timeline(history, prefix.listing(history))
         wanted = [*filter(None, [through]), *(bookmarks if checkpoints else ())]
         new = lacking(ours, theirs, wanted, checkpoints=checkpoints)
+        if not self._state.syncing:
+            # With other checkpoints, this member may still need writes that have expired there.
+            both = Timeline(history, (*theirs.segments, *new))
+            expired = {*both.needless(cutoff, (*wanted, *bookmarks))}
+            new = [segment for segment in new if segment.kind != "writes" or segment not in expired]
         for segment in new:
             prefix.put(history, segment, own.file(segment))
         theirs = Timeline(history, (*theirs.segments, *new))
@@ -408,6 +421,9 @@ class Bucket(Service):
             )
         newest = max((segment.time for segment in theirs.segments), default=0)
         expires = newest / 1e9 + self._schedule.keep if newest > cutoff else 0.0
+        if compaction.stale_head(theirs, cutoff) and not compaction.stale_head(ours, cutoff):
+            self._stale.add(history)
+            expires = clock.now()  # Each sweep checks again, also after a restart.
         return _Uploaded(reached, files, expires), their_head
 
     def _read_back(self, history: str, positions: Iterable[Position]) -> None:
@@ -446,6 +462,81 @@ class Bucket(Service):
             self._verified.remove(incarnation)
             return await self._histories.archiver.thread(delete)
 
+    # Compaction (H9).
+
+    async def _rewrite_histories(self) -> None:
+        """Compact the histories that have grown by many objects, or that keep expired ones. Only a
+        database's coordinator does that, but a second node would only waste requests (H8)."""
+        growth = self._prefix.growth
+        pause = _POLL_S
+        while True:
+            await trio.sleep(pause)
+            if self._state.syncing:  # A syncing node may not know the newest bookmarks yet.
+                continue
+            failure = None
+            for history in sorted({*growth.due(), *self._stale}):
+                replica = self._state.replicas.get(history)
+                try:
+                    if replica is not None and self._node.coordinates(replica.record.peers):
+                        await self._rewrite(history)
+                    else:
+                        growth.forget(history)
+                    self._stale.discard(history)
+                except Missing:
+                    continue  # Another node has deleted an object. The next round plans again.
+                except (HistoryError, OSError) as error:
+                    failure = error
+            if failure is None:
+                self._errors.pop(_REWRITING, None)
+                pause = _POLL_S
+            else:
+                self._fail(_REWRITING, failure)
+                pause = min(2 * pause, JOURNAL_S)
+
+    async def _rewrite(self, history: str) -> None:
+        prefix = self._prefix
+        scratch = self._directory / rewriting.SCRATCH
+
+        def window() -> compaction.Window:
+            return self._histories.retention.window(history)
+
+        async def locked(work: Callable[..., T], *arguments: object) -> T:
+            """Run one step. Uploads go on between the steps, and nothing follows an erasure."""
+            async with self._locks(history):
+                if history in self._erased or history not in self._state.records:
+                    raise Missing("the database was dropped")
+                return await thread(work, *arguments)
+
+        def expire(stale: bool, spare: int) -> None:
+            cutoff, _, bookmarks = window()
+            head = compaction.stale_head(prefix.prune(history, cutoff, bookmarks), cutoff)
+            if stale and head is not None:
+                rewriting.rebase(prefix, history, head, cutoff, scratch, spare)
+                prefix.prune(history, cutoff, window().bookmarks)
+
+        def plan() -> tuple[Listing, list[compaction.Merge]]:
+            listing = prefix.listing(history)
+            sizes = {segment: copies[0].size for segment, copies in listing.items()}
+            return listing, compaction.merges(Timeline(history, listing), sizes, window())
+
+        def thin() -> None:
+            listing = prefix.listing(history)
+            surplus = compaction.surplus_checkpoints(Timeline(history, listing), window())
+            prefix.delete(listing, surplus)
+            prefix.growth.compacted(history, len(listing) - len(surplus))
+
+        # The members of an awake database make its next checkpoint themselves.
+        stale = history in self._stale and history not in self._state.awake
+        await locked(expire, stale, self._spare())
+        while True:
+            listing, merges = await thread(plan)
+            if not merges:
+                break
+            for merge in merges:
+                spare = self._spare()
+                await locked(rewriting.merge, prefix, history, listing, merge, scratch, spare)
+        await locked(thin)
+
     # The journal.
 
     async def _compact_journal(self) -> None:
@@ -463,7 +554,7 @@ class Bucket(Service):
                 for stored in found
                 if now - stored.time > self._age * (2 - stored.stem.endswith(node))
             ]
-            self._prefix.compact(old, self._erased)
+            self._expire_again(self._prefix.compact(old, self._erased))
             if old or self._prefix.unreadable:
                 # The update also repairs a catalog that was lost.
                 stored.merge(self._prefix.update(known))
@@ -478,6 +569,14 @@ class Bucket(Service):
                     await self._try("compaction", compact)
                     self._journal.changes.learn(stored)
             live = self._node.live()
+
+    def _expire_again(self, new: Iterable[Segment]) -> None:
+        """Apply the retention to the histories to which the journal has returned expired writes, as
+        after a long outage. No upload may follow that would delete them. It blocks."""
+        cutoff = self._histories.archiver.cutoff()
+        for history in sorted({segment.history for segment in new if segment.time <= cutoff}):
+            if history in self._state.records and not self._state.syncing:
+                self._prefix.prune(history, cutoff, self._histories.retention.bookmarks(history))
 
     async def catalog(self, max_age: float) -> Catalog:
         """The catalog with the journal's changes, read at most ``max_age`` seconds ago. The caller

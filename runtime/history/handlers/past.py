@@ -189,6 +189,8 @@ class Past(Service):
                 "bad-request",
             )
         position = await self._position(record, given.at)
+        with explained():
+            await self._histories.archive_everywhere(record.incarnation)
         await self._set(record.incarnation, given.name, position)
         return _audited(request, operations.Resolved(record.incarnation, str(position)))
 
