@@ -341,28 +341,6 @@ class RemoveReplica:
 
 
 @frozen
-class KeepTail:
-    """Copy the entries of this replica's log that are not archived into its history, as a
-    provisional tail: a leader that lacks them may cut them off (P71). The replica may be running.
-    A later Start waits for this."""
-
-    internal: str
-    incarnation: str
-    generation: int
-
-
-@frozen
-class KeepAside:
-    """Write this stopped replica's own past, up to its last kept tail, to a SQLite file, and
-    report that until the operator deletes it. Its log and its history are not used again (P71). A
-    later Start or Fetch waits for this. Does nothing if the replica's directory is gone."""
-
-    internal: str
-    incarnation: str
-    generation: int
-
-
-@frozen
 class Gate:
     """Open or close the database's gate at ``worker`` (None: all). An open gate admits queries to
     the rqlited at port ``http``. Generations only grow within a process. ``sealed``: that rqlited
@@ -399,6 +377,9 @@ class Halt:
     may restart the process automatically."""
 
     reason: str
+    rolled_back: bool = False
+    """If true, ``reason`` is the evidence that the data directory has gone back in time. No node
+    may run on that directory again (P71)."""
 
 
 @frozen
@@ -465,8 +446,6 @@ Action = (
     | Contents
     | Terminate
     | RemoveReplica
-    | KeepTail
-    | KeepAside
     | Gate
     | Forget
     | Answer

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from protocol import deadlines
+from protocol.cluster import rollback
 from protocol.replica import admission, overload
 from protocol.state.node import NodeState
 from protocol.state.replica import Replica
@@ -122,7 +123,8 @@ def _of_replica(state: NodeState, replica: Replica) -> Iterator[str]:
     full = full or admission.running(state) >= state.config.max_databases
     if replica.process.queued is not None and not replica.gate.readers.workers and not full:
         promised = state.timers.is_set("resume", incarnation)
-        if not promised and not admission.has_its_share(state, replica.record.creation.app):
+        held = promised or not rollback.may_start(state, replica.record)
+        if not held and not admission.has_its_share(state, replica.record.creation.app):
             yield "its start is queued although nothing blocks it (P34)"
     if replica.awake != (incarnation in state.awake):
         yield f"counted as {'asleep' if replica.awake else 'awake'} against max_databases, wrongly"

@@ -145,6 +145,9 @@ NAMES_PAGE: Final = 10
 SYNC_ROUND: Final = 500
 """How many records, and how many promises of names, one round of anti-entropy covers."""
 SYNC_TIMEOUT: Final = 5 * SECOND
+WITNESS_WINDOW: Final = 5 * SECOND
+"""How long after its boot a node waits for absent peers before it starts replicas (P71). That is
+enough to connect to a peer that runs, and less than a client waits for a wake."""
 
 # These constants concern epochs.
 PROMISE_WINDOW: Final = 2 * SECOND

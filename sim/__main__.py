@@ -166,10 +166,10 @@ def _corpus(_arguments: argparse.Namespace) -> int:
     failures = 0
     for path in kept:
         outcome = play.play(loader.load(path))
-        if outcome.surprise:
+        if outcome.failure:
             failures += 1
             print(
-                f"{path.stem}: {outcome.surprise}\n  replay: python -m sim scenario {path.stem}",
+                f"{path.stem}: {outcome.failure}\n  replay: python -m sim scenario {path.stem}",
                 flush=True,
             )
     print(f"{len(kept)} stored scenarios, {failures} failures")

@@ -1,13 +1,10 @@
 title: The store of the only member is rolled back while a restore has fenced it
 story: |
-  The member may have forgotten what it has accepted, so it does not count, and the restore never
-  finishes.
-known_failure:
-  error: "answers a strong read of a healed world with: wake-timeout"
-  limitation: A restore that has stopped a database needs a majority of intact members to finish.
+  The member may have forgotten what it has accepted, so it stops. The database has lost its only
+  replica, and the operator recovers it from the bucket.
 seed: 3
-lasts: 11484375us
-nodes: {count: 4, replication_factor: 3, health_interval: 1s}
+lasts: 30s
+nodes: {count: 4, replication_factor: 3, health_interval: 1s, bucket: true}
 workload:
   - {database: shop/orders, at: 4393ms, node: n2}
 faults:
@@ -16,3 +13,7 @@ faults:
   - {backup: disk, at: 6s, node: n1}
   - {rollback: store, at: {event: Fetch, nth: 4, after: 5ms}, node: n1}
   - {resize: database, at: 6s, node: n1, database: shop/orders, replicas: 1}
+  - {recover: database, at: 20s, node: n2, database: shop/orders}
+expect:
+  - {seen: store rolled back, node: n1}
+  - {seen: recovered, after: 20s}

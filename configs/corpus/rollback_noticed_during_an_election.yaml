@@ -1,10 +1,7 @@
-title: A rollback is noticed in the milliseconds of an election (P71)
+title: A witness returns, and wakes a database before it has checked a rolled-back store (P71)
 story: |
-  n1 is rolled back while n3 is cut off. Its rqlited gives n2 its vote before its node knows of that
-  election. So n1 counts its replica as stale, and n2 wins all the same, without n3's writes.
-known_failure:
-  error: are neither on n1 nor kept aside
-  limitation: Restoring a node's data directory from an older copy can take later writes out of a database,
+  n1 is rolled back while n3 is cut off. The first message of n3 is a wake intent. n1 once started
+  its rqlited at that, and n2 won with its vote, without the writes of n3. Now n1 waits for the check.
 seed: 23
 lasts: 45s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 2s}
@@ -22,3 +19,6 @@ faults:
   - {crash: machine, at: 12289ms, node: n2, back: 22286ms}
   - {rollback: disk, at: 30s, node: n1, back: 3164ms}
   - {partition: both, at: 27653ms, node: n3, for: 12267ms}
+expect:
+  - {never: its new leader lacks committed rows}
+  - {seen: store rolled back, node: n1, at: 40020ms}

@@ -1,7 +1,7 @@
-title: A rolled-back member votes just before its rollback is noticed, and the third member's writes are kept aside (P71)
+title: A rolled-back member does not vote before the third member is back (P71)
 story: |
-  Found by the seed 3701962 of the profile rollbacks. The member knew no leader yet, so it only stopped.
-  The candidate won with its vote, and later cut the third member's log without a report.
+  Found by the seed 3701962 of the profile rollbacks. The member voted just before its rollback was
+  noticed, and the winner cut the third member's log. Now it waits for that member before it starts.
 seed: 3701962
 lasts: 60s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 2s}
@@ -25,3 +25,5 @@ faults:
   - {crash: machine, at: 10175ms, node: n3, back: 26909ms}
   - {rollback: disk, at: 30s, node: n1, back: 5668ms}
   - {crash: machine, at: 28298ms, node: n2, back: 9883ms}
+expect:
+  - {never: its new leader lacks committed rows}

@@ -61,14 +61,6 @@ groups:
           summary: >-
             The copies of a database differ, or its name exists twice. `torpor status` says where
             the data is.
-      - alert: TorporWritesCutOff
-        expr: torpor_cut_off_files > 0
-        for: 1m
-        labels: {severity: critical}
-        annotations:
-          summary: >-
-            A database may lack acknowledged writes, because a data directory was rolled back.
-            `torpor status` names the file that has them.
       - alert: TorporCertificateEndsSoon
         expr: torpor_certificate_expiry_timestamp_seconds - time() < 21 * 86400
         labels: {severity: warning}

@@ -13,7 +13,7 @@ workload:
 faults:
   - {clone: store, node: n3, source: n2, at: 20s, back: 2s}
 expect:
-  - {seen: store rolled back, node: n3, times: 1}
-  - {never: store rolled back, node: n2}
+  - {seen: store lost, node: n3, times: 1}
+  - {never: store lost, node: n2}
   - {seen: database created, times: 3}
   - {answered: all}

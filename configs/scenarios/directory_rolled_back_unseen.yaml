@@ -1,9 +1,9 @@
 title: A rolled-back member serves while the only witness is cut off (P71)
 story: |
-  n2 is down while n1 and n3 acknowledge writes. Then n1 is cut off, and n3's data directory is restored
-  from a backup that lacks these writes. n2 and n3 cannot know, and serve the database. When n1
-  returns, their leader cuts its log. n1 has kept the tail, so it sets its own rows aside for the
-  operator, and is rebuilt.
+  n2 is down while n1 and n3 acknowledge writes. Then n1 is cut off, and n3's data directory is
+  restored from a backup that lacks these writes. Without a bucket, n2 and n3 cannot tell that from
+  a power cut, so they serve the database, and the writes are lost (defects.md). When n1 returns, n3
+  stops and says so.
 seed: 1
 lasts: 90s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 0s}
@@ -18,7 +18,6 @@ faults:
   - {hold: both, node: n1, at: 48s, for: 3s}
   - {rollback: disk, node: n3, at: 30s, back: 5s}
 expect:
-  - {seen: writes may be missing, database: myapp/users, node: n3, times: 1}
-  - {seen: writes kept aside, database: myapp/users, node: n1, times: 1}
-  - {seen: copy complete, database: myapp/users, node: n1, times: 1}
-  - {answered: all}
+  - {seen: its new leader lacks committed rows, after: 40s}
+  - {seen: store rolled back, node: n3, after: 49s}
+  - {seen: copy complete, database: myapp/users, node: n3, times: 1}

@@ -13,8 +13,8 @@ workload:
 faults:
   - {wipe: disk, node: n1, at: 20s, back: 2s}
 expect:
-  - {seen: store rolled back, node: n1, times: 1}
-  - {never: store rolled back, node: n2}
+  - {seen: store lost, node: n1, times: 1}
+  - {never: store lost, node: n2}
   - {seen: reconciliation results, node: n1, after: 22s, times: 2}
   - {seen: database created, database: myapp/orders, times: 1}
   - {answered: all, database: myapp/orders}

@@ -11,7 +11,7 @@ workload:
   - {database: myapp/users, node: n3, at: 45s, until: 60s, every: 500ms, writes: 0.8}
 faults:
   - {wipe: disk, node: n3, at: 9s, back: 1s}
-  - {kill: node, node: n3, at: {event: copy begun, after: 60ms}, back: 30s}
+  - {kill: node, node: n3, at: {event: copy begun, after: 60ms}, back: 28s}
   - {crash: machine, node: n1, at: 36s, back: never}
   - {slow: disk, node: n3, at: 44s, factor: 100, for: 20s}
 expect:

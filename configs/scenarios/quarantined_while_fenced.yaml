@@ -13,9 +13,9 @@ workload:
   - {database: myapp/users, node: n1, at: 16s, until: 19s, every: 500ms, writes: 0}
   - {database: myapp/users, node: n3, at: 38s, until: 42s, every: 500ms, writes: 1}
 faults:
-  - {backup: disk, node: n1, at: 5500ms}
-  - {backup: disk, node: n2, at: 5500ms}
-  - {partition: both, node: n3, side: [n3], at: 9s, for: 16s}
+  - {backup: disk, node: n1, at: 5990ms}
+  - {backup: disk, node: n2, at: 5990ms}
+  - {partition: both, node: n3, side: [n3], at: 6100ms, for: 18900ms}
   - {rollback: disk, node: n1, at: 10s, back: 1s}
   - {rollback: disk, node: n2, at: 10s, back: 1s}
   - {restore: earlier, database: myapp/users, node: n1, at: 24500ms}

@@ -13,9 +13,9 @@ workload:
   - {database: myapp/users, node: n3, at: 30s, until: 40s, every: 100ms, writes: 0.5}
   - {database: myapp/users, node: n1, at: 30s, until: 40s, every: 100ms, writes: 0.5}
 faults:
-  - {backup: disk, node: n1, at: 5500ms}
-  - {backup: disk, node: n2, at: 5500ms}
-  - {partition: both, node: n3, side: [n3], at: 9s, for: 16s}
+  - {backup: disk, node: n1, at: 5990ms}
+  - {backup: disk, node: n2, at: 5990ms}
+  - {partition: both, node: n3, side: [n3], at: 6100ms, for: 18900ms}
   - {rollback: disk, node: n1, at: 10s, back: 1s}
   - {rollback: disk, node: n2, at: 10s, back: 1s}
   - {drop: database, database: myapp/users, node: n3, at: 45s}

@@ -13,9 +13,9 @@ workload:
   - {database: myapp/users, node: n3, at: 30s, until: 40s, every: 100ms, writes: 0.5}
   - {database: myapp/users, node: n1, at: 30s, until: 40s, every: 100ms, writes: 0.5}
 faults:
-  - {backup: disk, node: n1, at: 5500ms}
-  - {backup: disk, node: n2, at: 5500ms}
-  - {stop: node, node: n3, at: 9s, back: 16s}
+  - {backup: disk, node: n1, at: 5990ms}
+  - {backup: disk, node: n2, at: 5990ms}
+  - {stop: node, node: n3, at: 6100ms, back: 18900ms}
   - {rollback: disk, node: n1, at: 10s, back: 1s}
   - {rollback: disk, node: n2, at: 10s, back: 1s}
 expect:

@@ -1,9 +1,8 @@
-title: A node's store is restored from an old backup (P62)
+title: A node's store is restored from an old backup (P71)
 story: |
   n3's store is restored from a backup that predates its promises for two sleeps and a wake. Its
-  peers detect the rollback. n3 takes a new store id, and makes no promise until both have reported
-  theirs. Its replica may be as old as its store, so it is rebuilt (P71). The database keeps
-  hibernating and waking, and no acknowledged write is lost.
+  peers detect the rollback, and n3 stops. It returns with an empty disk, and its replica is
+  rebuilt. The database keeps hibernating and waking, and no acknowledged write is lost.
 seed: 34
 lasts: 60s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 4s}
@@ -16,7 +15,6 @@ faults:
   - {rollback: store, node: n3, at: 35s, back: 1s}
 expect:
   - {seen: store rolled back, node: n3, times: 1}
-  - {seen: promises recovered, database: myapp/users, node: n3, times: 1}
   - {seen: generation begun, database: myapp/users, node: n3, times: 1}
   - {state: active, database: myapp/users, at: 45500ms}
   - {answered: all}

@@ -13,7 +13,7 @@ reports it as dropped if it has *seen* it, and otherwise requests it.
 
 **Syncing (P61).** After every start a node promises nothing until it has merged the directories of
 a majority of the *joined* nodes: those that may have taken part in decisions. A node whose store is
-*whole* remembers all its promises, so it counts itself. One with an empty or rolled-back store may
+*whole* remembers all its promises, so it counts itself. One with an empty store may
 have lost promises. It needs a majority of the n others, which intersects every majority of n + 1 to
 which it may have belonged. It fetches promises of names too: a coordinator that got a promise which
 this node has lost got the others' as well.
@@ -60,11 +60,12 @@ def on_heartbeat(turn: Turn, sender: Peer, beat: messages.Heartbeat) -> None:
         return
     twins.monitor(turn, sender, beat, before)
     if not beat.whole:
+        rollback.on_witness(turn, sender)
         return
     consider(turn)
-    if beat.root == digest.root(state) and not (state.syncing and sender not in state.synced):
-        return
-    begin(turn, sender)
+    awaited = sender in state.witnesses or (state.syncing and sender not in state.synced)
+    if awaited or beat.root != digest.root(state):
+        begin(turn, sender)
 
 
 def begin(turn: Turn, peer: Peer) -> None:
@@ -102,7 +103,7 @@ def _advancing(turn: Turn, exchange: Exchange) -> bool:
 
 
 def begin_syncing(turn: Turn) -> None:
-    """Sync again after a rollback. Notify the workers that API keys may be missing until then."""
+    """Sync again in a new life. Notify the workers that API keys may be missing until then."""
     keys.notify_workers(turn, ())
     on_sync_timer(turn)
 
@@ -332,6 +333,8 @@ def on_sync_records(turn: Turn, sender: Peer, message: messages.SyncRecords) -> 
 def on_sync_done(turn: Turn, sender: Peer, done: messages.SyncDone) -> None:
     exchange = _current(turn, sender, done.number)
     if exchange is not None:
+        # The peer has responded to this process, so it has not found its store behind (P71).
+        rollback.on_witness(turn, sender)
         known_nodes.add_known(turn, done.known)
         exchange.total, exchange.whole, exchange.rest = done.pages, done.whole, done.rest
         if not done.whole:

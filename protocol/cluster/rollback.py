@@ -1,10 +1,18 @@
-"""Detects that this node's store was rolled back (restored, cloned or lost), and recovers from it.
+"""Detects that this node's store has gone back in time, or was lost.
 
 Peers durably remember the newest state of each other's stores, and notify a node whose store is
-behind. That node takes a new store id. It promises again for a database only after *every* other
-member has reported its own promises (P62). A coordinator promises an epoch to itself
-first, so the holder of a lost promise reports an epoch at least as high. Promises of names come
-with the directories (:mod:`protocol.cluster.directory_sync`).
+behind.
+
+**A store that was rolled back stops its node for good (P71).** Raft assumes that a voter never
+forgets an entry. A member that has, and a member that was away, are a majority without writes that
+were acknowledged. So a node that has just started lets its peers check its store before it starts a
+replica. It waits only briefly for a peer that is absent, because after a power cut a majority has
+to serve. The bucket is a second witness, which the runtime consults.
+
+**A store that was lost is replaced (P62).** The node takes a new store id. It promises again for a
+database only after *every* other member has reported its own promises. A coordinator promises an
+epoch to itself first, so the holder of a lost promise reports an epoch at least as high. Promises
+of names come with the directories (:mod:`protocol.cluster.directory_sync`).
 
 A store's state is its *life* (it is the n-th store of its peer) and, for each process on it, the
 number of steps that promised or created anything. One counter would not do: a restored store counts
@@ -23,6 +31,7 @@ from attrs import evolve
 
 from protocol import limits
 from protocol.cluster import known_nodes
+from protocol.effects import Halt
 from protocol.ids import Peer, derived
 from protocol.local import bootstrap, endings, gates, promises
 from protocol.state.node import NodeState
@@ -74,7 +83,7 @@ def note(turn: Turn, sender: Peer, report: Heartbeat | SyncRequest) -> bool:
     return True
 
 
-def silent(turn: Turn) -> set[Peer]:
+def _silent(turn: Turn) -> set[Peer]:
     """Return the known nodes whose heartbeat is overdue, although they may not count as down
     yet."""
     state = turn.state
@@ -89,7 +98,7 @@ def count_time(turn: Turn) -> None:
     overdue, the databases of which it is a member have their new writes on two nodes only, and a
     database with one replica always has them on this node alone. The rising count lets the other
     nodes notice a rollback of this one."""
-    state, quiet = turn.state, silent(turn)
+    state, quiet = turn.state, _silent(turn)
 
     def exposed(record: Record) -> bool:
         lacks_one = len(record.joined) > 2 and not quiet.isdisjoint(record.peers)
@@ -102,29 +111,67 @@ def count_time(turn: Turn) -> None:
         turn.write_identity()
 
 
-def on_rollback_notice(turn: Turn, sender: Peer, notice: RollbackNotice) -> bool:
-    """Handle a peer's notice that this store is behind. Returns whether the store was indeed rolled
-    back, in which case none of its state is trusted (P62)."""
-    state = turn.state
-    if not behind(state, notice):
-        return False
-    because = (
-        f"{sender} knows store {notice.store} of it, life {notice.life}, at {notice.promised} "
-        f"promises of process {notice.process}"
-    )
-    _on_rollback(turn, notice.life, because)
-    return True
+def await_witnesses(turn: Turn) -> None:
+    """Begin the time after a boot in which the peers can check this store (P71)."""
+    turn.state.witnesses = known_nodes.joined(turn)
+    if turn.state.witnesses:
+        turn.after("witnesses", "", limits.WITNESS_WINDOW)
+
+
+def on_witness(turn: Turn, peer: Peer) -> None:
+    """Note that this peer knows no later state of this store."""
+    turn.state.witnesses.discard(peer)
+    if not turn.state.witnesses:
+        turn.cancel("witnesses", "")
+
+
+def on_witnesses_deadline(turn: Turn, _key: str) -> None:
+    """Stop waiting for the peers that have not responded. Those that have sent a heartbeat are not
+    awaited again, or a one-way partition would hold the starts for as long as it lasts."""
+    turn.state.absent_witnesses |= turn.state.witnesses - turn.state.peers.keys()
+    turn.state.witnesses.clear()
+
+
+def await_again(turn: Turn, peer: Peer) -> None:
+    """Wait for a peer that was absent, and has just sent a message. That message may wake a
+    database, whose election must not overtake the peer's check of this store (P71)."""
+    turn.state.absent_witnesses.remove(peer)
+    turn.state.witnesses.add(peer)
+    turn.after("witnesses", "", limits.WITNESS_WINDOW)
+
+
+def may_start(state: NodeState, record: Record) -> bool:
+    """Return whether a replica may start. It waits until a majority of the nodes, and all other
+    members, have checked this store, because any member may be the only one that has the writes
+    which this node has forgotten (P71)."""
+    return not state.witnesses or (not state.syncing and state.witnesses.isdisjoint(record.peers))
+
+
+def is_rolled_back(state: NodeState, notice: RollbackNotice) -> bool:
+    """Return whether a peer's notice shows that this store is an old copy. That is so if the peer
+    knows a later state of this very store, or a store that has succeeded it. Any other store that
+    is behind is a new one, which has replaced a lost store."""
+    succeeded = state.whole and notice.store != "" and notice.life > state.life
+    return behind(state, notice) and (notice.store == state.store or succeeded)
+
+
+def halt(turn: Turn, because: str) -> None:
+    """Stop this node for good, because its store has gone back in time (P71)."""
+    turn.decide("store rolled back", None, because, "P71")
+    turn.act(Halt(because, rolled_back=True))
 
 
 def on_record(turn: Turn, record: Record) -> bool:
-    """Check whether a record shows that this store was rolled back, and return True if so. That is
-    the case if this store wrote the record in an epoch above all that it remembers having promised.
-    So a lost promise is noticed even if no heartbeat has reported it (P5, P62)."""
+    """Check whether a record shows that this store was rolled back, and if so stop the node and
+    return True. That is the case if this store wrote the record in an epoch above all that it
+    remembers having promised. So a lost promise is noticed even if no heartbeat has reported it
+    (P5, P71)."""
     replica = turn.state.replicas.get(record.incarnation)
     version = record.version
     if (
         replica is None
         or version.writer != turn.state.store
+        or version.generation < replica.record.version.generation
         or version.epoch <= replica.epochs.promise.epoch
     ):
         return False
@@ -132,19 +179,20 @@ def on_record(turn: Turn, record: Record) -> bool:
         f"it has written {replica.record.creation.label} in epoch {version.epoch}, and knows of "
         f"{replica.epochs.promise.epoch} promised"
     )
-    _on_rollback(turn, turn.state.life, because)
+    halt(turn, because)
     return True
 
 
-def _on_rollback(turn: Turn, life: int, because: str) -> None:
-    """Begin a new life, after the given one, with a new store id."""
+def begin_life(turn: Turn, sender: Peer, notice: RollbackNotice) -> None:
+    """Take a new store id, as the successor of the lost store that the notice names (P62)."""
     state = turn.state
-    state.life = life + 1
+    state.life = notice.life + 1
     state.store = derived(state.entropy, "store", turn.me, state.life)
     state.created, state.promised, state.trail = 0, 0, ()
     state.whole, state.syncing = False, True
     turn.write_identity()
-    turn.decide("store rolled back", None, because, "P62", store=state.store)
+    because = f"{sender} knows store {notice.store} of it, life {notice.life}"
+    turn.decide("store lost", None, because, "P62", store=state.store)
     state.synced.clear()
     state.unjoined.clear()
     state.exchanges.clear()
@@ -164,8 +212,7 @@ def _on_rollback(turn: Turn, life: int, because: str) -> None:
 def forget(turn: Turn, replica: Replica) -> None:
     """Mark this node's promises for the database as lost."""
     turn.state.forgotten[replica.incarnation] = {}
-    # The replica may have run since the restored state, and the store would have forgotten that
-    # too.
+    # The replica may have run, and the store would have forgotten that too.
     gates.distrust_files(replica)
     bootstrap.forbid(turn, replica)
     turn.write(f"forgotten/{replica.incarnation}", Forgotten(replica.incarnation))

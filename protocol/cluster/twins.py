@@ -34,6 +34,12 @@ def monitor(turn: Turn, sender: Peer, beat: Heartbeat, before: PeerView | None) 
         turn.broadcasts.append(Twin(sender, beat.process, beat.twin))
 
 
+def name(turn: Turn, process: str) -> None:
+    """Name another process under this peer id as a twin, so that it stops if it is alive."""
+    turn.state.twin = process
+    turn.broadcasts.append(heartbeat(turn))
+
+
 def on_twin(turn: Turn, _sender: Peer, message: Twin) -> None:
     """Handle a peer's report of a second process under some peer id, which may be this node's."""
     state = turn.state
@@ -41,8 +47,7 @@ def on_twin(turn: Turn, _sender: Peer, message: Twin) -> None:
         return
     named = message.twin == state.process
     if state.twin != message.process or named:
-        state.twin = message.process
-        turn.broadcasts.append(heartbeat(turn))
+        name(turn, message.process)
     if named:
         because = (
             f"another process runs under peer id {turn.me}, so both stop: give each node a "

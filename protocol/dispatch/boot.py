@@ -22,7 +22,6 @@ from protocol.effects import RemoveReplica
 from protocol.ids import derived
 from protocol.inputs import Boot
 from protocol.local import hibernation
-from protocol.membership import stale
 from protocol.reconfigure import fence
 from protocol.replica import archive, origin, pause
 from protocol.replica.transitions import fire
@@ -88,10 +87,13 @@ def on_boot(turn: Turn, boot: Boot) -> None:
         digest.replace(state, record.incarnation, codec.encode(record))
     keys.load(state, loaded.get(ApiKey, []))
     quotas.load(turn, loaded.get(AppLimit, []))
+    if RolledBack in loaded:
+        rollback.halt(turn, "Torpor 0.3.0 had noticed a rollback, and has not finished its repair")
+        return
+    rollback.await_witnesses(turn)
     _resume(turn, records, loaded)
     if state.forgotten:
         rollback.request_lost_promises(turn)
-    stale.notify_suspects(turn)
     liveness.beat(turn)
     if state.syncing:
         turn.after("sync", "", limits.SYNC_TIMEOUT)
@@ -121,7 +123,6 @@ def _resume(turn: Turn, records: list[Record], loaded: dict[type, list[Any]]) ->
     unstarted = {row.incarnation: row for row in loaded.get(Unstarted, [])}
     accepted = {row.incarnation: row for row in loaded.get(Accepted, [])}
     prepared = {row.incarnation: row.epoch for row in loaded.get(PreparedDrop, [])}
-    rolled_back = {row.incarnation: row for row in loaded.get(RolledBack, [])}
     turn.decide(
         "cluster manager started", None, f"store {turn.state.store}", databases=len(records)
     )
@@ -145,15 +146,13 @@ def _resume(turn: Turn, records: list[Record], loaded: dict[type, list[Any]]) ->
             state, resting = "hibernating", True
         # A new member has no Raft port before it is admitted, and no data either (R44).
         lost = "missing" if key in joining or not member.raft else ""
-        if key in rolled_back and not rolled_back[key].suspects:
-            lost = "stale"
         replica = Replica(
             record,
             state,
             EpochState(promise),
             ProcessState(unstarted=unstarted.get(key)),
             sleep=SleepState(resting=resting),
-            membership=MembershipState(lost, joining.get(key, 0), rolled_back=rolled_back.get(key)),
+            membership=MembershipState(lost, joining.get(key, 0)),
             drop=DropState(prepared.get(key, 0)),
             fence=FenceState(accepted.get(key)),
         )
@@ -164,8 +163,6 @@ def _resume(turn: Turn, records: list[Record], loaded: dict[type, list[Any]]) ->
         found.append(replica)
     archive.resume(turn, loaded.get(UploadReceipt, []))
     for replica in found:
-        stale.keep_aside(turn, replica)
-        stale.keep_tail(turn, replica)
         _resume_one(turn, replica)
         origin.link(turn, replica)
         # The store does not say what an epoch was promised for, so it may have been a drop.
@@ -180,7 +177,6 @@ def _resume(turn: Turn, records: list[Record], loaded: dict[type, list[Any]]) ->
         "unstarted": unstarted,
         "withdrawn": prepared,
         "accepted": accepted,
-        "rolledback": rolled_back,
     }
     for kind, of_kind in by_kind.items():
         for incarnation in sorted(of_kind.keys() - turn.state.replicas.keys()):

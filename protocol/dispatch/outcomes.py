@@ -17,7 +17,7 @@ from protocol.inputs import (
     VotersRemoved,
 )
 from protocol.local import bootstrap, gates, hibernation
-from protocol.membership import change, join, stale, startup
+from protocol.membership import change, join, startup
 from protocol.planner import observe
 from protocol.reconfigure import fence
 from protocol.replica import pause, process
@@ -146,7 +146,6 @@ def on_exited(turn: Turn, exited: ProcessExited) -> None:
     turn.cancel("reprobe", replica.incarnation)
     gates.on_exit(replica)
     requests.reroute_waiters(turn, replica)
-    stale.keep_aside(turn, replica)
     if replica.discard:
         process.remove(turn, replica)
         return

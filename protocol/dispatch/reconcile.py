@@ -7,7 +7,7 @@
 
 from __future__ import annotations
 
-from protocol.cluster import directory, directory_sync, epochs, replica_status, rollback
+from protocol.cluster import directory, epochs, replica_status, rollback
 from protocol.create import coordinator as creation
 from protocol.create import offers
 from protocol.dispatch import requests, schedule
@@ -15,7 +15,7 @@ from protocol.drop import dropping, quarantine
 from protocol.hibernate import stopping, voting, wake
 from protocol.ids import Peer
 from protocol.local import bootstrap, endings, gates, hibernation
-from protocol.membership import change, join, stale
+from protocol.membership import change, join
 from protocol.planner import observe
 from protocol.reconfigure import coordinator, fence, orders
 from protocol.replica import pause
@@ -35,11 +35,8 @@ from protocol.wire.records import Record
 
 def on_record(turn: Turn, sender: Peer, message: RecordUpdate) -> None:
     before = turn.state.records.get(message.record.incarnation)
-    # A peer that has only sent a heartbeat may be about to report the rollback itself (P71).
-    synced = frozenset(turn.state.synced)
     if rollback.on_record(turn, message.record):
-        directory_sync.begin_syncing(turn)
-        stale.on_rollback(turn, synced)
+        return
     record = directory.merge(turn, message.record)
     if record is None:
         if sender != turn.me:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from protocol import limits
 from protocol.cluster import epochs, health, liveness
 from protocol.ids import Peer
-from protocol.membership import change, stale, unhealthy
+from protocol.membership import change, unhealthy
 from protocol.planner import observe
 from protocol.reconfigure import rebalance, sleepers
 from protocol.replica import process
@@ -25,7 +25,6 @@ def poll(turn: Turn) -> None:
     observe.note_silence(turn)
     health.review(turn)
     unhealthy.poll(turn)
-    stale.keep_tails(turn)
     moves = rebalance.poll(turn)
     if not liveness.eligible(turn, turn.me):
         if _any_moved(turn):

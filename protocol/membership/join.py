@@ -38,7 +38,7 @@ from protocol.state.rounds import Backoff
 from protocol.turn import Turn
 from protocol.wire.messages import JoinOrder, JoinRequest, WakeProgress
 from protocol.wire.records import Member, Record, enough
-from protocol.wire.rows import EpochPromise, Joining, RolledBack
+from protocol.wire.rows import EpochPromise, Joining
 
 FOREIGN = "data_foreign"
 """The exit cause of a replica that cannot serve until an operator acts. The other members go on
@@ -47,15 +47,6 @@ without it."""
 
 def set_lost(turn: Turn, replica: Replica, lost: Lost) -> None:
     replica.membership.lost = lost
-    turn.state.reindex(replica)
-
-
-def set_rolled_back(turn: Turn, replica: Replica, row: RolledBack | None) -> None:
-    if row is not None:
-        turn.write(f"rolledback/{replica.incarnation}", row)
-    elif replica.membership.rolled_back is not None:
-        turn.erase(f"rolledback/{replica.incarnation}")
-    replica.membership.rolled_back = row
     turn.state.reindex(replica)
 
 
@@ -199,10 +190,6 @@ def on_order(turn: Turn, _sender: Peer, message: JoinOrder) -> None:
     if anew:
         replica.membership.joining = own.join
         turn.write(f"joining/{incarnation}", Joining(incarnation, own.join))
-    # The join begins with an empty directory, so the replica is no longer stale.
-    if replica.membership.lost == "stale":
-        set_rolled_back(turn, replica, None)
-        set_lost(turn, replica, "missing")
     if anew and own.raft:
         promises.fence(turn, replica, replica.record.version.epoch)
         rollback.rejoined(turn, replica)
@@ -262,7 +249,6 @@ def begin_anew(turn: Turn, replica: Replica) -> None:
     """Forget what was known about the replicas of the old generation, because a new generation has
     begun."""
     own = replica.record.member(turn.me)
-    set_rolled_back(turn, replica, None)
     replica.membership = MembershipState()
     turn.state.vanished.discard(replica.incarnation)
     set_lost(turn, replica, "" if own is not None and own.raft else "missing")
@@ -273,8 +259,6 @@ def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, *, starting: bo
     says that the process was never ready."""
     membership.end(turn, replica)
     process.end_join_requests(turn, replica)
-    if replica.membership.lost == "stale":
-        return
     # Such a failure says nothing about the replica's data. The member retries, and the other
     # members serve its clients meanwhile.
     blameless = exited.cause in ("disk", "binary_missing") or (

@@ -21,6 +21,7 @@ from typing import Final
 from attrs import evolve
 
 from protocol import limits
+from protocol.cluster import rollback
 from protocol.ids import Peer
 from protocol.inputs import PutToSleep, SetPreference
 from protocol.local import gates, hibernation
@@ -187,7 +188,13 @@ def _begin(turn: Turn, evict: bool) -> None:
     waiting = [state.replicas[incarnation] for incarnation in state.queued_starts]
     of_app = Counter(other.record.creation.app for other in waiting)
     ready = sorted(
-        [other for other in waiting if sealed.revoked(other) and not pause.promised(turn, other)],
+        [
+            other
+            for other in waiting
+            if sealed.revoked(other)
+            and not pause.promised(turn, other)
+            and rollback.may_start(state, other.record)
+        ],
         key=lambda other: (
             not _urgent(turn, other),
             of_app[other.record.creation.app],

@@ -147,8 +147,8 @@ def retry(turn: Turn, replica: Replica) -> None:
 
 def on_timer(turn: Turn, replica: Replica) -> None:
     work, generation = turn.state.uploads[replica.incarnation], replica.record.generation
-    if replica.membership.lost in ("missing", "stale"):
-        # The replica has no log, or a log that may hold a second past (P71).
+    if replica.membership.lost == "missing":
+        # The replica has no log.
         retry(turn, replica)
     elif bootstrap.pending(replica) and generation.origin.history:
         # The replica has no log yet, only the origin.

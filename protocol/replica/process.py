@@ -310,8 +310,6 @@ def remove(turn: Turn, replica: Replica) -> None:
     bootstrap.forbid(turn, replica)
     if replica.fence.accepted is not None:
         turn.erase(f"accepted/{incarnation}")
-    if replica.membership.rolled_back is not None:
-        turn.erase(f"rolledback/{incarnation}")
     if replica.drop.epoch:
         turn.erase(f"withdrawn/{incarnation}")
     turn.act(RemoveReplica(replica.internal, incarnation, replica.record, log))

@@ -422,18 +422,7 @@ def local(state: NodeState, now: int) -> list[Finding]:
     for check in (_outnumbered, _damaged):
         found += [finding for replica in replicas if (finding := check(turn, replica))][:1]
     found += [_diverged(replica) for replica in replicas if replica.sleep.conflict]
-    return [*found, *_put_back(state), *_errors(replicas), *_orphaned(state)]
-
-
-def _put_back(state: NodeState) -> Iterator[Finding]:
-    if keys := sorted(state.put_back & state.replicas.keys()):
-        names = _names([state.replicas[key].record for key in keys])
-        summary = f"{names} may lack acknowledged writes"
-        then = (
-            "The only replica is in a data directory that was put back to an older state. The log "
-            "names each database. Restart this node to end the report."
-        )
-        yield Finding("critical", "writes-cut-off", summary, then, databases=len(keys))
+    return [*found, *_errors(replicas), *_orphaned(state)]
 
 
 def lacking(state: NodeState) -> set[str]:

@@ -66,7 +66,5 @@ def _of_replica(replica: Replica) -> Iterator[tuple[str, Any]]:
         yield f"unstarted/{incarnation}", replica.process.unstarted
     if replica.fence.accepted is not None:
         yield f"accepted/{incarnation}", replica.fence.accepted
-    if replica.membership.rolled_back is not None:
-        yield f"rolledback/{incarnation}", replica.membership.rolled_back
     if replica.drop_stored:
         yield f"withdrawn/{incarnation}", PreparedDrop(incarnation, replica.drop.epoch)

@@ -275,7 +275,7 @@ class NodeState:
     stopping: bool = False
     """Whether this process is about to end (R68)."""
     forgotten: dict[str, dict[Peer, int]] = Factory(dict[str, dict[Peer, int]])
-    """For each incarnation whose promises were lost when the store was rolled back, the promises
+    """For each incarnation whose promises were lost with an earlier store, the promises
     that the other members have reported (P62). The keys are durable."""
     peers: dict[Peer, PeerView] = Factory(dict[Peer, PeerView])
     away: dict[Peer, int] = Factory(dict[Peer, int])
@@ -328,6 +328,11 @@ class NodeState:
     """Why this node is still syncing, as last logged."""
     synced: set[Peer] = Factory(set[Peer])
     """Nodes whose directories this process has merged (P61)."""
+    witnesses: set[Peer] = Factory(set[Peer])
+    """The nodes for which starts still wait, because they have not checked this store since the
+    boot (P71)."""
+    absent_witnesses: set[Peer] = Factory(set[Peer])
+    """The nodes for which this process has stopped waiting, and waits again when they return."""
     unjoined: dict[Peer, str] = Factory(dict[Peer, str])
     """For each node that responded that it has not joined, its store, if that is the node's first
     store (P61)."""
@@ -372,10 +377,6 @@ class NodeState:
     """The replicas that count against ``max_databases`` (see :meth:`load`)."""
     incomplete: set[str] = field(init=False, eq=False, repr=False, factory=set[str])
     """The replicas that cannot serve (``membership.lost``)."""
-    cut_off: set[str] = Factory(set[str])
-    """The awake replicas that have kept their log's tail since they lost their quorum (P71)."""
-    put_back: set[str] = Factory(set[str])
-    """The only replicas that this node had when it noticed its store's rollback (P71)."""
     of_app: Counter[str] = field(init=False, eq=False, repr=False, factory=Counter[str])
     """The number of replicas of each application."""
     alike: dict[Membership, SortedSet] = field(

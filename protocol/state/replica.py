@@ -17,12 +17,12 @@ from protocol.effects import Decision, Problem, Start
 from protocol.ids import Peer
 from protocol.state import rounds
 from protocol.wire.records import Record, Seal
-from protocol.wire.rows import Accepted, EpochPromise, RolledBack, Unstarted
+from protocol.wire.rows import Accepted, EpochPromise, Unstarted
 
 STARTING: Final = ("creating", "waking")
 SERVING: Final = ("active", "idle", "replacing")
 
-Lost = Literal["", "missing", "damaged", "stale", "foreign", "unhealthy"]
+Lost = Literal["", "missing", "damaged", "foreign", "unhealthy"]
 ProbeFor = Literal["idle", "vote", "seal", "reach", "serve", "rebuild", "replace"]
 
 
@@ -257,8 +257,7 @@ class MembershipState:
     lost: Lost = ""
     """Why this member cannot serve. ``missing``: it has no data, or an incomplete copy.
     ``damaged``: rqlited crashes on the data (P54). ``foreign``: the data is from another major
-    version. ``stale``: the log may have been rolled back, or hold a second past (P71).
-    ``unhealthy``: the data is intact, but the node cannot run it (P78)."""
+    version. ``unhealthy``: the data is intact, but the node cannot run it (P78)."""
     joining: int = 0
     """The join stamp of an incomplete copy, or 0. It is durable."""
     copied: bool = False
@@ -273,8 +272,6 @@ class MembershipState:
     ``set_aside_at`` is when it discarded the last one."""
     copy_size: int = 0
     """The bytes of disk that a new copy needs, according to the last probe or join order."""
-    rolled_back: RolledBack | None = None
-    """What this member remembers of a rollback of its replica (P71). It is durable."""
 
     # These fields are used by the Raft leader's node, or by the coordinator of a hibernating
     # database.
@@ -458,7 +455,7 @@ class Replica:
         stamps, joining = [member.join for member in self.record.joined], self.membership.joining
         begun = joining != 0 and joining in stamps and not self.membership.copied
         alone = len(self.record.members) == 1 or (begun and len(stamps) == 2)
-        return self.membership.lost in ("missing", "damaged", "stale") and not alone
+        return self.membership.lost in ("missing", "damaged") and not alone
 
     @property
     def requests_copy(self) -> bool:
@@ -471,7 +468,7 @@ class Replica:
         with the same members."""
         own = self.membership
         repaired = own.absent or own.requested_at or own.offers.live
-        return bool(self.error or self.sleep.conflict or own.lost or own.rolled_back or repaired)
+        return bool(self.error or self.sleep.conflict or own.lost or repaired)
 
     def sleeps_after(self, config: Config) -> int:
         """Return the database's idle time before hibernation (µs). 0 means that it never

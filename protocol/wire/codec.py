@@ -128,7 +128,6 @@ TAGS: Final[dict[int, type]] = {
     71: rows.Retired,
     72: rows.Forgotten,
     119: rows.RolledBack,
-    228: messages.KeepAsideOrder,
     77: rows.Joining,
     78: rows.Identity,
     80: rows.PreparedDrop,

@@ -148,7 +148,7 @@ class Twin:
 @frozen
 class RollbackNotice:
     """A node sends this to a peer, with the newest state of the peer's store that it knows. If the
-    store is behind that state, it was rolled back (P62)."""
+    store is behind that state, it was rolled back (P71) or lost (P62)."""
 
     store: str
     life: int
@@ -166,7 +166,7 @@ class HighestPromise(NamedTuple):
 
 @frozen
 class LostPromisesRequest:
-    """A node whose store was rolled back sends this to the other members of these incarnations, to
+    """A node whose store was lost sends this to the other members of these incarnations, to
     request their highest promises (P62)."""
 
     incarnations: tuple[str, ...]
@@ -178,17 +178,6 @@ class LostPromisesResponse:
     of which both nodes are members."""
 
     promises: tuple[HighestPromise, ...]
-
-
-@frozen
-class KeepAsideOrder:
-    """A member whose data directory was rolled back sends this to a member without which it has
-    served the database. The receiver sets its own past aside, and is rebuilt (P71). ``join`` is the
-    receiver's join stamp in ``generation``."""
-
-    incarnation: str
-    generation: int
-    join: int
 
 
 class Entry(NamedTuple):
@@ -1131,7 +1120,6 @@ Message = (
     | RollbackNotice
     | LostPromisesRequest
     | LostPromisesResponse
-    | KeepAsideOrder
     | SyncRequest
     | SyncPage
     | SyncNames

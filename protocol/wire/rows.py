@@ -154,7 +154,7 @@ class Retired:
 
 @frozen
 class Forgotten:
-    """The store was rolled back or lost, so this node no longer knows what it promised for this
+    """The store was lost, so this node no longer knows what it promised for this
     incarnation. It promises nothing for it until every other member has reported its own promises
     (P62)."""
 
@@ -163,14 +163,13 @@ class Forgotten:
 
 @frozen
 class RolledBack:
-    """A member's data directory was rolled back (P71). Without ``suspects``, this replica is stale
-    until its rebuild begins. With them, it has served without these members of ``generation``."""
+    """Only 0.3.0 wrote this row, while it repaired a replica after the rollback of a data
+    directory. That replica must not vote, so a node that finds the row stops (P71)."""
 
     incarnation: str
     generation: int = 0
     suspects: tuple[Member, ...] = ()
     keep: bool = False
-    """If true, this member is a suspect itself, so its past is kept aside before the rebuild."""
 
 
 @frozen

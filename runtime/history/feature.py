@@ -16,6 +16,7 @@ from runtime.history.bucket.catalog import Profile
 from runtime.history.bucket.encryption import Secret
 from runtime.history.bucket.objects import Objects
 from runtime.history.bucket.service import DIRECTORY, Bucket, Schedule
+from runtime.history.bucket.witness import Witness
 from runtime.history.handlers.backups import Backups
 from runtime.history.handlers.dropped import Dropped
 from runtime.history.handlers.erasure import Erasures
@@ -54,6 +55,8 @@ def add_history(
     sizes: SizeMonitor,
     audit: AuditLog,
     secret: Secret | None,
+    store: str,
+    rolled_back: Callable[[str], None],
     profile: Callable[[], Profile],
     tasks: trio.Nursery,
 ) -> HistoryParts:
@@ -61,6 +64,8 @@ def add_history(
 
     Args:
         secret: The key of the bucket, or None if there is no bucket.
+        store: The id of the node's store at this start, or an empty string if it is new.
+        rolled_back: Ends the node, with the evidence that its store has gone back in time.
         profile: Returns the cluster's present credentials and this node's settings, for the bucket.
         tasks: A nursery that outlives all services.
     """
@@ -100,6 +105,8 @@ def add_history(
             node.data_dir / DIRECTORY,
             applying=partial(_applying, state, supervisor),
             spare=reserve.spare,
+            witness=Witness(node.data_dir, store),
+            rolled_back=rolled_back,
             profile=profile,
             tasks=tasks,
         )
@@ -111,7 +118,6 @@ def add_history(
     node.add(
         histories,
         histories.retention,
-        histories.cut_off,
         origins,
         dropped,
         Past(node, histories, audit, sizes.fits_again),

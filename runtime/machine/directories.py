@@ -191,12 +191,6 @@ class Directories:
         self.moves = 0
         """How many replicas this object has set aside."""
 
-    @property
-    def cut_off(self) -> Path:
-        """The directory of the rows that wait for the operator; see
-        :mod:`runtime.history.cut_off`."""
-        return self.data_dir / ".cut-off"
-
     def prepare(self) -> None:
         """Make the data directory, and check that it can be written. No other user of the machine
         may enter it, whatever it allowed before. Raises :class:`DirectoryUnusable`."""

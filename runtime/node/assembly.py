@@ -48,7 +48,7 @@ from runtime.gateway.node_side.status import GatewayStatus
 from runtime.gateway.node_side.workers import GatewayHost
 from runtime.history.bucket.catalog import Profile
 from runtime.history.bucket.encryption import Secret
-from runtime.history.bucket.service import place
+from runtime.history.bucket.service import Bucket, place
 from runtime.history.feature import add_history
 from runtime.local_node import LocalNode
 from runtime.machine import clock, cores, uploads
@@ -64,7 +64,7 @@ from runtime.network.identity import DIRECTORY, Identity
 from runtime.network.join.server import JoinServer, Welcome
 from runtime.network.network import Network
 from runtime.node.driver import Driver, monotonic
-from runtime.node.execute import Executor
+from runtime.node.execute import Executor, Halted, RolledBack
 from runtime.node.housekeeping import Housekeeping
 from runtime.node.monitors import Monitors
 from runtime.node.recorder import DIRECTORY as RECORDINGS
@@ -130,6 +130,7 @@ class Parts:
     """None without ``node.join_listen``."""
     recorder: Recorder | None
     """The flight recorder, or None if it is disabled."""
+    bucket: Bucket | None
     known: int
     """How many nodes the store knows, this one included."""
 
@@ -211,7 +212,7 @@ def engine_config(means: Prerequisites) -> Config:
 
 
 async def assemble(
-    means: Prerequisites, processes: trio.Nursery, halt: Callable[[str], None]
+    means: Prerequisites, processes: trio.Nursery, halt: Callable[[Halted], None]
 ) -> Parts:
     """Make all parts. The engine's first input waits in the driver.
 
@@ -239,6 +240,7 @@ async def assemble(
     raft_address = str(Address(config.host, config.raft))
     raft_listener = await bound(raft_address, "node.raft_port")
     engine = Node(config)
+    rows = means.store.rows()
     keys = credentials(means.identity.keyring)
     ca = ClusterCa(keys.ca_key, keys.ca_cluster)
 
@@ -316,7 +318,9 @@ async def assemble(
     audit = AuditLog(node)
     control = Control(node, audit, gateway.send)
     gateway.managed = control.from_gateway
-    rotation = Rotation(node, means.identity.keyring, supervisor, gateway, halt)
+    rotation = Rotation(
+        node, means.identity.keyring, supervisor, gateway, lambda because: halt(Halted(because))
+    )
     joins = await _join_server(means, engine, ca, audit)
     monitors = Monitors(
         node,
@@ -344,6 +348,8 @@ async def assemble(
         sizes=monitors.sizes,
         audit=audit,
         secret=means.history_secret,
+        store=_store_id(rows),
+        rolled_back=lambda because: halt(RolledBack(because)),
         profile=lambda: Profile(rotation.credentials, inherited, started),
         tasks=processes,
     )
@@ -411,7 +417,6 @@ async def assemble(
         executor.run_effects(effects)
 
     driver = Driver(engine, means.store, run_effects, record=record)
-    rows = means.store.rows()
     # Queue Boot now, because it must reach the engine before any other input.
     first_start = all(key != "identity" for key, _ in rows)
     driver.feed(Boot(0, os.urandom(32), rows, found=first_start and not means.joined))
@@ -421,7 +426,28 @@ async def assemble(
             *(key.removeprefix("known/") for key, _ in rows if key.startswith("known/")),
         }
     )
-    return Parts(node, driver, executor, supervisor, gateway, control, ca, joins, recorder, known)
+    return Parts(
+        node,
+        driver,
+        executor,
+        supervisor,
+        gateway,
+        control,
+        ca,
+        joins,
+        recorder,
+        history.bucket,
+        known,
+    )
+
+
+def _store_id(rows: tuple[tuple[str, bytes], ...]) -> str:
+    """Return the id of the store that has these rows, or an empty string if it has none yet."""
+    try:
+        return next((codec.decode_row(row).store for key, row in rows if key == "identity"), "")
+    except codec.CodecError:
+        # The engine reports this when it boots.
+        return ""
 
 
 def _longest(gateway: GatewaySettings) -> float:

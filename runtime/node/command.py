@@ -32,9 +32,9 @@ from runtime.network import identity
 from runtime.network.addresses import CannotListen, advertised_host, check_listen, check_own
 from runtime.network.identity import IdentityUnusable
 from runtime.network.join.client import NotJoined
-from runtime.node import life, version_file
+from runtime.node import life, rolled_back, version_file
 from runtime.node.assembly import Prerequisites
-from runtime.node.execute import Halted
+from runtime.node.execute import Halted, RolledBack
 from runtime.node.store import FILE, DirectoryLock, Store, StoreUnusable
 from runtime.rqlited import confinement as rqlited_confined
 from runtime.rqlited.binary import Binary, RqlitedMissing, find_binary
@@ -86,7 +86,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
             sys.stdout.write("torpor: the configuration is valid\n")
             return 0
         if not given.init:
-            return _run(settings, founds=given.found, invites=given.invite)
+            return _run(settings, given.config, founds=given.found, invites=given.invite)
         found(settings)
         place = settings.node.data_dir
         sys.stdout.write(f"torpor: founded a cluster in {place}; now run `torpor start`\n")
@@ -180,7 +180,7 @@ def _parser() -> argparse.ArgumentParser:
     return parser
 
 
-def _run(settings: Settings, *, founds: bool, invites: bool) -> int:
+def _run(settings: Settings, config: Path | None, *, founds: bool, invites: bool) -> int:
     binary, history_secret = _rqlited(settings), _history_secret(settings)
     walls = rqlited_confined.choose(settings.rqlite.confine, binary)
     directories = Directories(settings.node.data_dir)
@@ -219,6 +219,8 @@ def _run(settings: Settings, *, founds: bool, invites: bool) -> int:
                 f"here to {who.peer}; "
                 "restore the identity/ directory that belongs to this store"
             )
+        if (because := rolled_back.evidence(directories.data_dir)) is not None:
+            raise StoreUnusable(rolled_back.message(settings, config, cluster, who.peer, because))
         logs.configure(settings.logging, who.peer)
         try:
             means = Prerequisites(
@@ -234,6 +236,9 @@ def _run(settings: Settings, *, founds: bool, invites: bool) -> int:
                 history_secret,
             )
             trio.run(life.live, evolve(means, invites=invites))
+        except RolledBack as halted:
+            text = rolled_back.message(settings, config, cluster, who.peer, str(halted))
+            return refuse(StoreUnusable(text), 1)
         except Halted as halted:
             return refuse(halted, 1)
         except BaseExceptionGroup as group:

@@ -60,6 +60,10 @@ class Halted(Exception):
     line."""
 
 
+class RolledBack(Halted):
+    """Raised when the data directory has gone back in time (P71). The message is the evidence."""
+
+
 class Transport(Protocol):
     """Carries messages to other nodes. It never waits and never reports a loss, since the protocol
     copes with lost messages."""
@@ -155,8 +159,6 @@ class Executor:
             effects.Fetch: partial(processes.start_soon, self._fetch),
             effects.BeginGeneration: self._begin_generation,
             effects.ReadLogEnd: partial(processes.start_soon, self._read_log_end),
-            effects.KeepTail: histories.cut_off.keep_tail,
-            effects.KeepAside: self._keep_aside,
             effects.Upload: partial(processes.start_soon, self._upload),
             effects.Evict: partial(processes.start_soon, self._evict),
             effects.Gate: self._gate,
@@ -207,7 +209,7 @@ class Executor:
             raise self._halted
 
     def _halt(self, action: effects.Halt) -> None:
-        self._halted = Halted(action.reason)
+        self._halted = (RolledBack if action.rolled_back else Halted)(action.reason)
 
     def deliver(self, frame: frames.FromWorker | inputs.WorkerLeft) -> None:
         """Handle a frame from a gateway worker. Most frames are inputs of the engine. The others,
@@ -332,9 +334,8 @@ class Executor:
         origin = None
         if action.mode == "bootstrap" and action.generation.origin.history:
             origin = partial(self._materialize, action)
-        kept = partial(self._histories.cut_off.settled, action.incarnation)
         from_history = partial(self._from_history, action)
-        return await self._supervisor.run(spec, on_ready, progressed, origin, kept, from_history)
+        return await self._supervisor.run(spec, on_ready, progressed, origin, from_history)
 
     async def _from_history(self, action: effects.Start, index: int, path: Path) -> None:
         """Write the database as of this Raft index of the start's generation to ``path``."""
@@ -551,10 +552,6 @@ class Executor:
         except (HistoryError, OSError) as error:
             log.warning("end of the log not read", database=action.internal, because=str(error))
         self._report(inputs.LogEndRead(0, action.request, action.incarnation, end))
-
-    def _keep_aside(self, action: effects.KeepAside) -> None:
-        self._sealed_files.forget(action.incarnation)
-        self._histories.cut_off.keep_aside(action)
 
     async def _upload(self, action: effects.Upload) -> None:
         assert self._bucket is not None, "only with Config.bucket"

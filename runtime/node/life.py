@@ -19,6 +19,7 @@ import os
 import signal
 import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from pathlib import Path
 from typing import Final
 
 import structlog
@@ -28,9 +29,10 @@ from protocol.inputs import Stopping
 from runtime.gateway.node_side.workers import NotRestarted
 from runtime.machine.directories import write_atomic
 from runtime.network.join.server import instructions
+from runtime.node import rolled_back
 from runtime.node.assembly import Parts, Prerequisites, assemble
 from runtime.node.collector import short_pauses
-from runtime.node.execute import Halted
+from runtime.node.execute import Halted, RolledBack
 from runtime.rqlited.supervisor import Supervisor
 from runtime.settings.kinds import Address
 
@@ -42,6 +44,9 @@ STOP: Final = 1.5
 the end takes less than 5 s. The Raft logs survive a SIGKILL; only a seal does not."""
 FLUSH: Final = 1.0
 """Seconds for the services to finish, for example for the last writes to reach the bucket."""
+WITNESS: Final = 5.0
+"""Seconds for which a start waits for the bucket to show whether the data directory has gone back
+in time (P71). Afterwards the node serves, but writes nothing to the bucket until it knows."""
 
 log = structlog.stdlib.get_logger("node")
 
@@ -56,7 +61,8 @@ class Stop:
     sets ``hurried``. SIGHUP calls ``hung_up``. ``halted`` holds the reason if the engine ended the
     node."""
 
-    def __init__(self) -> None:
+    def __init__(self, data_dir: Path) -> None:
+        self._data_dir = data_dir
         self.requested = trio.Event()
         self.hung_up: Callable[[], None] = lambda: None
         self.hurried = trio.Event()
@@ -65,6 +71,8 @@ class Stop:
     def halt(self, halted: Halted) -> None:
         if self.halted is None:
             log.critical("node halts", because=str(halted))
+            if isinstance(halted, RolledBack):
+                rolled_back.mark(self._data_dir, str(halted))
             self.halted = halted
             self.requested.set()
 
@@ -92,11 +100,18 @@ async def live(means: Prerequisites) -> None:
     """Run until SIGTERM or SIGINT. Raises :class:`OrphanUnstoppable`;
     :class:`runtime.node.execute.Halted` when the engine ended the node, after an ordered end; and
     any error after which a node must not go on (:meth:`runtime.node.driver.Driver.run`)."""
-    async with Stop().receiving() as stop, trio.open_nursery() as processes:
-        parts = await assemble(means, processes, lambda because: stop.halt(Halted(because)))
+    async with (
+        Stop(means.directories.data_dir).receiving() as stop,
+        trio.open_nursery() as processes,
+    ):
+        parts = await assemble(means, processes, stop.halt)
         await _sweep(parts.supervisor)
-        with short_pauses(lambda: len(parts.node.state.records)):
-            await _serve(means, parts, stop)
+        if parts.bucket is not None:
+            with trio.move_on_after(WITNESS):
+                await parts.bucket.check_store()
+        if stop.halted is None:
+            with short_pauses(lambda: len(parts.node.state.records)):
+                await _serve(means, parts, stop)
         with trio.CancelScope() as scope:
             processes.start_soon(_hurry, stop, scope)
             await parts.executor.stop_all(STOP)

@@ -5,7 +5,7 @@ returns exactly one :class:`Exit`, after its process is reaped."""
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Final
 
@@ -97,14 +97,13 @@ class Supervisor:
         on_ready: Callable[[Ready], None],
         on_progress: Callable[[], None] = lambda: None,
         materialize: Materialize | None = None,
-        after: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint_if_cancelled,
         from_history: FromHistory | None = None,
     ) -> Exit:
         """Start an rqlited, and return its exit once it is reaped. A failed start is an exit too.
         ``on_ready`` is called at most once; ``on_progress`` whenever a long start advances before
         that. Cancellation kills and reaps the process first. ``materialize`` gives a
-        ``bootstrap`` its origin; without it the database is empty. No file is touched before
-        ``after`` has returned. ``from_history`` replaces a damaged snapshot."""
+        ``bootstrap`` its origin; without it the database is empty.
+        ``from_history`` replaces a damaged snapshot."""
         if spec.incarnation in self._runs:
             reason = (
                 f"refused: run {self._runs[spec.incarnation].spec.run} of this directory "
@@ -118,7 +117,7 @@ class Supervisor:
             self.archiver,
         )
         try:
-            await after()
+            await trio.lowlevel.checkpoint_if_cancelled()
             if spec.mode == "bootstrap":
                 return await lifecycle.write_directory(run, self._config, materialize, on_progress)
             ended = await lifecycle.supervise(

@@ -241,11 +241,9 @@ class History(Answers):
         self._former: dict[str, DroppedDatabase] = {}
         """The databases of this name whose drop was requested, by incarnation."""
         self._exists = True
-        self.forked = ""
-        """The incarnation that has two pasts, if any (``sim.checks.rollbacks``)."""
 
-    def fork(self, incarnation: str) -> None:
-        self.forked = incarnation
+    def fork(self) -> None:
+        """Note that the database has got a second past (``sim.checks.rollbacks``)."""
         if self._tables:
             self._tables[max(self._tables)] = ForkedTable(self._tables[max(self._tables)])
 

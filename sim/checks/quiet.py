@@ -16,7 +16,7 @@ from sim.violation import Violation
 NEEDLESS: Final = frozenset(
     (
         *("rqlited died", "rqlited failed", "wake failed", "start postponed", "replica lost"),
-        *("store rolled back", "still syncing", "no member reachable"),
+        *("store rolled back", "store lost", "still syncing", "no member reachable"),
     )
 )
 """Decisions that are only needed after a fault. A sleep that a client interrupts is not among them:

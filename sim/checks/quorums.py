@@ -168,11 +168,6 @@ class Quorums:
         witnesses = self._witnesses.get(machine.peer)
         return witnesses is not None and 2 * len(witnesses) < len(machine.sites)
 
-    def rollback_witnessed(self) -> bool:
-        """Return whether, for each store that was rolled back, some peer remembers a newer state of
-        it."""
-        return all(self._witnesses.values())
-
     def promised_twice_undetectably(self, incarnation: str, epoch: int) -> bool:
         """Return whether a rolled-back store has promised this epoch again, in a majority that has
         no witness of the rollback. No protocol can prevent this, and it is the known gap of P62."""

@@ -68,7 +68,7 @@ def scenario(seed: int) -> Scenario:
         machines=machines,
         workload=tuple(clients),
         faults=tuple(faults),
-        expect=() if forgets else (Expect("never", text="store rolled back"),),
+        expect=() if forgets else (Expect("never", text="store lost"),),
     )
 
 

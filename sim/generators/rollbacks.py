@@ -1,7 +1,7 @@
 """Scenarios in which one member's whole data directory is rolled back while a second is away.
 
-The third member has writes that the other two lack. It stays up, or is down or cut off for a while,
-so the rollback is noticed before or after the others have elected a leader (P71).
+The third member has writes that the other two lack. It stays up, or is down or cut off for a while.
+The restored node has to stop, and no write may be lost if that witness is back in time (P71).
 """
 
 from __future__ import annotations
@@ -10,12 +10,15 @@ from random import Random
 from typing import Final
 
 from protocol.limits import SECOND
+from sim.checks.rollbacks import FORKED
 from sim.generators.basic import MS
-from sim.scenario.scenario import Fault, Machines, Scenario, Traffic
+from sim.scenario.scenario import Expect, Fault, Machines, Scenario, Traffic
 
 DATABASES: Final = ("shop/orders", "shop/users")
 NAMES: Final = ("n1", "n2", "n3")
 ROLLBACK: Final = 30 * SECOND
+IN_TIME: Final = 6 * SECOND
+"""A witness that is away for no longer is back while the restored node still waits for it."""
 
 
 def scenario(seed: int) -> Scenario:
@@ -35,6 +38,9 @@ def scenario(seed: int) -> Scenario:
         faults.append(Fault("crash", "machine", between(27, 30), third, back=lasts))
     elif fate == "cut off":
         faults.append(Fault("partition", "both", between(27, 30), third, lasts=lasts))
+    expect = [Expect("seen", "store rolled back", node=restored)]
+    if fate == "stays" or lasts <= IN_TIME:
+        expect.append(Expect("never", FORKED))
     visits = [(4 * SECOND, third), (between(19, 22), third), (between(19, 22), restored)]
     visits += [(between(31, 55), rng.choice(NAMES)) for _ in range(4)]
     return Scenario(
@@ -54,4 +60,5 @@ def scenario(seed: int) -> Scenario:
             for at, node in visits
         ),
         faults=tuple(faults),
+        expect=tuple(expect),
     )

@@ -84,10 +84,6 @@ class Directory:
     """Whether the directory was restored from a backup, and has followed no leader since."""
     past: int = 0
     """The value of ``Group.past`` when this replica last followed a leader."""
-    overwritten: bool = False
-    """Whether a leader of another past has cut committed rows off this replica's log."""
-    own_past: tuple[int, ...] = ()
-    """The rows that this replica had when it last archived its log or kept the tail (P71)."""
     pid: int = 0
     """The pid of the rqlited that has this directory open, or 0."""
     generation: int = 1
@@ -122,13 +118,6 @@ class Directory:
             found[index] = (*found.get(index, ()), row)
         first = max(self.last, self.index) + 1
         return found | {at: rows for at, rows in enumerate(self.uncommitted, first) if rows}
-
-    def keep_past(self, through: int) -> None:
-        """Record the rows up to this index as the replica's own past, because its history now has
-        those entries (P71)."""
-        count = bisect_left(self.entries, (through + 1,))
-        if count > len(self.own_past) and not self.overwritten:
-            self.own_past = tuple(row for _, row in self.entries[:count])
 
     def bootstrap(self, generation: Generation, rows: list[int]) -> None:
         """Write a generation's first snapshot, with the rows of its origin."""
@@ -246,8 +235,6 @@ class Disk:
         self.rolled_back = False
         """Whether the disk's replicas were put back to an older state, so that their Raft indexes
         may be used again."""
-        self.kept_aside: dict[str, tuple[int, ...]] = {}
-        """Incarnation → the rows that wait for the operator, and are reported (P71)."""
         self.slowness = 1
         """Every fsync takes this many times as long."""
         self.full = False
@@ -335,7 +322,6 @@ class Disk:
         log = self.history(directory.incarnation).log(directory.generation)
         after = log.reach(directory.cut)
         log.add(after, min(through, directory.log_end.index), directory.writes(after))
-        directory.keep_past(through)
         index = directory.snapshot_index
         written = directory.entries and directory.entries[-1][0] > max(log.checkpoints, default=0)
         if checkpoint and written and index:
@@ -364,13 +350,6 @@ class Disk:
         after = min(log.reach(max(cut, min(log.checkpoints, default=0))), end.index)
         keep_provisional(history, end, Tail(after, directory.writes(after)))
         return end
-
-    def keep_aside(self, incarnation: str) -> None:
-        """Execute :class:`protocol.effects.KeepAside`."""
-        if (found := self.directories.pop(incarnation, None)) is not None:
-            self.histories.pop(incarnation, None)
-            before = self.kept_aside.get(incarnation, ())
-            self.kept_aside[incarnation] = (*before, *found.own_past)
 
     def lose_power(self) -> None:
         """Damage the database files that were not synced. They lose pages but keep their stamps, so

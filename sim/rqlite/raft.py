@@ -439,8 +439,7 @@ class Group:
             self.past = leader.directory.past = self.past + 1
             ledger, has = leader.directory.ledger, {*leader.directory.values}
             for index in [at for at, rows in ledger.items() if not has.issuperset(rows)]:
-                # These writes leave the ledger, and ``sim.checks.rollbacks`` requires that they are
-                # kept aside.
+                # These writes are lost (``sim.checks.rollbacks``).
                 del ledger[index]
             if self.groups.on_fork is not None:
                 self.groups.on_fork(leader.start.incarnation, leader.start.internal)
@@ -565,7 +564,7 @@ def _overwrite(own: Directory, leader: Directory) -> None:
     pairs = enumerate(zip(own.values, leader.values, strict=False))
     common = next((row for row, (value, other) in pairs if value != other), len(leader.values))
     if common < len(own.values):
-        own.overwritten, own.values = True, own.values[:common]
+        own.values = own.values[:common]
         own.entries = own.entries[:common]
         own.snapshot, own.folded = min(own.snapshot, common), min(own.folded, common)
     own.past = leader.past

@@ -11,6 +11,7 @@ from typing import Final
 
 from attrs import define, frozen
 
+from sim.checks.rollbacks import FORKED
 from sim.scenario.faults import internal_of, key_of
 from sim.scenario.scenario import Expect, Scenario
 from sim.scenario.writer import duration
@@ -88,7 +89,7 @@ class Expectations:
         return [
             entry
             for entry in self.world.story
-            if entry.kind == "decision"
+            if (entry.kind == "decision" or event == FORKED)
             and entry.event == event
             and expect.node in ("", entry.node)
             and internal in ("", entry.database)

@@ -272,6 +272,11 @@ class Faults:
         self._come_back(machine, fault)
 
     def wipe(self, machine: Machine, fault: Fault) -> None:
+        if fault.target == "store":
+            self._note(machine, fault, "the machine loses power and the store of its node")
+            machine.roll_back(evolve(machine.disk.backup(), rows={}), whole=False)
+            self._come_back(machine, fault)
+            return
         whole = fault.target == "disk"
         then = "an empty disk takes its place" if whole else "only the store of its node is left"
         self._note(machine, fault, "the machine loses power and its disk", then)
@@ -574,7 +579,9 @@ class Faults:
     def recover(self, machine: Machine, fault: Fault) -> None:
         if (record := self._record(machine, fault)) is not None:
             key = f"recovery {self._commands}"
-            self._command(machine, fault, "recovers it", Recover, record.incarnation, key)
+            newest = forks.in_bucket(self._world, record.incarnation)
+            saved = newest.position if newest else None
+            self._command(machine, fault, "recovers it", Recover, record.incarnation, key, saved)
 
     def fork(self, machine: Machine, fault: Fault) -> None:
         """Note the position that ``database`` has now, and fork from that position ``lasts`` later.

@@ -23,7 +23,6 @@ from sim.scenario.scenario import (
     VERBS,
     Expect,
     Fault,
-    KnownFailure,
     Machines,
     Moment,
     Scenario,
@@ -370,13 +369,6 @@ def _expect(node: yaml.Node) -> Expect:
     return Expect(kinds[0], **found)  # type: ignore[arg-type]
 
 
-def _known_failure(node: yaml.Node) -> KnownFailure:
-    found = _mapping(node, {"error": _text, "limitation": _text})
-    if not found.get("error") or not found.get("limitation"):
-        raise _Bad(node, "a known failure needs its `error`, and its entry as `limitation`")
-    return KnownFailure(**found)
-
-
 def _scenario(root: yaml.Node) -> Scenario:
     found = _mapping(
         root,
@@ -391,7 +383,6 @@ def _scenario(root: yaml.Node) -> Scenario:
             "expect": _list(_expect),
             "final_clients": _list(_text),
             "digest": _text,
-            "known_failure": _known_failure,
         },
     )
     if "title" not in found:

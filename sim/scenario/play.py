@@ -117,20 +117,6 @@ class Outcome:
         """What a check has detected, or else the first fault that never fired, or empty."""
         return self.detected or next(iter(self.missed), "")
 
-    @property
-    def surprise(self) -> str:
-        """How the run differs from what a stored scenario says, or empty. A scenario with a known
-        failure has to fail in just that way, so that a fix and a change for the worse are both
-        noticed."""
-        known = self.scenario.known_failure
-        if known is None:
-            return self.failure
-        if not self.detected:
-            return "its known failure is gone: remove known_failure, and update limitations.md"
-        if known.error not in self.detected:
-            return f"it fails differently than with “{known.error}”: {self.detected}"
-        return next(iter(self.missed), "")
-
 
 TWIN: Final = "-twin"
 """The suffix of the name of a machine on which a second process runs under another machine's peer
@@ -257,7 +243,6 @@ def play(
             pauses.check(world, _run, scenario.machines.health_interval)
             _check_liveness(world, checks, scenario)
             _check_redundancy(world, scenario)
-            rollbacks.check(world, checks.quorums)
             upgrades.check(world)
             # These checks come last, because by now the heartbeats have reached every node.
             if nothing_left:
@@ -383,7 +368,7 @@ def _check_liveness(world: World, checks: Checks, scenario: Scenario) -> None:
             }
             if _lost(world, client):
                 continue
-            if client.history.exists and states - {"absent"} != {"hibernating"}:
+            if client.history.exists and states - {"absent", "quarantined"} != {"hibernating"}:
                 raise Violation(
                     "liveness",
                     f"{node}: {database} is idle and does not sleep: "

@@ -81,6 +81,4 @@ def lines(outcome: Outcome) -> Iterator[str]:
         passed = "no invariant was violated; every database recovered and hibernated"
         yield f"  ✗ {outcome.broken}" if outcome.broken else f"  ✓ {passed}"
         yield f"verdict: {'held' if outcome.held else 'FAILED'}"
-        if (known := scenario.known_failure) is not None:
-            yield f"known:   {outcome.surprise or known.limitation}"
     yield f"digest:  {outcome.digest}  ({outcome.events} events)"

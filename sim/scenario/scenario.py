@@ -33,7 +33,7 @@ VERBS: Final[dict[str, tuple[str, ...]]] = {
     "firewall": DIRECTIONS,
     "readdress": ("machine", "port"),
     "remove": ("binary",),
-    "wipe": ("disk", "databases"),
+    "wipe": ("disk", "databases", "store"),
     "backup": ("disk",),
     "rollback": ("store", "disk", "databases"),
     "damage": ("databases",),
@@ -264,16 +264,6 @@ class Expect:
 
 
 @frozen
-class KnownFailure:
-    """A defect of the engine that is not fixed yet."""
-
-    error: str
-    """A part of the text with which the scenario fails."""
-    limitation: str
-    """The first words of its entry in specs/reference/limitations.md."""
-
-
-@frozen
 class Scenario:
     title: str
     story: str = ""
@@ -290,8 +280,6 @@ class Scenario:
     nodes, and ``nobody`` means none."""
     digest: str = ""
     """The digest that the trace must have. If this is empty, the digest is not checked."""
-    known_failure: KnownFailure | None = None
-    """How the scenario must fail, until the engine is fixed."""
 
     def all_optional(self) -> Scenario:
         """Return the same scenario, in which no fault or client is required to fire. This suits

@@ -145,10 +145,6 @@ def dumps(scenario: Scenario) -> str:
     lines = [f"title: {json.dumps(scenario.title)}"]
     if scenario.story:
         lines.append(f"story: {json.dumps(scenario.story)}")
-    if (known := scenario.known_failure) is not None:
-        lines.append("known_failure:")
-        lines.append(f"  error: {json.dumps(known.error)}")
-        lines.append(f"  limitation: {json.dumps(known.limitation)}")
     lines.append(f"seed: {scenario.seed}")
     if scenario.lasts:
         lines.append(f"lasts: {duration(scenario.lasts)}")

@@ -377,17 +377,6 @@ class Executor:
             )
         self.machine.disk.move_to_trash(action.incarnation)
 
-    def keep_tail(self, action: effects.KeepTail) -> None:
-        directory = self.machine.disk.directory(action.incarnation)
-        if directory is not None:
-            directory.keep_past(directory.log_end.index)
-
-    def keep_aside(self, action: effects.KeepAside) -> None:
-        directory = self.machine.disk.directory(action.incarnation)
-        if directory is not None and directory.pid:
-            raise Violation("P71", f"{action.internal} is kept aside under pid {directory.pid}")
-        self.machine.disk.keep_aside(action.incarnation)
-
     # The channel to the workers.
 
     def gate(self, action: effects.Gate) -> None:
@@ -426,9 +415,15 @@ class Executor:
             )
 
     def halt(self, action: effects.Halt) -> None:
-        """End the node's process after this step, as SIGTERM would. The node is not restarted."""
+        """End the node's process after this step, as SIGTERM would. The node is not restarted on
+        this disk."""
         self.machine.world.note(self.machine.name, "", "node stops", action.reason)
-        self._schedule.after(1, self.machine.halt_node, self._node)
+        if not action.rolled_back:
+            self._schedule.after(1, self.machine.halt_node, self._node)
+            return
+        if not (self.machine.lost_data or self.machine.duplicated):
+            raise Violation("P71", f"{self.machine.name} was never rolled back: {action.reason}")
+        self._schedule.after(1, self.machine.replace_disk, self._node)
 
     def route(self, action: effects.Route) -> None:
         worker = self.workers.get(self._take_request(action.request))
@@ -491,8 +486,6 @@ HANDLERS: Final[dict[type, Callable[[Executor, Any], None]]] = {
     effects.Contents: Executor.contents,
     effects.Terminate: Executor.terminate,
     effects.RemoveReplica: Executor.remove_replica,
-    effects.KeepTail: Executor.keep_tail,
-    effects.KeepAside: Executor.keep_aside,
     effects.Gate: Executor.gate,
     effects.Forget: Executor.forget,
     effects.Answer: Executor.answer,

@@ -176,6 +176,14 @@ class Machine(Site):
             self.halted = True
             self.stop_node()
 
+    def replace_disk(self, node: NodeHandle) -> None:
+        """Do what an operator does for a node that has gone back in time: start the machine with an
+        empty disk (P71). Unlike a real one, it keeps its peer id, so nobody has to retire it."""
+        if node.alive and node is self.node:
+            self.world.note(self.name, "", "an operator gives the machine an empty disk")
+            self.wipe()
+            self.start_node()
+
     def _stop_rqlited(self) -> None:
         if self.workers:
             self.schedule.after(10_000, self._stop_rqlited)

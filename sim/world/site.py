@@ -150,6 +150,9 @@ class Site(ABC):
         any row durable."""
         self.lost_data = False
         """Whether this machine's disk was ever wiped or rolled back (``sim.checks.data_loss``)."""
+        self.duplicated = False
+        """Whether a second machine has the same peer id, so that either store may fall behind the
+        other (P63)."""
         self.processes: dict[int, Rqlited] = {}
         """Pid → every rqlited that runs on this machine, whichever node process started it."""
         self.sessions: dict[int, Sessions] = {}
@@ -176,6 +179,10 @@ class Site(ABC):
     @abstractmethod
     def stop_node(self) -> None:
         """Stop the node with SIGTERM."""
+
+    @abstractmethod
+    def replace_disk(self, node: NodeHandle) -> None:
+        """Stop this node process, whose disk has gone back in time, and apply the remedy (P71)."""
 
     @abstractmethod
     def halt_node(self, node: NodeHandle) -> None:

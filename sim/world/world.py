@@ -79,6 +79,7 @@ class World(Environment):
             self.machines[name] = machine
             if machine.name != machine.peer:
                 self.twins[machine.peer] = machine
+                machine.duplicated = self.machines[machine.peer].duplicated = True
                 continue
             self.clusters.setdefault(settings.config.cluster, []).append(machine)
 

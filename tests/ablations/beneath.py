@@ -173,7 +173,7 @@ BENEATH: Final[tuple[Ablation, ...]] = (
         ),
     ),
     Ablation(
-        "P62",
+        "P71",
         "a record of its own betrays no rollback",
         replaced(rollback, "on_record", never),
         UnitTest(

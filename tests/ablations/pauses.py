@@ -121,7 +121,10 @@ PAUSES: Final[tuple[Ablation, ...]] = (
         "P80",
         "a boot forgets the promise",
         replaced(pause, "on_boot", nothing),
-        "paused_follower_restarts",
+        UnitTest(
+            "test_rollback",
+            "test_P80_checked_store_still_keeps_the_pause_promise_of_its_previous_process",
+        ),
     ),
     Ablation(
         "P80",

@@ -11,7 +11,7 @@ from protocol.dispatch import reconcile, schedule
 from protocol.hibernate import seal, voting, wake
 from protocol.ids import Peer
 from protocol.inputs import VotersRemoved
-from protocol.membership import change, join, stale, startup, unhealthy
+from protocol.membership import change, join, startup, unhealthy
 from protocol.planner import observe, plan, steps
 from protocol.reconfigure import sleepers
 from protocol.replica import orphans
@@ -35,15 +35,6 @@ from tests.ablations.switches import (
 def remove_nobody(turn: Turn, replica: Replica, epoch: int, _voters: tuple[str, ...]) -> None:
     removed = VotersRemoved(turn.now, replica.incarnation, replica.process.run, epoch, ok=True)
     change.on_removed(turn, replica, removed)
-
-
-def trust_heartbeats() -> Switch:
-    on_rollback = stale.on_rollback
-
-    def trusting(turn: Turn, _unaware: object, witness: str | None = None) -> None:
-        on_rollback(turn, turn.state.peers, witness)
-
-    return patch.object(stale, "on_rollback", trusting)
 
 
 def complete_at_once() -> Switch:
@@ -116,14 +107,23 @@ REBUILDING: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "P71",
-        "a peer's heartbeat shows that it has noticed no rollback",
-        trust_heartbeats,
-        "rollback_shown_by_a_record",
+        "a replica starts before the other members have checked its store",
+        replaced(rollback, "may_start", always),
+        "rollback_witness_is_late",
+    ),
+    Ablation(
+        "P71",
+        "a replica starts before a witness that has just returned has checked its store",
+        replaced(rollback, "await_again", nothing),
+        UnitTest(
+            "test_rollback",
+            "test_P71_wake_by_a_returning_witness_starts_no_replica_before_its_check",
+        ),
     ),
     Ablation(
         "P71",
         "a rolled-back member votes",
-        replaced(stale, "_distrust", nothing),
+        replaced(rollback, "is_rolled_back", never),
         "directory_rolled_back",
     ),
     Ablation(
@@ -131,18 +131,6 @@ REBUILDING: Final[tuple[Ablation, ...]] = (
         "a rollback to a time without promises is not noticed",
         replaced(rollback, "count_time", nothing),
         "directory_rolled_back",
-    ),
-    Ablation(
-        "P71",
-        "writes that were cut off are not kept",
-        replaced(stale, "keep_aside", nothing),
-        "directory_rolled_back_unseen",
-    ),
-    Ablation(
-        "P71",
-        "a new leader cuts a log before its tail is kept",
-        replaced(stale, "keep_tail", nothing),
-        "directory_rolled_back_unseen",
     ),
 )
 

@@ -150,7 +150,10 @@ RECONFIGURATION: Final[tuple[Ablation, ...]] = (
         "lost-acceptance",
         "a member that has forgotten its acceptance counts again",
         replaced(rollback, "_reports", always),
-        Search("acceptor_served"),
+        UnitTest(
+            "test_reconfiguration",
+            "test_H4_fenced_member_does_not_help_another_to_recover_its_promises",
+        ),
     ),
     Ablation(
         "P66",

@@ -24,7 +24,6 @@ STORIES: dict[str, tuple[int, dict[str, Any], dict[str, Any]]] = {
     "DatabasesWithoutQuorum": (1, {"torpor_databases_without_quorum": 1}, {"torpor_databases_without_quorum": 0}),
     "CopiesMissing": (10, {SHORT: 1, REPAIRS: 0}, {REPAIRS: 1}),
     "Conflict": (1, {"torpor_databases_in_conflict": 1}, {"torpor_databases_in_conflict": 0}),
-    "WritesCutOff": (1, {"torpor_cut_off_files": 1}, {"torpor_cut_off_files": 0}),
     "CertificateEndsSoon": (2, {ENDS: 21 * DAY + 90}, {ENDS: 22 * DAY}),
     "CertificateEnds": (2, {ENDS: 3 * DAY + 90}, {ENDS: 4 * DAY}),
     "DiskFills": (11, {"torpor_disk_free_bytes": "200-1"}, {"torpor_disk_free_bytes": "300-1"}),

@@ -4,14 +4,15 @@ one of them (P15)."""
 from __future__ import annotations
 
 import shutil
+from contextlib import AsyncExitStack
 from pathlib import Path
 
 import pytest
 
 from tests.cli.command import answer, torpor
 from tests.cluster.actions import die
-from tests.launcher import APP, Node, cluster, event, merged
-from tests.waits import members, until_all, until_eligible, until_one, until_rows
+from tests.launcher import APP, Node, cluster, event, is_live, joining, merged, single_node
+from tests.waits import until_all, until_eligible, until_rows
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
@@ -38,7 +39,10 @@ async def put_back(*nodes: Node) -> None:
 async def test_P15_an_operator_gets_the_rows_of_a_quarantined_database_and_chooses_it(
     tmp_path: Path,
 ) -> None:
-    async with cluster(tmp_path, 3, database={"replication_factor": 1}) as nodes:
+    async with (
+        cluster(tmp_path, 3, database={"replication_factor": 1}) as nodes,
+        AsyncExitStack() as stack,
+    ):
         kept, *others = nodes
         await back_up(*others)
         await until_eligible(nodes)  # so one store numbers both databases
@@ -49,18 +53,25 @@ async def test_P15_an_operator_gets_the_rows_of_a_quarantined_database_and_choos
         await until_rows(kept, [1])
         await die(*nodes)
         await put_back(*others)
-        await others[0].execute("users", "CREATE TABLE t (n)")
-        await answer(
-            others[0], "drop", NAME, "--yes"
-        )  # so the next creation has the higher attempt
-        await others[0].execute("users", "CREATE TABLE t AS SELECT 2 AS n")
-        new = await until_one(others[0], lambda seen: seen["phase"] == "active")
-        _, (spare,) = members(others, new)
+        # A node that joins now gets the second database, because it has the most free slots.
+        joined = single_node(tmp_path / "late", found=False, **joining(*others))
+        late = await stack.enter_async_context(joined)
+        await late.until(merged)
+        for node in others:
+            await node.until(is_live(late))
+        await late.execute("users", "CREATE TABLE t (n)")
+        await answer(late, "drop", NAME, "--yes")  # so the next creation has the higher attempt
+        await late.execute("users", "CREATE TABLE t AS SELECT 2 AS n")
+        assert late.rqliteds()
 
         since = len(kept.lines)
+        kept.configure(discovery=joining(late)["discovery"])
         await kept.start()
         await kept.until(event("conflict"), since=since)
-        await answer(kept, "node", "retire", spare.peer, "--force", "--yes")  # as the status says
+        for node in others:
+            await node.until(event("store rolled back"))
+            await node.ended()
+            await answer(kept, "node", "retire", node.peer, "--yes")  # as its last line says
         await kept.until(merged, since=since)
         assert await kept.rows("users", "SELECT n FROM t") == [{"n": 2}]
         advised = ("drop", NAME, "--incarnation", old["incarnation"])

@@ -6,7 +6,7 @@ have been delivered, except those that the story chooses to keep in flight.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import Final
 
 from attrs import evolve
@@ -159,12 +159,6 @@ class Builder:
 
     def wipe(self, node: int) -> None:
         self.state = self.world.wiped(self.state, node)
-
-    def backup(self, node: int) -> Mapping[str, bytes]:
-        return self.world.cache.all[self.state.nodes[node]].rows
-
-    def roll_back(self, node: int, backup: Mapping[str, bytes]) -> None:
-        self.state = self.world.rolled_back(self.state, node, backup)
 
     def settle_except(self, held: Lost) -> None:
         """As :meth:`settle`, but the ``held`` messages stay in flight."""

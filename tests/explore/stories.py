@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from functools import partial
 from typing import Final
 
@@ -271,66 +271,28 @@ def _accepted_by_two(builder: Builder) -> Builder:
 
 def acceptor_restarted() -> Builder:
     """p2 has restarted after it has accepted, and p3 takes over."""
-    return _forgetting(lambda _builder, _backup: None)
+    return _forgetting(wipe=False)
 
 
-def _forgetting(lose: Callable[[Builder, Mapping[str, bytes]], None]) -> Builder:
+def _forgetting(*, wipe: bool) -> Builder:
     builder = asleep()
-    backup = builder.backup(1)
     late = _accepted_by_two(builder).under_way
     builder.drop()
     builder.exchange_heartbeats((1, 0), (1, 2))
     builder.crash(1)
-    lose(builder, backup)
+    if wipe:
+        builder.wipe(1)
     builder.boot(1)
     builder.exchange_heartbeats(*builder.everyone())
     builder.pass_due(1)
     builder.settle()
     builder.late(late)
     return _take_over(builder, 2)
-
-
-def acceptor_rolled_back() -> Builder:
-    """The same, but the store of p2 is one from before the fence. It has noticed that."""
-    return _forgetting(lambda builder, backup: builder.roll_back(1, backup))
 
 
 def acceptor_wiped() -> Builder:
     """The same, but p2 has lost its disk."""
-    return _forgetting(lambda builder, _backup: builder.wipe(1))
-
-
-def acceptor_served() -> Builder:
-    """p1 and p2 have accepted while p3 was cut off, and the response of p2 is late. p2 is rolled
-    back, and runs with p3 before that is noticed. So its log is not stale (P71). p3 takes over."""
-
-    def held(_from: int, to: int, message: Message) -> bool:
-        return to == 2 or isinstance(message, AcceptResponse)
-
-    def may_publish(engine: Node) -> bool:
-        (work,) = engine.state.reconfigurations.values()
-        return work.stage == "accepting" and engine.now >= work.not_before
-
-    builder = _created(3, 3)
-    backup = builder.backup(1)
-    _restoring(builder, held)
-    while not may_publish(builder.engine(0)):
-        builder.deadline(0)
-        builder.settle_except(held)
-    builder.drop(lambda _from, to, _message: to == 2)
-    late = builder.under_way
-    builder.drop()
-    builder.exchange_heartbeats((1, 0))
-    builder.crash(1)
-    builder.roll_back(1, backup)
-    builder.boot(1)
-    builder.deadline(1)
-    builder.exchange_heartbeats((1, 2), (2, 1), lost=(0,))
-    builder.exchange_heartbeats(*builder.everyone())
-    builder.pass_due(1)
-    builder.settle()
-    builder.late(late)
-    return _take_over(builder, 2)
+    return _forgetting(wipe=True)
 
 
 def drop_and_restore() -> Builder:
@@ -525,20 +487,6 @@ STORIES: Final = (
         acceptor_restarted,
         (Bounds(), Bounds(timers=1)),
         (),
-    ),
-    Story(
-        "acceptor_rolled_back",
-        "the same after the store of p2 was rolled back",
-        acceptor_rolled_back,
-        (Bounds(), Bounds(timers=2), Bounds(queries=(1,), timers=1)),
-        (),
-    ),
-    Story(
-        "acceptor_served",
-        "the same after p2 was rolled back, and has run with p3 before that was noticed",
-        acceptor_served,
-        (Bounds(), Bounds(timers=1), Bounds(timers=2)),
-        ("lost-acceptance",),
     ),
     Story(
         "acceptor_wiped",

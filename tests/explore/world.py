@@ -18,7 +18,7 @@ indistinguishable states are merged (``tests.explore.steps``), and equal message
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
@@ -334,7 +334,7 @@ class World:
                 read = ip.LogEndRead(0, request, incarnation, end)
                 step = self.cache.step(node, snapshot, read, lambda now: evolve(read, now=now))
                 return self._more(state, outside, node, step)
-            case fx.RemoveReplica(_, incarnation) | fx.KeepAside(_, incarnation):
+            case fx.RemoveReplica(_, incarnation):
                 return state, self._grouped(
                     outside, self.group_at(outside, incarnation, node).wipe(node)
                 )
@@ -423,19 +423,13 @@ class World:
         )
 
     def wiped(self, state: State, node: int) -> State:
-        """A node that is down has lost its disk: its rows and its data."""
-        state = self.rolled_back(state, node, {})
-        outside = self.outsides[state.outside]
-        groups = tuple(group.wipe(node) for group in outside.groups)
-        return state._replace(outside=self.number(outside._replace(groups=groups)))
-
-    def rolled_back(self, state: State, node: int, rows: Mapping[str, bytes]) -> State:
-        """A node that is down has these older rows again, and has forgotten its fences."""
+        """A node that is down has lost its disk: its rows, its fences and its data."""
         outside = self.outsides[state.outside]
         nodes = list(state.nodes)
-        nodes[node] = self.cache.down(node, self.cache.all[state.nodes[node]].boots, rows)
+        nodes[node] = self.cache.down(node, self.cache.all[state.nodes[node]].boots, {})
+        groups = tuple(group.wipe(node) for group in outside.groups)
         fenced = frozenset(entry for entry in outside.history.fenced if entry[0] != node)
-        outside = outside._replace(history=outside.history._replace(fenced=fenced))
+        outside = outside._replace(groups=groups, history=outside.history._replace(fenced=fenced))
         return State(tuple(nodes), state.sent, self.number(outside))
 
     # Clients.

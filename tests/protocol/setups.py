@@ -99,6 +99,12 @@ def restored(world: Several, peer: str, copy: dict[str, bytes]) -> None:
     world.boot(peer)
 
 
+def disowned(world: Several, peer: str, copy: dict[str, bytes]) -> None:
+    """Restart the node with these rows, but without the identity of their store. To the node that is
+    a new store, whose predecessor is lost, and none of whose promises can be trusted (P62)."""
+    restored(world, peer, {key: row for key, row in copy.items() if key != "identity"})
+
+
 def lose(world: Several, peer: str) -> None:
     """Kill this member's rqlited, and delete its data."""
     world.wiped.add(peer)

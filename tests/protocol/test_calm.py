@@ -26,9 +26,9 @@ from protocol.wire.messages import (
 from tests.protocol.setups import (
     asleep,
     created,
+    disowned,
     formed,
     lose,
-    restored,
     slept_and_woken,
     until,
 )
@@ -117,7 +117,7 @@ def test_P4_node_never_sends_itself_messages_meant_for_its_peers() -> None:
         slept_and_woken(world)
         lose(world, "p1")
         until(world, "copy complete")
-        restored(world, "p3", copy)
+        disowned(world, "p3", copy)
         world.run(10 * SECOND)
         world.crash("p2")
         world.run(20 * SECOND)

@@ -32,10 +32,10 @@ from tests.protocol.setups import (
     all_asleep,
     asleep,
     created,
+    disowned,
     formed,
     here,
     nothing,
-    restored,
     slept_and_woken,
     until,
 )
@@ -145,10 +145,10 @@ def test_P62_lost_promises_need_a_report_from_every_other_member_and_the_highest
     copy = dict(world.machines["p3"].rows)
     slept_and_woken(world)
     (incarnation,) = world.incarnations()
-    # A rebuild would make the lost promises irrelevant (P71).
+    # A rebuild would make the lost promises irrelevant.
     lost = LostPromisesResponse | JoinRequest | ReplicaStatus
     world.lose = lambda _from, _to, message: isinstance(message, lost)
-    restored(world, "p3", copy)
+    disowned(world, "p3", copy)
     world.run(8 * SECOND)
     assert world.syncing() == set()
     assert set(world.state("p3").forgotten) == {incarnation}

@@ -93,20 +93,6 @@ def test_drop_succeeds_with_one_of_five_members_down() -> None:
     assert drop(world, "p1") == ""
 
 
-def test_P71_two_rolled_back_members_of_five_are_rebuilt_and_do_not_block_a_drop() -> None:
-    world = created(5, rf=5)
-    earlier = {peer: dict(world.machines[peer].rows) for peer in ("p4", "p5")}
-    slept_and_woken(world)
-    for peer, rows in earlier.items():
-        world.crash(peer)
-        world.machines[peer].rows = rows
-    for peer in earlier:
-        world.boot(peer)
-    world.run(10 * SECOND)
-    assert not any(world.state(peer).forgotten or world.state(peer).incomplete for peer in earlier)
-    assert drop(world, "p1") == ""
-
-
 def test_two_of_five_members_with_lost_promises_block_a_drop_and_report_it() -> None:
     world = created(5, rf=5)
     slept_and_woken(world)

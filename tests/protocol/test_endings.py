@@ -20,7 +20,7 @@ def test_deadline_of_a_sleep_ended_by_a_rollback_does_not_end_the_next_sleep() -
         "p1",
         ip.Received,
         sender="p2",
-        message=RollbackNotice("elsewhere", world.state("p1").life + 1, "", 0),
+        message=RollbackNotice("", world.state("p1").life + 1, "", 0),
     )
     world.run(SECOND)
     world.query("p2")

@@ -11,7 +11,7 @@ from protocol.cluster import directory_sync, known_nodes, liveness
 from protocol.cluster.known_nodes import majority
 from protocol.dispatch import boot
 from protocol.effects import Answer
-from protocol.limits import SECOND
+from protocol.limits import SECOND, WITNESS_WINDOW
 from protocol.node import _MESSAGES, Config, Node
 from protocol.turn import Turn
 from protocol.wire.messages import CreateRequest, Heartbeat, SyncDone, SyncNames, SyncRequest
@@ -208,7 +208,7 @@ def test_syncing_node_starts_and_serves_its_intact_replicas() -> None:
         world.crash(peer)
     world.run(SECOND)
     world.boot(host)
-    world.run(3 * SECOND)
+    world.run(WITNESS_WINDOW)
     assert world.syncing() == {host}
     assert world.states() == {host: "hibernating"}
     request = world.query(host)

@@ -113,15 +113,14 @@ def test_P23_P61_new_node_has_all_keys_when_it_has_synced() -> None:
     assert len(world.keys["p3"]) == limits.KEYS_PAGE + 1
 
 
-def test_P23_P62_rolled_back_store_reports_its_keys_as_incomplete_until_synced() -> None:
+def test_P23_P62_lost_store_reports_its_keys_as_incomplete_until_synced() -> None:
     world = formed()
-    before = dict(world.machines["p3"].rows)
     world.query("p3")
     world.run(3 * SECOND)
     world.command("p1", ip.CreateKey, **fields())
     world.run(SECOND)
     world.crash("p3")
-    world.machines["p3"].rows = before
+    world.machines["p3"].rows = {}
     world.lose = lambda _from, to, message: to == "p3" and isinstance(message, SyncKeys)
     world.boot("p3")
     world.run(2 * SECOND)

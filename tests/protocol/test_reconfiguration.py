@@ -21,7 +21,17 @@ from protocol.wire.messages import (
     RestoreRequest,
 )
 from protocol.wire.records import LogEnd, Origin, Position, Record
-from tests.protocol.setups import agreed, asleep, created, nothing, order, record, run_until, until
+from tests.protocol.setups import (
+    agreed,
+    asleep,
+    created,
+    disowned,
+    nothing,
+    order,
+    record,
+    run_until,
+    until,
+)
 from tests.protocol.several import Machine, Several, only
 
 EARLIER = Position(1, 2)
@@ -244,6 +254,19 @@ def test_P66_drop_waits_for_the_reconfiguration() -> None:
     world.lose = nothing
     assert disks.problem(request) is None
     assert world.events("reconfigured")
+
+
+def test_H4_fenced_member_does_not_help_another_to_recover_its_promises() -> None:
+    """The other member may have accepted a successor, and no epoch makes up for forgetting that."""
+    world = created()
+    disks = Disks(world)
+    world.lose = only(AcceptRequest)
+    disks.restore("p1")
+    until(world, "fenced", 3)
+    disowned(world, "p3", world.machines["p3"].rows)
+    world.run(10 * SECOND)
+    assert world.syncing() == set()
+    assert set(world.state("p3").forgotten) == {disks.incarnation}
 
 
 def test_P66_fenced_member_promises_no_epoch_for_a_drop() -> None:

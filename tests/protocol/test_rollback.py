@@ -1,5 +1,5 @@
-"""Stores that were wiped, restored from a backup or cloned (P62), and two processes that run under
-one peer id (P63)."""
+"""Stores that were wiped, cloned (P62) or restored from a backup (P71), and two processes that run
+under one peer id (P63)."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from attrs import evolve
 
 from protocol import inputs as ip
 from protocol.cluster import rollback, twins
-from protocol.limits import SECOND
-from protocol.node import _MESSAGES
-from protocol.report import advice
+from protocol.effects import Halt
+from protocol.limits import PAUSE_PROMISE, SECOND, WITNESS_WINDOW
+from protocol.node import _MESSAGES, Node
 from protocol.turn import Turn
 from protocol.wire import codec
 from protocol.wire.messages import (
@@ -27,8 +27,8 @@ from protocol.wire.messages import (
     Twin,
 )
 from protocol.wire.records import Stamp
-from protocol.wire.rows import EpochPromise, Identity
-from tests.protocol.setups import restored, slept_and_woken
+from protocol.wire.rows import EpochPromise, Identity, RolledBack
+from tests.protocol.setups import disowned, restored, slept_and_woken
 from tests.protocol.several import Several
 
 
@@ -56,18 +56,18 @@ def promised(world: Several, peer: str) -> int:
 # --- detecting a rollback -------------------------------------------------------------------------
 
 
-def test_P62_rolled_back_store_takes_a_new_id_and_recovers_its_promises() -> None:
+def test_P62_lost_store_takes_a_new_id_and_recovers_its_promises() -> None:
     world = created()
     copy, before = dict(world.machines["p3"].rows), identity(world, "p3")
     slept_and_woken(world)
     lost = promised(world, "p3")
-    restored(world, "p3", copy)
+    disowned(world, "p3", copy)
     assert promised(world, "p3") < lost
     world.run(3 * SECOND)
     after = identity(world, "p3")
     assert (after.store, after.life) != (before.store, before.life)
     assert after.life == 2
-    assert world.events("store rolled back") == ["p3"]
+    assert world.events("store lost") == ["p3"]
     world.run(8 * SECOND)
     assert world.events("promises recovered") == ["p3"]
     assert promised(world, "p3") >= lost
@@ -76,8 +76,8 @@ def test_P62_rolled_back_store_takes_a_new_id_and_recovers_its_promises() -> Non
     assert len(world.roots()) == 1
 
 
-def test_P62_epoch_promised_before_a_rollback_is_not_promised_again() -> None:
-    """p1 holds an epoch by its own promise and that of p3. Then the store of p3 is rolled back, and
+def test_P62_epoch_promised_by_a_lost_store_is_not_promised_again() -> None:
+    """p1 holds an epoch by its own promise and that of p3. Then the store of p3 is lost, and
     p2, which never learned of the epoch, requests it too."""
     world = created(count=5)
     assert set(world.states()) == {"p1", "p2", "p3"}
@@ -94,7 +94,7 @@ def test_P62_epoch_promised_before_a_rollback_is_not_promised_again() -> None:
         )
     world.run(2 * SECOND)
     world.cut = {("p1", "p3"), ("p3", "p1")}
-    restored(world, "p3", copy)
+    disowned(world, "p3", copy)
     world.run(3 * SECOND)
     answers: list[PromiseResponse] = []
 
@@ -123,7 +123,7 @@ def test_P62_epoch_promised_before_a_rollback_is_not_promised_again() -> None:
     assert {answer.granted for answer in answers} == {False}
 
 
-def test_P62_P6_promise_from_a_rolled_back_store_is_not_honoured() -> None:
+def test_P62_P6_promise_from_a_lost_store_is_not_honoured() -> None:
     """The backup says that p1 holds the highest promise of p3, but p3 has promised a higher epoch
     since. Until the others have reported their promises, p3 must accept neither a proposal nor a
     new member list."""
@@ -134,7 +134,7 @@ def test_P62_P6_promise_from_a_rolled_back_store_is_not_honoured() -> None:
     assert held.epochs.promise.holder == "p1"
     slept_and_woken(world)
     world.cut = {("p1", "p3"), ("p3", "p1")}
-    restored(world, "p3", copy)
+    disowned(world, "p3", copy)
     world.run(3 * SECOND)
     assert world.syncing() == set()
     replica = world.state("p3").replicas[held.incarnation]
@@ -160,7 +160,7 @@ def test_P62_promises_stay_marked_as_lost_across_a_restart() -> None:
     copy = dict(world.machines["p3"].rows)
     slept_and_woken(world)
     world.crash("p2")
-    restored(world, "p3", copy)
+    disowned(world, "p3", copy)
     world.run(10 * SECOND)
     (incarnation,) = world.state("p3").forgotten
     world.crash("p3")
@@ -178,7 +178,7 @@ def test_P62_two_members_with_lost_promises_do_not_recover_from_each_other() -> 
     copies = {peer: dict(world.machines[peer].rows) for peer in (second, third)}
     world.run(12 * SECOND)
     for peer, copy in copies.items():
-        restored(world, peer, copy)
+        disowned(world, peer, copy)
     world.run(20 * SECOND)
     assert world.syncing() == set()
     assert world.state(second).forgotten
@@ -203,7 +203,7 @@ def test_P62_two_wiped_nodes_of_three_keep_syncing_until_one_is_retired() -> Non
     assert set(world.halted) == {"p3"}
 
 
-def test_single_replica_database_serves_after_a_store_rollback() -> None:
+def test_single_replica_database_serves_in_a_new_life() -> None:
     world = created(rf=1)
     (host,) = world.states()
     copy = dict(world.machines[host].rows)
@@ -211,7 +211,7 @@ def test_single_replica_database_serves_after_a_store_rollback() -> None:
     request = world.query(host)
     world.run(3 * SECOND)
     assert world.problem(request) is None
-    restored(world, host, copy)
+    disowned(world, host, copy)
     world.run(8 * SECOND)
     assert world.events("promises recovered") == [host]
     request = world.query(host)
@@ -221,7 +221,7 @@ def test_single_replica_database_serves_after_a_store_rollback() -> None:
     assert len(world.roots()) == 1
 
 
-def test_P71_rollback_of_a_sole_replica_is_reported_even_if_it_never_slept() -> None:
+def test_P71_rollback_of_a_sole_replica_stops_its_node_even_if_it_never_slept() -> None:
     world = created(rf=1)
     (host,) = world.states()
     copy = dict(world.machines[host].rows)
@@ -231,12 +231,10 @@ def test_P71_rollback_of_a_sole_replica_is_reported_even_if_it_never_slept() -> 
     assert world.events("hibernated") == []
     restored(world, host, copy)
     world.run(8 * SECOND)
-    assert world.events("writes may be missing") == [host]
-    (found,) = advice.local(world.state(host), world.now)
-    assert (found.severity, found.kind, found.databases) == ("critical", "writes-cut-off", 1)
+    assert set(world.halted) == {host}
 
 
-def test_P62_P5_rolled_back_sole_member_writes_above_any_version_that_it_lost() -> None:
+def test_P62_P5_sole_member_in_a_new_life_writes_above_any_version_that_it_lost() -> None:
     """No node knows what the member wrote after the backup. The same epochs occur again, and must
     not be confused with the old ones."""
     world = created(rf=1)
@@ -248,7 +246,7 @@ def test_P62_P5_rolled_back_sole_member_writes_above_any_version_that_it_lost() 
     world.run(SECOND)
     assert world.problem(request) is None
     (lost,) = world.state(host).records.values()
-    restored(world, host, copy)
+    disowned(world, host, copy)
     world.lose = lambda _from, _to, _message: False
     world.run(8 * SECOND)
     request = world.query(host)
@@ -275,7 +273,7 @@ def test_P62_P5_own_newer_record_reveals_a_rollback_that_heartbeats_missed() -> 
             nodes = machine.node.state.nodes
             nodes[host] = evolve(nodes[host], promised=0, process="", store="")
     world.run(3 * SECOND)
-    assert world.events("store rolled back") == [host]
+    assert set(world.halted) == {host}
 
 
 def test_wiped_node_returns_with_a_higher_life_and_a_new_store_id() -> None:
@@ -342,8 +340,60 @@ def test_P62_peers_detect_a_rollback_even_after_their_own_restarts() -> None:
     for peer in ("p1", "p2", "p3"):
         world.boot(peer)
     world.run(12 * SECOND)
-    assert world.events("store rolled back") == ["p3"]
+    assert set(world.halted) == {"p3"}
     assert set(world.states().values()) <= {"active", "idle", "hibernating"}
+
+
+def test_P71_majority_serves_after_a_power_cut_although_a_witness_stays_down() -> None:
+    world = created()
+    for peer in ("p1", "p2", "p3"):
+        world.crash(peer)
+    for peer in ("p1", "p2"):
+        world.boot(peer)
+    request = world.query("p1")
+    world.run(WITNESS_WINDOW + 2 * SECOND)
+    assert world.problem(request) is None
+    assert world.halted == {}
+
+
+def test_P71_unfinished_repair_of_an_earlier_release_stops_the_node() -> None:
+    world = created()
+    (incarnation,) = world.incarnations()
+    mark = f"rolledback/{incarnation}", codec.encode(RolledBack(incarnation))
+    rows = (*world.machines["p3"].rows.items(), mark)
+    effects = Node(world.state("p3").config).step(ip.Boot(0, b"." * 32, rows))
+    assert [action.rolled_back for action in effects.actions if isinstance(action, Halt)] == [True]
+
+
+def test_P71_wake_by_a_returning_witness_starts_no_replica_before_its_check() -> None:
+    world = created()
+    world.run(12 * SECOND)
+    copy = dict(world.machines["p3"].rows)
+    world.crash("p2")
+    world.query("p1")
+    world.run(30 * SECOND)
+    world.cut = {("p1", "p3"), ("p3", "p1")}
+    restored(world, "p3", copy)
+    world.boot("p2")
+    world.run(2 * WITNESS_WINDOW)
+    world.cut.clear()
+    world.lose = lambda _from, _to, message: isinstance(message, RollbackNotice)
+    world.query("p1")
+    world.run(SECOND)
+    assert world.state("p3").queued_starts == world.incarnations()
+    world.lose = lambda _from, _to, _message: False
+    world.run(2 * SECOND)
+    assert set(world.halted) == {"p3"}
+
+
+def test_P80_checked_store_still_keeps_the_pause_promise_of_its_previous_process() -> None:
+    world = created()
+    world.crash("p2")
+    world.boot("p2")
+    world.query("p2")
+    world.run(PAUSE_PROMISE - 1)
+    assert not world.state("p2").witnesses
+    assert world.state("p2").queued_starts == world.incarnations()
 
 
 # --- two processes --------------------------------------------------------------------------------
@@ -404,20 +454,20 @@ def test_P62_injected_bug_is_detected_when_rollback_notices_are_ignored(
 ) -> None:
     monkeypatch.setitem(_MESSAGES, RollbackNotice, lambda *_: None)
     for proof in (
-        test_P62_rolled_back_store_takes_a_new_id_and_recovers_its_promises,
+        test_P62_lost_store_takes_a_new_id_and_recovers_its_promises,
         test_wiped_node_returns_with_a_higher_life_and_a_new_store_id,
     ):
         with pytest.raises((AssertionError, KeyError)):
             proof()
 
 
-def test_P62_rollback_tests_fail_if_a_rolled_back_member_may_promise_at_once(
+def test_P62_tests_fail_if_a_member_with_lost_promises_may_promise_at_once(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(rollback, "may_promise", lambda *_: True)
     for proof in (
-        test_P62_epoch_promised_before_a_rollback_is_not_promised_again,
-        test_P62_P6_promise_from_a_rolled_back_store_is_not_honoured,
+        test_P62_epoch_promised_by_a_lost_store_is_not_promised_again,
+        test_P62_P6_promise_from_a_lost_store_is_not_honoured,
     ):
         with pytest.raises(AssertionError):
             proof()
@@ -475,11 +525,11 @@ def test_P63_injected_bug_is_detected_when_any_twin_notice_halts_a_process(
 def test_P62_new_store_life_is_durable_even_without_databases() -> None:
     world = Several(3, 1)
     world.run(2 * SECOND)
-    world.step("p1", ip.Received, sender="p2", message=RollbackNotice("elsewhere", 2, "", 0))
+    world.step("p1", ip.Received, sender="p2", message=RollbackNotice("", 2, "", 0))
     assert identity(world, "p1").life == 3
 
 
-def test_P62_rollback_aborts_the_creation_that_the_node_coordinates() -> None:
+def test_P62_new_life_aborts_the_creation_that_the_node_coordinates() -> None:
     """The deadlines of the creation end with it, and the new store counts its creations from
     zero."""
     world = created(1)
@@ -487,9 +537,7 @@ def test_P62_rollback_aborts_the_creation_that_the_node_coordinates() -> None:
     world.query("p1", "orders")
     state = world.state("p1")
     assert state.creations
-    world.step(
-        "p1", ip.Received, sender="p2", message=RollbackNotice("elsewhere", state.life + 1, "", 0)
-    )
+    world.step("p1", ip.Received, sender="p2", message=RollbackNotice("", state.life + 1, "", 0))
     assert not state.creations
     assert (state.created, state.trail) == (0, ())
     world.run(20 * SECOND)

@@ -9,7 +9,7 @@ from attrs import evolve
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
-from protocol.limits import SECOND
+from protocol.limits import SECOND, WITNESS_WINDOW
 from protocol.replica import election
 from protocol.report import views
 from protocol.state.rounds import Election
@@ -177,7 +177,12 @@ def test_P79_member_at_the_former_address_of_another_is_never_taken_for_it() -> 
     world.crash("p2")
     world.crash("p3")
     world.machines["p3"].config = evolve(world.machines["p3"].config, host="hp2")
+    # p3 is cut off at first, or its address would be recorded while it still waits for p2 (P71).
+    world.cut = {("p1", "p3"), ("p3", "p1")}
     world.boot("p3")
+    world.query("p3")
+    world.run(WITNESS_WINDOW + SECOND)
+    world.cut.clear()
     for _ in range(10):
         world.query("p3")
         world.run(SECOND)

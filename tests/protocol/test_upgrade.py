@@ -94,7 +94,7 @@ def test_status_names_a_node_with_an_incompatible_version(release: str, word: st
     }
 
 
-def test_member_restored_from_an_old_image_is_rejected_until_upgraded() -> None:
+def test_member_restored_from_an_old_image_is_rejected_and_stops_once_upgraded() -> None:
     world = cluster()
     image = dict(world.machines["p3"].rows)
     install(world, "new", "p1", "p2", "p3")
@@ -106,7 +106,7 @@ def test_member_restored_from_an_old_image_is_rejected_until_upgraded() -> None:
     assert list(status(world))[:2] == ["version-mismatch", "node-down"]
     assert views.node(world.state("p1"), world.now).peers[2].version == "old"
     install(world, "new", "p3")
-    assert (active(world), status(world)) == ([NEW] * 3, {})
+    assert set(world.halted) == {"p3"}
 
 
 def test_P75_heartbeat_of_a_later_release_is_read() -> None:

@@ -11,7 +11,7 @@ from tests.explore import command
 from tests.explore.__main__ import main
 from tests.explore.search import search
 from tests.explore.steps import canonical
-from tests.explore.stories import STORIES, Story, acceptor_served, idle
+from tests.explore.stories import STORIES, Story, acceptor_wiped, idle
 from tests.explore.world import Bounds
 
 pytestmark = pytest.mark.slow
@@ -34,9 +34,7 @@ def test_disabled_guards_give_a_shortest_counterexample(invariant: str, story: S
     broken, lines = command.explore(story, (invariant,))
     assert broken, "\n".join(lines)
     # The invariant that says why, and the failure that comes of it.
-    found = {"P11": "no-empty-twin", "P61": "no-empty-twin", "lost-acceptance": "H4"}.get(
-        invariant, invariant
-    )
+    found = {"P11": "no-empty-twin", "P61": "no-empty-twin"}.get(invariant, invariant)
     assert lines[-1].startswith(f"     broken: {found}: "), lines[-1]
     assert any(line.startswith("  1. ") for line in lines)
 
@@ -64,7 +62,7 @@ def test_search_exhausts_all_states_of_a_three_member_sleep() -> None:
 
 @pytest.mark.long
 def test_member_that_forgot_its_acceptance_allows_no_second_successor() -> None:
-    builder = acceptor_served()
+    builder = acceptor_wiped()
     start = builder.world.bounded(builder.state, Bounds())
     found = search(builder.world, start, 1000, 10_000, lambda _text: None)
     assert (found.exhausted, found.violation) == (True, None)

@@ -29,7 +29,6 @@ GAUGES: Final = {
     "databases_underreplicated": "Databases with fewer replicas on live nodes than they want.",
     "databases_without_quorum": "Databases of which no majority of the replicas is on live nodes.",
     "databases_in_conflict": "Databases whose name exists twice, or whose replicas differ.",
-    "cut_off_files": "Files here with writes that the rollback of a data directory has cut off.",
     "database_hourly_wakes_max": "The most wakes of one replica here, in this hour or in the last.",
     "repairs_in_progress": "Databases for whose missing replica this node works now.",
     "replicas_replacing": "Replicas on this node whose database is replacing a member.",

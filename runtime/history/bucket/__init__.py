@@ -14,6 +14,7 @@ Start with ``service``, which is a node's use of its bucket.
 - ``journal`` sends the newest writes, and ``lag`` measures how far the bucket is behind.
   ``catalog`` has what a new cluster needs beside the histories.
 - ``rewriting`` merges the objects of a history, and replaces those that have expired.
+- ``witness`` notices that this node's data directory is older than its uploads.
 - ``source`` fetches histories from the bucket, and ``restore_test`` proves that this works.
 - ``backup`` reads the prefix of an earlier cluster, and ``copying`` copies it for its successor.
 """

@@ -8,7 +8,7 @@ or a sleep changes nothing here.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar
+from typing import Annotated, TypeVar
 
 import msgspec
 from attrs import evolve
@@ -28,6 +28,7 @@ from protocol.wire.records import (
     join_keys,
     join_limits,
 )
+from protocol.wire.versions import Since
 from runtime.credentials import Credentials
 
 T = TypeVar("T")
@@ -112,6 +113,9 @@ class Catalog(msgspec.Struct):
     profiles: dict[str, Profile] = {}
     """The profiles, by the cluster id in the CA's name. A cluster has one CA, so there is one
     profile."""
+    counts: Annotated[dict[str, int], Since(3)] = {}
+    """Store id → the highest count of its journal objects
+    (:mod:`runtime.history.bucket.witness`)."""
 
     def __bool__(self) -> bool:
         return any(msgspec.structs.astuple(self))
@@ -134,6 +138,7 @@ class Catalog(msgspec.Struct):
             _merge(self.limits, other.limits, join_limits),
             _merge(self.compacted, other.compacted, max),
             _merge(self.profiles, other.profiles, Profile.join),
+            _merge(self.counts, other.counts, max),
         )
 
     def named(self) -> dict[str, Database]:

@@ -23,6 +23,7 @@ from protocol.state.rounds import Pause
 from protocol.wire.records import Position
 from runtime.history.bucket.catalog import Catalog, Changes
 from runtime.history.bucket.prefix import BATCH, Entry, Prefix, Range, Serial
+from runtime.history.bucket.witness import Witness
 from runtime.history.errors import Gap, HistoryError
 from runtime.history.service import Histories
 from runtime.history.timeline import Timeline
@@ -82,12 +83,18 @@ class Journal:
         state: NodeState,
         histories: Histories,
         prefix: Prefix,
+        witness: Witness,
         applying: Callable[[], Mapping[str, int]],
         upload: Callable[[str, Position], None],
         attempt: Callable[[Callable[[], None]], Awaitable[bool]],
     ) -> None:
         self._state, self._histories, self._prefix = state, histories, prefix
         self._applying, self._upload, self._attempt = applying, upload, attempt
+        self._witness = witness
+        self.node: Final = state.config.peer[-8:]
+        """This node's name in the journal."""
+        self.uncounted = False
+        """Whether the next object is sent even if it is empty, to raise this node's count."""
         self.changes = Changes(state, Catalog())
         self.lock = trio.Lock()
         """Held while writes are on their way to the bucket."""
@@ -133,15 +140,27 @@ class Journal:
             return True
 
     async def _send(self) -> bool:
-        node = self._state.config.peer[-8:]
+        node = self.node
         if not self._entry.serials:
             number = max(clock.now_ns(), self._number + 1)
             self._entry.serials, self._number = [Serial(node, number, self._number)], number
-        if not await self._attempt(partial(self._prefix.append, node, self._entry)):
+        count = await self._count()
+        if not await self._attempt(partial(self._prefix.append, node, self._entry, count)):
             return False
         self._entry, self.waiting_since = Entry(), 0.0
         self.sent += 1
         return True
+
+    async def _count(self) -> int:
+        """Give the entry the next count, once that is durable, and return it (P71). If the disk
+        fails, the entry is sent without one, because the backup matters most just then."""
+        try:
+            count = await trio.to_thread.run_sync(self._witness.advance)
+        except OSError as error:
+            log.warning("journal object not counted", because=str(error))
+            return self._entry.catalog.counts.get(self._state.store, 0)
+        self._entry.catalog.counts[self._state.store] = count
+        return count
 
     def rewind(self, incarnation: str) -> None:
         """Send a database's writes again, after its segments. The caller holds ``lock``."""
@@ -176,7 +195,8 @@ class Journal:
             for _ in range(min(_READERS, len(applying))):
                 nursery.start_soon(read)
         entry.catalog.merge(self.changes.take(now := clock.now()))
-        if entry.ranges or entry.catalog:
+        if entry.ranges or entry.catalog or self.uncounted:
+            self.uncounted = False
             self.waiting_since = now
 
     async def _read(self, incarnation: str, generation: int) -> None:

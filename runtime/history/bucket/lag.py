@@ -75,7 +75,7 @@ class Lag:
                 del known[incarnation]
         for incarnation in without_receipt:
             replica = state.replicas.get(incarnation)
-            if replica is None or replica.membership.lost in ("missing", "stale"):
+            if replica is None or replica.membership.lost == "missing":
                 continue
             try:
                 if (oldest := await self._oldest(replica)) is not None:

@@ -7,6 +7,7 @@ catalog, misses nothing, even while the cluster goes on (H8).
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from collections.abc import Callable, Collection, Container, Iterable, Iterator, Sequence
 from contextlib import suppress
@@ -32,6 +33,7 @@ BATCH: Final = 16 << 20
 _LARGEST: Final = 1 << 30
 """Bytes of the contents of a journal entry or a catalog."""
 _RELISTS: Final = 5
+_COUNTED: Final = re.compile(r"\w+-(?P<count>[0-9]+)-(?P<node>\w+)")
 
 T = TypeVar("T")
 
@@ -142,8 +144,23 @@ class Prefix:
 
     # The journal.
 
-    def append(self, node: str, entry: Entry) -> None:
-        self.objects.put(f"journal/{timestamp()}-{node}", [_pack(entry)])
+    def append(self, node: str, entry: Entry, count: int = 0) -> None:
+        """Add an object to the journal. Its name repeats the sender's ``count`` from the entry's
+        catalog, so that a node need not read the whole journal before it starts."""
+        self.objects.put(f"journal/{timestamp()}-{count}-{node}", [_pack(entry)])
+
+    def count_above(self, node: str, store: str, known: int) -> int | None:
+        """Return a count of this node's store that is higher than ``known``, or None if the bucket
+        has none. Names only select the objects to read, since only contents are authenticated."""
+        for stored in reversed(self.journal()):
+            named = _COUNTED.fullmatch(stored.stem)
+            if named and named["node"] == node and int(named["count"]) > known:
+                for _, entry in self.batches([stored]):
+                    if (count := entry.catalog.counts.get(store, 0)) > known:
+                        return count
+        # Read the catalog after the journal, because the journal is compacted into it.
+        count = self.catalog()[0].counts.get(store, 0)
+        return count if count > known else None
 
     def journal(self) -> list[Stored]:
         return self._list("journal")

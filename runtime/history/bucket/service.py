@@ -34,6 +34,7 @@ from runtime.history.bucket.lag import NOTHING, Lag
 from runtime.history.bucket.objects import Missing, Objects
 from runtime.history.bucket.prefix import Listing, Prefix, lacking
 from runtime.history.bucket.source import BucketSource, thread
+from runtime.history.bucket.witness import Witness
 from runtime.history.errors import Damaged, Gap, HistoryError
 from runtime.history.locks import Locks
 from runtime.history.segment import Segment
@@ -114,6 +115,7 @@ class Bucket(Service):
         directory: For its own files.
         applying: The generation of each database whose log this node applies, by incarnation.
         spare: Bytes that may be written to the disk.
+        rolled_back: Ends the node, with the evidence that ``witness`` has found.
         profile: The cluster's present credentials, and this node's settings.
         tasks: A nursery that outlives all callers.
     """
@@ -128,6 +130,8 @@ class Bucket(Service):
         *,
         applying: Callable[[], Mapping[str, int]],
         spare: Callable[[], int],
+        witness: Witness,
+        rolled_back: Callable[[str], None],
         profile: Callable[[], Profile],
         tasks: trio.Nursery,
     ) -> None:
@@ -135,9 +139,18 @@ class Bucket(Service):
         self._prefix, self._schedule, self._state = Prefix(objects), schedule, state
         self._histories, self._directory = histories, directory
         self._node, self._spare, self._tasks = node, spare, tasks
+        self._witness = witness
+        self._rolled_back = rolled_back
+        self._store_checked = False
         self.source: Final = BucketSource(self._prefix)
         self._journal = Journal(
-            state, histories, self._prefix, applying, self._require, partial(self._try, "journal")
+            state,
+            histories,
+            self._prefix,
+            witness,
+            applying,
+            self._require,
+            partial(self._try, "journal"),
         )
         self._journal.changes.profile = profile
         self._lag = Lag(state, histories.archiver, self._journal, self._uploaded_through, node.live)
@@ -173,7 +186,7 @@ class Bucket(Service):
         """Open the bucket, retrying until that succeeds, and then run all background tasks until
         cancelled."""
         backoff = _POLL_S
-        while not await self._try("catalog", self._begin):
+        while not (await self.check_store() and await self._try("catalog", self._begin)):
             self._tried.set()
             await trio.sleep(backoff := min(2 * backoff, _BACKOFF_MAX_S / 3))
         self._open = True
@@ -185,6 +198,21 @@ class Bucket(Service):
             nursery.start_soon(self._sweep)
             nursery.start_soon(self._rewrite_histories)
             nursery.start_soon(self._test_restores)
+
+    async def check_store(self) -> bool:
+        """Return whether the bucket has shown that this node's data directory has not gone back in
+        time, and end the node if it has. Until then this node neither writes nor deletes an object,
+        because it might use the positions of the backup for other writes (P71)."""
+        if not self._store_checked:
+            try:
+                because = await thread(self._witness.evidence, self._prefix, self._journal.node)
+            except (HistoryError, OSError) as error:
+                self._fail("catalog", error)
+                return False
+            if because:
+                self._rolled_back(because)
+            self._store_checked = not because
+        return self._store_checked
 
     def _begin(self) -> None:
         """Read the catalog, and load the list of earlier uploads. This comes first, because nothing
@@ -358,6 +386,9 @@ class Bucket(Service):
             except Damaged as error:
                 self._histories.archiver.discard(self._histories.history(history), error)
                 raise
+            if known is not None and known.through > self._uploaded_through(history):
+                # A database that was awake for less than ``history.lag`` is in no journal object.
+                self._journal.uncounted = True
             if known is not None and known != self._uploaded.get(history):
                 self._uploaded[history], self._saved = known, False
             if verify and head is not None:
@@ -547,7 +578,7 @@ class Bucket(Service):
 
         def compact() -> None:
             nonlocal left
-            node, now = self._state.config.peer[-8:], clock.now()
+            node, now = self._journal.node, clock.now()
             found = self._prefix.journal()
             old = [
                 stored

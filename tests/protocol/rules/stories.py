@@ -67,9 +67,9 @@ def created() -> Recorded:
     return world
 
 
-def rolled_back() -> Recorded:
+def new_life() -> Recorded:
     world = Recorded()
-    world.step("p2", ip.Received, sender="p1", message=RollbackNotice("elsewhere", 2, "", 0))
+    world.step("p2", ip.Received, sender="p1", message=RollbackNotice("", 2, "", 0))
     return world.after(7)
 
 

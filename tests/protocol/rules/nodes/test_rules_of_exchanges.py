@@ -139,12 +139,13 @@ def test_syncing_node_retries_and_logs_the_missing_peers_once() -> None:
         )
 
 
-def test_P61_equal_directory_is_requested_once_and_only_while_syncing() -> None:
+def test_P61_P71_equal_directory_is_requested_once_and_only_after_a_start() -> None:
     bench = Bench()
     root = bench.beat().root
     assert bench.heartbeats("2", root=root).recipients(ms.SyncRequest)
     assert not bench.merges("2").heartbeats("2", root=root).recipients(ms.SyncRequest)
-    assert not bench.merges("3").heartbeats("4", root=root).recipients(ms.SyncRequest)
+    assert bench.merges("3").heartbeats("4", root=root).recipients(ms.SyncRequest)
+    assert not bench.merges("4").heartbeats("4", root=root).recipients(ms.SyncRequest)
 
 
 def test_unanswered_exchange_is_replaced_after_its_timeout() -> None:

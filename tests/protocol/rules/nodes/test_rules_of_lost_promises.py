@@ -1,5 +1,5 @@
-"""How a rolled-back store is detected, and what its node may do until it has recovered its promises
-(P62)."""
+"""How a rolled-back or lost store is detected, and what a node may do until it has recovered its
+promises (P62, P71)."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ from tests.protocol.rules.nodes.bench import (
     replica_rows,
 )
 
-ECHO = ms.RollbackNotice("later", 3, "", 0)
+ECHO = ms.RollbackNotice("", 3, "", 0)
 FORGOTTEN = rows.Forgotten(ID)
 
 
@@ -99,9 +99,9 @@ def test_P62_store_counter_grows_with_each_promise_that_others_rely_on(
     assert bench.gets(message).beat().promised == IDENTITY.promised + more
 
 
-def test_P62_rollback_notice_starts_a_higher_life_with_a_new_store_id() -> None:
+def test_P62_notice_of_a_lost_store_starts_a_higher_life_with_a_new_store_id() -> None:
     bench, stores = Bench().synced().does(ip.WorkerJoined, 1), {"s1"}
-    for life in (3, 4):
+    for life in (3, 5):
         assert not bench.gets(evolve(ECHO, life=life)).first(fx.Keys).complete
         assert bench.recipients(ms.SyncRequest) == [*ALL[1:]]
         assert not bench.take().emitted
@@ -120,14 +120,33 @@ def test_P62_responses_to_an_earlier_life_of_the_store_are_discarded() -> None:
     assert bench.merges("45").state.syncing
 
 
-@pytest.mark.parametrize(("epoch", "writer", "life"), [(8, "s1", 3), (7, "s1", 2), (8, "s2", 2)])
-def test_P5_P62_only_an_own_record_above_the_promise_reveals_a_rollback(
-    epoch: int, writer: str, life: int
+@pytest.mark.parametrize(
+    ("epoch", "writer", "halts"), [(8, "s1", True), (7, "s1", False), (8, "s2", False)]
+)
+def test_P5_P71_only_an_own_record_above_the_promise_reveals_a_rollback(
+    epoch: int, writer: str, halts: bool
 ) -> None:
-    bench = Bench(evolve(IDENTITY, life=2), *replica_rows(), rows.EpochPromise(ID, 7, "p1"))
-    assert (
-        bench.gets(ms.RecordUpdate(record(version=Version(1, epoch, 0, writer)))).state.life == life
-    )
+    bench = Bench(*replica_rows(), rows.EpochPromise(ID, 7, "p1"))
+    bench.gets(ms.RecordUpdate(record(version=Version(1, epoch, 0, writer))))
+    assert ("Halt" in bench.emitted) == halts
+
+
+@pytest.mark.parametrize(
+    ("whole", "notice", "halts"),
+    [
+        (True, ms.RollbackNotice("s1", 1, IDENTITY.process, IDENTITY.promised), False),
+        (True, ms.RollbackNotice("s1", 1, IDENTITY.process, IDENTITY.promised + 1), True),
+        (True, ms.RollbackNotice("s1", 1, "a later process", 0), True),
+        (True, ms.RollbackNotice("its successor", 2, "", 0), True),
+        (True, ms.RollbackNotice("a lost one", 1, "", 0), False),
+        (False, ms.RollbackNotice("a lost one", 2, "", 0), False),
+    ],
+)
+def test_P71_old_copy_of_a_store_stops_its_node_and_a_new_store_does_not(
+    whole: bool, notice: ms.RollbackNotice, halts: bool
+) -> None:
+    bench = Bench(evolve(IDENTITY, life=1, whole=whole)).gets(notice)
+    assert ("Halt" in bench.emitted) == halts
 
 
 @pytest.mark.parametrize(
@@ -219,7 +238,7 @@ def test_P62_member_with_an_empty_store_requests_lost_promises_and_promises_afte
     assert rollback.may_promise(bench.turn, ID)
 
 
-def test_P62_rollback_aborts_every_round_that_the_node_coordinates() -> None:
+def test_P62_new_life_aborts_every_round_that_the_node_coordinates() -> None:
     under_way = {
         "epochs__round": rounds.PromiseRound(6, "wake"),
         "sleep__round": rounds.SleepRound(6),

@@ -41,7 +41,7 @@ from tests.protocol.rules.moments import (
 
 
 def test_rollback_cancels_the_timer_of_every_round() -> None:
-    echo = comes("p4", ms.RollbackNotice("elsewhere", 2, "", 0))
+    echo = comes("p4", ms.RollbackNotice("", 2, "", 0))
     for story, who, effect, timer in (
         (stories.rebuilt, "p1", "StoreMembers", "change"),
         (stories.shrunk, "p1", "StoreMembers", "change"),
@@ -56,7 +56,7 @@ def test_rollback_cancels_the_timer_of_every_round() -> None:
 
 
 def test_P62_member_reports_only_promises_that_it_knows_and_only_to_members() -> None:
-    reports = Moment(stories.rolled_back, "p1", "LostPromisesResponse")
+    reports = Moment(stories.new_life, "p1", "LostPromisesResponse")
     forgot = node(forgotten=lambda trial, _: {trial.replica.incarnation: {}})
     reports.unless(forgot, given(sender="p4"), node(replicas={}))
     for higher in (
@@ -67,7 +67,7 @@ def test_P62_member_reports_only_promises_that_it_knows_and_only_to_members() ->
 
 
 def test_P62_recovered_promise_is_the_highest_that_the_other_members_report() -> None:
-    queries = Moment(stories.rolled_back, "p2", "LostPromisesRequest")
+    queries = Moment(stories.new_life, "p2", "LostPromisesRequest")
 
     def reported(epochs: dict[str, int], *changes: Change) -> Trial:
         known = node(forgotten=lambda _, old: dict.fromkeys(old, epochs), syncing=False)
@@ -138,13 +138,13 @@ def test_R68_decommission_is_announced_at_once_and_reports_the_database_count() 
 
 def test_P21_differing_digest_leaf_is_sent_even_if_empty() -> None:
     """An empty page tells the requester which of its records the responder lacks."""
-    knows = Moment(stories.rolled_back, "p1", on=ms.SyncRequest)
+    knows = Moment(stories.new_life, "p1", on=ms.SyncRequest)
     nothing = node(records={}, in_leaf={}, leaves={})
     assert knows.when(nothing).first(ms.SyncPage).entries == ()
 
 
 def test_P21_node_sends_the_wanted_records_and_requests_the_missing_ones() -> None:
-    knows = Moment(stories.rolled_back, "p1", on=ms.SyncRequest)
+    knows = Moment(stories.new_life, "p1", on=ms.SyncRequest)
     record = knows.when().replica.record
     new, dead = "aaaa-1-00", "bbbb-1-00"
     offer = ms.SyncWant(
@@ -155,21 +155,21 @@ def test_P21_node_sends_the_wanted_records_and_requests_the_missing_ones() -> No
 
 
 def test_P62_lost_promises_are_accepted_only_from_members_and_only_if_requested() -> None:
-    receives = Moment(stories.rolled_back, "p2", on=ms.LostPromisesResponse)
+    receives = Moment(stories.new_life, "p2", on=ms.LostPromisesResponse)
     assert any(receives.when().state.forgotten.values())
     for other in (given(sender="p4"), node(forgotten={}), node(replicas={})):
         assert not any(receives.when(other).state.forgotten.values())
 
 
 def test_P61_joining_peer_may_have_voted_if_an_earlier_store_of_it_is_known() -> None:
-    trial = Moment(stories.rolled_back, "p2", "store rolled back").when()
+    trial = Moment(stories.new_life, "p2", "store lost").when()
     for store, voted in ((trial.state.nodes["p3"].store, False), ("another", True), ("", True)):
         trial.state.unjoined["p3"] = store
         assert ("p3" in known_nodes.may_have_voted(Turn(trial.state, trial.now))) == voted
 
 
 def test_P61_joining_node_syncs_with_the_nodes_that_an_exchange_names() -> None:
-    done = Moment(stories.rolled_back, "p2", on=ms.SyncDone)
+    done = Moment(stories.new_life, "p2", on=ms.SyncDone)
     named = message_with(known=(KnownNode("p9", "", 0, True),))
     assert "p9" in done.when(named).recipients(ms.SyncRequest)
     for other in (node(whole=True), node(syncing=False)):
@@ -177,7 +177,7 @@ def test_P61_joining_node_syncs_with_the_nodes_that_an_exchange_names() -> None:
 
 
 def test_P62_process_older_than_the_stored_trail_is_not_taken_for_a_rollback() -> None:
-    back = Moment(stories.rolled_back, "p2", "store rolled back")
+    back = Moment(stories.new_life, "p2", "store lost")
     old = message_with(store="", life=1, process="long ago")
     trail = tuple(ProcessMark(str(number), 0) for number in range(limits.TRAIL))
     back.unless(both(old, node(trail=trail)))

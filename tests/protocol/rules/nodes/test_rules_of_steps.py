@@ -73,7 +73,7 @@ def test_state_transition_cancels_the_timers_that_no_longer_apply(
 
 def test_P54_member_keeps_requesting_its_copy_after_a_rollback_ends_its_rounds() -> None:
     trial = Moment(stories.rebuilt, "p3", "JoinRequest").when()
-    assert trial.take(comes("p4", ms.RollbackNotice("later", 2, "", 0))).due("rebuild")
+    assert trial.take(comes("p4", ms.RollbackNotice("", 2, "", 0))).due("rebuild")
 
 
 @pytest.mark.parametrize("story", [stories.rebuilt, stories.replaced])

@@ -171,9 +171,9 @@ def test_P61_node_adopts_a_membership_as_soon_as_it_has_synced() -> None:
     assert trial.take(passes("synced"), node(syncing=False)).replica.state == "waking"
 
 
-def test_P62_unknown_record_written_by_the_nodes_own_store_starts_a_sync() -> None:
+def test_P71_unknown_record_written_by_the_nodes_own_store_stops_it() -> None:
     own = but(version=lambda trial, old: old._replace(writer=trial.state.store))
-    assert active(record_update("active", 9), message_with(record=own)).due("sync")
+    assert "Halt" in active(record_update("active", 9), message_with(record=own)).emitted
 
 
 def test_R8_record_of_a_later_epoch_deletes_the_prepared_drop_row() -> None:
