@@ -343,8 +343,7 @@ class RemoveReplica:
 @frozen
 class Gate:
     """Open or close the database's gate at ``worker`` (None: all). An open gate admits queries to
-    the rqlited at port ``http``. Generations only grow within a process. ``sealed``: that rqlited
-    has started from a sealed copy, which was equal to every member's (P34). While it is
+    the rqlited at port ``http``. Generations only grow within a process. While it is
     ``paused``, a worker sends it nothing. → GateAck from each."""
 
     worker: int | None
@@ -354,7 +353,6 @@ class Gate:
     generation: int
     open: bool
     http: int
-    sealed: bool = False
     paused: PausedAs = ""
 
 

@@ -34,3 +34,12 @@ def decompress(data: bytes, form: Literal["zlib", "gzip", "zstd"], limit: int) -
     if len(contents) > limit or not stream.eof:
         raise too_large
     return contents
+
+
+def gzip_prefix(data: bytes, size: int) -> bytes:
+    """Return up to ``size`` bytes from the beginning of a gzip stream, which may be cut short.
+    Raises ValueError if that part is damaged."""
+    try:
+        return zlib.decompressobj(_WINDOW_BITS["gzip"]).decompress(data, size)
+    except zlib.error as error:
+        raise ValueError(str(error)) from None

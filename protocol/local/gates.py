@@ -23,7 +23,6 @@ def _notify(turn: Turn, replica: Replica, worker: int | None = None) -> None:
             replica.gate.generation,
             replica.gate.open,
             replica.process.http,
-            replica.process.from_seal,
             _paused_as(turn, replica),
         )
     )

@@ -175,7 +175,6 @@ def launch(turn: Turn, replica: Replica, mode: Mode, join: tuple[str, ...] = ())
     record, creation = replica.record, replica.record.creation
     node_id, replica.process.runs_as = record.node_id(own), own.join
     replica.process.runs_in = record.generation.number
-    replica.process.from_seal = mode == "restart" and sealed.is_pristine(replica)
     sources = tuple(peer for peer in record.peers if peer != turn.me)
     first = replica.process.unstarted if mode == "bootstrap" else None
     who = creation.internal, creation.incarnation, replica.process.run

@@ -61,9 +61,6 @@ class ProcessState:
     runs_in: int = 0
     """``runs_as`` is the join stamp under which the process was started, and ``runs_in`` the
     generation."""
-    from_seal: bool = False
-    """Whether this run has started from the sealed copy, so that no other run has changed the files
-    since the seal."""
     spawned_at: int = 0
     restore_time: int = 0
     """``spawned_at`` is when rqlited was spawned. ``restore_time`` is how long the last measured

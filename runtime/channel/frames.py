@@ -131,8 +131,6 @@ class Gate:
     baseline: int = 0
     """How many batches the database had when this rqlited became ready. A follower is ready before
     it has applied its log, and until then its files show its last snapshot, however old that is."""
-    sealed: bool = False
-    """This rqlited has started from the files of a sealed hibernation."""
     paused: PausedAs = ""
 
 
@@ -142,9 +140,6 @@ class NewLeader:
     That rqlited may have forwarded queries to the previous leader, which may never answer them."""
 
     incarnation: str
-    resuming: bool = False
-    """No other member has led since the last pause. So a leader has not been a follower meanwhile,
-    and need not compare its replica with another one, which would resume the database again."""
 
 
 @frozen
@@ -326,7 +321,8 @@ class Unpinned:
 
 @frozen
 class ReplicaDamaged:
-    """The replica of this database has missed a batch, or a page of it is wrong."""
+    """The replica of this database has a wrong page, as ``because`` says. If that is empty, its
+    file differs from its log, which the node verifies for itself."""
 
     worker: int
     incarnation: str

@@ -80,7 +80,6 @@ from runtime.gateway.edge.listener import Listener
 from runtime.gateway.edge.member_port import MemberConnection, MemberPort
 from runtime.gateway.edge.server import Server
 from runtime.gateway.log import Log
-from runtime.gateway.routing.divergence import DivergenceCheck
 from runtime.gateway.routing.executor import Executor
 from runtime.gateway.routing.forwarding import Forwarding
 from runtime.gateway.routing.messages import Work
@@ -128,8 +127,8 @@ class Components:
 
         # These components run statements.
         self.sandboxes = Sandboxes(config.of_sessions)
-        peers = DivergenceCheck(config.worker, queues, self.forwarding, send, log)
-        services = Services(gates, self.sandboxes, storage, peers, round(config.idempotency_ttl_s))
+        key_ttl_s = round(config.idempotency_ttl_s)
+        services = Services(gates, self.sandboxes, storage, queues.others_take_writes, key_ttl_s)
         self.router = router = Router(
             config, services, queues, self.upstream, routes, self.forwarding, self.siblings, send
         )
@@ -358,7 +357,7 @@ class Worker:
             case NewLeader():
                 if url := self._urls.get(frame.incarnation):
                     parts.upstream.leader_changed(url)
-                parts.router.new_leader(frame.incarnation, resuming=frame.resuming)
+                parts.router.new_leader(frame.incarnation)
             case SnapshotPending():
                 self._unpin(parts, frame, _UNPIN_TRIES)
             case Hold():

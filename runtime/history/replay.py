@@ -71,6 +71,14 @@ def replay(file: Path, writes: Iterable[bytes]) -> None:
         raise ReplayFailed(f"the writes of history could not be applied: {because}")
 
 
+def replay_log(file: Path, writes: Iterable[bytes]) -> None:
+    """:func:`replay` as a :data:`runtime.rqlited.verification.Replay`, which raises OSError."""
+    try:
+        replay(file, writes)
+    except ReplayFailed as error:
+        raise OSError(str(error)) from None
+
+
 def _connect(file: Path) -> Any:
     db: Any = apsw.Connection(str(file))
     for pragma in ("synchronous = OFF", "locking_mode = EXCLUSIVE", "journal_mode = WAL"):

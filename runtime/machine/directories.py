@@ -51,6 +51,12 @@ class ReplicaFiles:
     incarnation: str
     path: Path
 
+    @classmethod
+    def around(cls, database: Path) -> ReplicaFiles:
+        """Return the replica whose :attr:`database` is at this path."""
+        path = database.parent.parent
+        return cls(path.parent.name, path.name, path)
+
     @cached_property
     def marker(self) -> Path:
         return self.path / "marker"
@@ -64,6 +70,11 @@ class ReplicaFiles:
     def seal(self) -> Path:
         """Which file the last clean stop left; see :mod:`runtime.rqlited.sealed_files`."""
         return self.path / "seal.json"
+
+    @property
+    def anchor(self) -> Path:
+        """Where the file last agreed with the log; see :mod:`runtime.rqlited.log_check`."""
+        return self.path / "anchor.json"
 
     @property
     def tls(self) -> Path:
@@ -125,7 +136,7 @@ class ReplicaFiles:
         """SQLite's write-ahead log."""
         return self.rqlite / "db.sqlite-wal"
 
-    @property
+    @cached_property
     def wal_index(self) -> Path:
         """The index of that log, which SQLite's connections share."""
         return self.rqlite / "db.sqlite-shm"

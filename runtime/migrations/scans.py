@@ -48,6 +48,7 @@ from runtime.migrations.report import Report
 from runtime.network import bounds
 from runtime.network.network import Network, PeerRejected, PeerUnreachable
 from runtime.rqlited import sealed_files
+from runtime.rqlited.http import RqliteError
 from runtime.rqlited.running import Run
 from runtime.sql.messages import decode, encode
 from runtime.sql.plans import LARGEST, RESULT_BYTES, Finding, Folder, Parsed, Task
@@ -463,8 +464,9 @@ class Scans:
         on = partial(_on, sandbox, f"{order.app}/{record.creation.name}", order.task)
         files = self._directories.replica(record.creation.internal, key)
         finding = Finding()
-        with suppress(OSError):
+        with suppress(OSError, RqliteError):
             if run is not None and run.ready and run.leader == run.spec.node_id:
+                await run.verify()
                 finding = await on(files.database, files.wal, files.wal_index)
             elif run is not None and run.leader and order.redirects:
                 for member in record.members:

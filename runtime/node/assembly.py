@@ -50,6 +50,7 @@ from runtime.history.bucket.catalog import Profile
 from runtime.history.bucket.encryption import Secret
 from runtime.history.bucket.service import Bucket, place
 from runtime.history.feature import add_history
+from runtime.history.replay import replay_log
 from runtime.local_node import LocalNode
 from runtime.machine import clock, cores, uploads
 from runtime.machine.directories import Directories
@@ -265,7 +266,7 @@ async def assemble(
         feed(LeaderChanged(0, spec.incarnation, spec.run, leader))
         run = supervisor.run_of(spec.incarnation)
         if run is not None and pause.changes_leader(run, leader):
-            gateway.send(None, NewLeader(spec.incarnation, run.paused_under is not None))
+            gateway.send(None, NewLeader(spec.incarnation))
 
     network = Network(
         means.identity,
@@ -289,6 +290,7 @@ async def assemble(
         on_line=log_line,
         on_leader=leader_changed,
         relay=relay,
+        replay=replay_log,
     )
     gateway = GatewayHost(
         listen=str(settings.gateway.listen),

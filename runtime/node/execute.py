@@ -580,9 +580,7 @@ class Executor:
         # closed gate.
         where = self._served.get(action.incarnation, _Served())
         whose = (action.incarnation, action.app, action.name)
-        gate = frames.Gate(
-            *whose, action.generation, action.open, *where, action.sealed, action.paused
-        )
+        gate = frames.Gate(*whose, action.generation, action.open, *where, action.paused)
         self._gateway.send(action.worker, gate)
 
     def _forget(self, action: effects.Forget) -> None:

@@ -34,6 +34,8 @@ _INTEGER_BYTES: Final = (0, 1, 2, 3, 4, 6, 8, 8, 0, 0)
 """The size of an integer in bytes, indexed by its serial type. The types 8 and 9 stand for the
 values 0 and 1."""
 _TRIES: Final = 500
+_STATE_TRIES: Final = 20
+"""The row of state is also read in event loops, which must not wait for long."""
 _PAUSE_S: Final = 0.001
 
 
@@ -238,6 +240,24 @@ class OuterFile:
 def opened(*paths: Path) -> Generator[OuterFile]:
     """Open the newest state of the files at these paths, which are those of a :class:`Snapshot`.
     Raises OSError, and what :meth:`OuterFile.refresh` raises."""
+    with closing(OuterFile(_descriptors(paths))) as outer:
+        outer.refresh()
+        yield outer
+
+
+def state_of(*paths: Path) -> State:
+    """Read only the row of the table ``state``, even if its head is cleared. The arguments and
+    errors are those of :func:`opened`."""
+    with closing(Snapshot(_descriptors(paths))) as snapshot:
+        for _ in range(_STATE_TRIES):
+            try:
+                return _read_state(snapshot.recent_page(layout.STATE_ROOT))
+            except SnapshotLost:
+                time.sleep(_PAUSE_S)  # rqlited is committing, or is resetting its log.
+    raise SnapshotLost
+
+
+def _descriptors(paths: Sequence[Path]) -> list[int]:
     files: list[int] = []
     try:
         for path in paths:
@@ -245,9 +265,20 @@ def opened(*paths: Path) -> Generator[OuterFile]:
     except OSError:
         Snapshot(files).close()
         raise
-    with closing(OuterFile(files)) as outer:
-        outer.refresh()
-        yield outer
+    return files
+
+
+def checkpoint(path: Path) -> None:
+    """Durably move the write-ahead log of an outer file that nobody has open into that file. Raises
+    :class:`Damaged` and OSError."""
+    try:
+        db: Any = apsw.Connection(str(path))
+        with closing(db):
+            db.execute("PRAGMA synchronous = FULL; PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
+    except (apsw.CorruptError, apsw.NotADBError) as error:
+        raise Damaged(f"SQLite cannot read its file: {error}") from None
+    except apsw.Error as error:
+        raise OSError(f"{path} cannot be checkpointed: {error}") from None
 
 
 def verify(path: Path) -> None:

@@ -32,6 +32,7 @@ _FRAME_HEADER: Final = 24
 _READ_AHEAD: Final = 32
 """How many pages are read at once, if a read follows closely on the one before it."""
 _CLOSE: Final = 4
+_RECENT_FRAMES: Final = 64
 
 
 class SnapshotLost(Exception):
@@ -88,6 +89,18 @@ class Snapshot(File):
         it. Reads fail if another checkpoint has begun since. Raises as :meth:`refresh` does."""
         salt, _, _ = self._newest_state()
         self._move(salt, 0, 0)
+
+    def recent_page(self, number: int) -> bytes:
+        """Return the newest version of a page that most commits write. This usually reads only the
+        end of the index, so nothing else may be read afterwards. Raises as :meth:`refresh` does."""
+        self._salt, frames, _ = self._newest_state()
+        self._newest = {}
+        self._ahead = 0, b""
+        for first in (max(0, frames - _RECENT_FRAMES), 0):
+            if number not in self._newest:
+                self._frames = first
+                self._read_index(frames)
+        return self.page(number)
 
     def _newest_state(self) -> tuple[bytes, int, int]:
         """Return the salt of the log, its committed frames, and the pages of the database."""

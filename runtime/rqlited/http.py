@@ -236,19 +236,6 @@ class RqliteHttp:
         except (KeyError, TypeError, ValueError) as error:
             raise RqliteError(f"/debug/vars is not as expected: {error!r}") from None
 
-    async def statements_failed(self, within: float) -> int:
-        """Return the number of writes that have failed in SQLite on this member since its process
-        began. Such a write either violated the schema, and so failed on all members, or met a fault
-        that only this member has."""
-        try:
-            return int(
-                (await self.request("GET", "/debug/vars?key=db", within)).json()["db"][
-                    "execution_errors"
-                ]
-            )
-        except (KeyError, TypeError, ValueError) as error:
-            raise RqliteError(f"/debug/vars is not as expected: {error!r}") from None
-
     async def snapshot(self, kept: int, within: float) -> None:
         """Fold the WAL into ``db.sqlite``, and keep the last ``kept`` entries of Raft's log. This
         succeeds also if there was nothing new. After any error the result is unknown."""

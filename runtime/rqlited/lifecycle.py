@@ -21,6 +21,7 @@ from contextlib import ExitStack, suppress
 from functools import partial
 from typing import Final
 
+import structlog
 import trio
 from attrs import frozen
 
@@ -47,7 +48,7 @@ from runtime.rqlited.preparation import (
 from runtime.rqlited.relay import Relay
 from runtime.rqlited.relay_server import Route
 from runtime.rqlited.running import Run
-from runtime.rqlited.snapshot_files import incoming_bytes, snapshot_end
+from runtime.rqlited.snapshot_files import incoming_bytes, is_unfinished, snapshot_end
 from runtime.rqlited.tls import server_name
 
 _POLL: Final = 0.1
@@ -80,9 +81,10 @@ TIMER_SLACK: Final = 0.001
 thread polls every 20 µs. With the default slack of 50 µs that takes a quarter of all the CPU time
 of a mostly idle rqlited. Raft's shortest timer is 50 ms."""
 
-FORCE_SNAPSHOT_FACTOR: Final = 4
-"""At this multiple of ``long_log`` a snapshot is taken even if it could make a locally failed
-statement permanent."""
+_SNAPSHOT_AT_START: Final = 4
+"""A start that leaves a WAL of this multiple of ``long_log`` takes a snapshot at once."""
+
+log = structlog.stdlib.get_logger("rqlited")
 
 
 @frozen
@@ -101,6 +103,7 @@ class ProcessConfig:
     on_line: Callable[[str, str], None] | None
     on_leader: Callable[[StartSpec, str], None] | None
     relay: Relay | None
+    replay: verification.Replay | None
 
 
 class _NotStarted(Exception):
@@ -180,8 +183,10 @@ async def _supervise(
 ) -> Exit:
     try:
         _prepare(run, config)
-        if run.files.suspect.exists():
+        if run.files.suspect.exists() or is_unfinished(run.files):
             await _repair_snapshot(run, config, from_history, on_progress)
+        if run.settles_through and config.replay is not None:
+            await _settle(run, config, config.replay, on_progress)
         _admit(run, config, stack)
         own_snapshot = snapshot_end(run.files)
         try:
@@ -257,13 +262,15 @@ async def _repair_snapshot(
     from_history: verification.FromHistory | None,
     on_progress: Callable[[], None],
 ) -> None:
-    """Verify a suspect snapshot, and replace it if it is damaged. A stop interrupts that. Raises
-    _NotStarted if the process must not start."""
+    """Complete an unfinished snapshot, verify a suspect one, and replace it if it is damaged. A
+    stop interrupts that. Raises _NotStarted if the process must not start."""
     failure: _NotStarted | None = None
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_monitor_progress, run, on_progress, partial(_last_change, run, config))
         try:
             with run.preparing:
+                if is_unfinished(run.files):
+                    await trio.to_thread.run_sync(verification.finish, run.files)
                 await verification.repair(run.files, from_history)
         except outer.Damaged as damage:
             if run.spec.replicated:
@@ -277,6 +284,21 @@ async def _repair_snapshot(
         nursery.cancel_scope.cancel()
     if failure is not None:
         raise failure
+
+
+async def _settle(
+    run: Run, config: ProcessConfig, replay: verification.Replay, on_progress: Callable[[], None]
+) -> None:
+    """Run :func:`verification.settle`. The process starts even if that fails, because its file is
+    compared with its log in any case."""
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(_monitor_progress, run, on_progress, partial(_last_change, run, config))
+        try:
+            settle = partial(verification.settle, run.files, run.settles_through, replay)
+            await trio.to_thread.run_sync(settle)
+        except OSError as error:
+            log.warning("log not replayed", database=run.files.name, because=str(error))
+        nursery.cancel_scope.cancel()
 
 
 def _admit(run: Run, config: ProcessConfig, stack: ExitStack) -> None:
@@ -423,7 +445,7 @@ async def _await_ready(run: Run, config: ProcessConfig, on_ready: Callable[[Read
     if store.leader_id and not run.leader:
         # rqlited does not log a leader that it learns of in the very moment in which Raft starts.
         _note_leader(run, config, store.leader_id)
-    if files.wal_bytes >= FORCE_SNAPSHOT_FACTOR * config.long_log:
+    if files.wal_bytes >= _SNAPSHOT_AT_START * config.long_log:
         # Take the snapshot now, while nobody reads yet. Later it may take long to find such a
         # moment.
         await run.snapshot(_READ_TIMEOUT)

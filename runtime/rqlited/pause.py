@@ -57,6 +57,7 @@ async def stop(
             if await _has_write_after(run, store.fsm_index):
                 # Reads of this follower's own replica would lack the write until the next resume.
                 return None
+            await run.verify(_TIMEOUT_S)  # Reads of a paused replica pass no barrier.
             if expected in (None, end) and not _is_busy(run):
                 paused = Paused(store, counted, on_needed)
                 run.http.paused, run.paused_under = paused, run.leader
@@ -150,9 +151,9 @@ async def resume_and_campaign(run: Run, on_requested: Callable[[], None]) -> Non
 def changes_leader(run: Run, leader: str) -> bool:
     """Note a leader that rqlited has logged, which is empty for none, and return whether the
     workers have to know. A resume loses the leader and elects it again. They would take that for a
-    failover: a follower's would abandon their forwarded requests, and the leader's would compare
-    the replica with another one. A follower often does so twice, because it first gets a heartbeat
-    of the old term. So the resume is over after a time, not with the first leader."""
+    failover: a follower's would abandon their forwarded requests. A follower often loses its
+    leader twice, because it first gets a heartbeat of the old term. So the resume is over after a
+    time, not with the first leader."""
     if leader not in ("", run.paused_under):
         run.paused_under = None
     return run.paused_under is None or trio.current_time() >= run.resumed_at + _RESUME_S

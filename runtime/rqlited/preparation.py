@@ -21,6 +21,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import ClassVar, Final, Literal
 
+import structlog
 from attrs import Factory, field, frozen, validators
 
 from runtime.machine.directories import Directories, ReplicaFiles, write_atomic
@@ -51,6 +52,8 @@ _INHERITED: Final = ("PATH", "HOME", "LANG")
 FOREIGN: Final = ("clean_snapshot", "wsnapshots")
 """Files that show that another major version has written a directory. From 9.2 on, rqlited 9 leaves
 the first when it is stopped, and rqlited 10 keeps its snapshots in the second."""
+
+log = structlog.stdlib.get_logger("node")
 
 
 class DataMissing(Exception):
@@ -166,7 +169,10 @@ def prepare(directories: Directories, spec: StartSpec) -> ReplicaFiles:
             )
         directories.set_aside(files)
         directories.create(spec.name, spec.incarnation, spec.node_id, spec.generation)
-    repair(files)
+    if repaired := repair(files):
+        log.warning(
+            "snapshot repaired", database=spec.name, incarnation=spec.incarnation, because=repaired
+        )
     if spec.mode == "restart" and not (spec.join or spec.waits) and raft_log.is_blank(files):
         raise DataMissing(f"the Raft log in {files.path} is blank: it does not start by itself")
     # Errors are ignored, because an export may be writing in this directory.

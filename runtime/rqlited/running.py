@@ -9,23 +9,38 @@ import math
 import ssl
 from collections import deque
 from contextlib import suppress
-from typing import Final, Literal, Protocol
+from functools import partial
+from typing import Final, Literal, NamedTuple, Protocol
 
+import structlog
 import trio
-from attrs import define, field
+from attrs import Factory, define, field
 
 from protocol import limits
 from runtime.machine.directories import ReplicaFiles, WalState
-from runtime.rqlited import raft_log
+from runtime.pages import outer
+from runtime.rqlited import raft_log, verification
 from runtime.rqlited.http import RqliteError, RqliteHttp
 from runtime.rqlited.installs import Installs
+from runtime.rqlited.log_check import Comparison, LogCheck, Unknown
 from runtime.rqlited.outcomes import Cause, Probe, Snapshot
 from runtime.rqlited.preparation import StartSpec
-from runtime.rqlited.snapshot_files import require_full_snapshot
+from runtime.rqlited.snapshot_files import is_unfinished, require_full_snapshot
 
 Reads = Literal["all", "counter", "status"]
 
 _LINES: Final = 40
+_STATUS_S: Final = 2.0
+
+log = structlog.stdlib.get_logger("rqlited")
+
+
+class Difference(NamedTuple):
+    """A file lacks the log entry with the index ``lacks``, although rqlited has reached the index
+    ``applied``."""
+
+    lacks: int
+    applied: int
 
 
 class Archiver(Protocol):
@@ -84,8 +99,12 @@ class Run:
     """Held during a snapshot, and by whoever needs the files to stay as they are."""
     applied: int | None = None
     """The applied index that the last probe of its status saw."""
-    failed_statements: int = 0
-    """rqlited's count of failed statements at the last snapshot."""
+    log_check: LogCheck = Factory(lambda self: LogCheck(self.files), takes_self=True)
+    difference: Difference | None = None
+    """It is set if the node has ended the run because its file differed from its log."""
+    settles_through: int = 0
+    """The index up to which the log is replayed before the start (:func:`verification.settle`), or
+    0 for no replay."""
     raft_bytes_at_snapshot: int = 0
     """Bytes of Raft's log at the last snapshot, or when the process was ready."""
     installs: Installs = field(factory=Installs)
@@ -153,6 +172,39 @@ class Run:
         seen = counted - self.own_requests, store.fsm_index, store.leads, store.voters
         return Probe(True, *seen, "", self.files.bytes_to_copy, self.files.file_bytes)
 
+    async def verify(self, within: float = _STATUS_S) -> Comparison:
+        """Make sure that the file has every entry that rqlited has applied so far. If it does not,
+        kill the process, so that its next start replays the log (decision 0090).
+
+        Returns a comparison that has a row. Raises :class:`RqliteError` if the file must not be
+        used now. ``within`` is the timeout in seconds of a request to rqlited."""
+        compare = partial(trio.to_thread.run_sync, self.log_check.compare, abandon_on_cancel=True)
+        try:
+            comparison = await compare()
+            if comparison.lacks is None:
+                return comparison
+            applied = (await self.http.store(within)).fsm_index
+            comparison = await compare()
+        except (Unknown, outer.Damaged) as error:
+            raise RqliteError(str(error)) from error
+        if comparison.lacks is not None and comparison.differs(applied):
+            because = f"its file differs from its log at entry {comparison.lacks} or later"
+            if not self.killed:
+                self.difference = Difference(comparison.lacks, applied)
+                self.end_damaged("crashed", because)
+            raise RqliteError(because)
+        if comparison.row is None:
+            raise RqliteError("it is still applying its log, or a snapshot")
+        return comparison
+
+    def end_damaged(self, cause: Cause, because: str) -> None:
+        """Kill the process of a damaged replica, and have its snapshot verified before the next
+        start. With the cause ``data_damaged``, the other members rebuild the replica."""
+        action = "rebuild" if cause == "data_damaged" else "restart"
+        log.error("replica damaged", database=self.files.name, because=because, action=action)
+        verification.mark(self.files)
+        self.abort(cause, f"its replica is damaged: {because}")
+
     async def snapshot(self, within: float) -> Snapshot:
         """Fold the WAL into the database file, and read the applied index. A large database gets
         more than ``within`` seconds: after a timeout the next snapshot copies all of it (P36), and
@@ -164,22 +216,30 @@ class Run:
                 await self.snapshot_lock.acquire()
         except trio.TooSlowError:
             return Snapshot(ok=False, error=f"an earlier snapshot still goes on after {within:g} s")
-        taken = False
+        in_doubt = False
         try:
             kept = await _kept(self.files)
             if self.archiver is not None:
                 # A failure of history must not prevent the snapshot, and so never stops a write.
                 with suppress(OSError):
                     kept = await self.archiver.before_snapshot(self, kept)
+            # A snapshot would make a missed entry permanent.
+            await self.verify(_left(deadline))
+            await trio.to_thread.run_sync(self.log_check.store)
+            in_doubt = True
             await self.http.snapshot(kept, _left(deadline))
-            taken = True
-            self.failed_statements = await self.http.statements_failed(_left(deadline))
+            if is_unfinished(self.files):
+                because = "rqlited has failed to checkpoint its snapshot"
+                self.end_damaged("crashed", because)
+                raise RqliteError(because)
+            in_doubt = False
             store = await self.http.store(_left(deadline))
-        except RqliteError as error:
+            # An entry may have failed since the first check. Then nothing may use this snapshot.
+            await self.verify(_left(deadline))
+        except (RqliteError, OSError) as error:
             return Snapshot(ok=False, error=str(error))
         finally:
-            # The snapshot has failed, or its outcome is unknown.
-            if not taken:
+            if in_doubt:
                 self._mark_snapshot_failed()
             self.snapshot_lock.release()
         self.raft_bytes_at_snapshot, self.installs = self.files.raft_log_bytes, Installs()
@@ -198,14 +258,6 @@ class Run:
         """Bytes of log since the last snapshot: of SQLite's, or of Raft's if that has grown by
         more. Statements that change nothing, or that SQLite rejects, are in Raft's alone."""
         return max(self.files.wal_bytes, self.files.raft_log_bytes - self.raft_bytes_at_snapshot)
-
-    async def no_failed_statements(self, within: float) -> bool:
-        """Whether no statement has failed since the last snapshot. One that did may have failed on
-        this replica only."""
-        try:
-            return await self.http.statements_failed(within) == self.failed_statements
-        except RqliteError:
-            return False
 
     def _mark_snapshot_failed(self) -> None:
         try:

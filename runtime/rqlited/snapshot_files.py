@@ -23,8 +23,6 @@ from itertools import dropwhile
 from pathlib import Path
 from typing import Any, Final
 
-import structlog
-
 from runtime.machine.directories import ReplicaFiles, sync_directory, write_atomic
 from runtime.rqlited.boltdb import Unreadable, backwards
 
@@ -34,9 +32,6 @@ FULL_NEEDED: Final = "FULL_NEEDED"
 ASIDE: Final = "torn"
 """The folder that has the last snapshot that was set aside. It is in the replica's directory,
 beside rqlited's own."""
-
-
-log = structlog.stdlib.get_logger("node")
 
 
 def require_full_snapshot(files: ReplicaFiles) -> None:
@@ -88,20 +83,20 @@ def newest_snapshot(files: ReplicaFiles) -> tuple[Path, Path] | None:
     return next(((file, wal) for file in candidates if file.exists()), None)
 
 
-def repair(files: ReplicaFiles) -> None:
-    """Repair an interrupted snapshot before a start. Raises OSError (disk)."""
-    if repaired := _repair(files):
-        log.warning(
-            "snapshot repaired",
-            database=files.path.parent.name,
-            incarnation=files.incarnation,
-            because=repaired,
-        )
+def is_unfinished(files: ReplicaFiles) -> bool:
+    """Whether some pages of the newest snapshot are still in its write-ahead log. rqlited
+    checkpoints that by closing a connection, which reports no error. It then restores and sends the
+    file alone, as if that were complete."""
+    snapshot = newest_snapshot(files)
+    try:
+        return snapshot is not None and snapshot[1].stat().st_size > 0
+    except FileNotFoundError:
+        return False
 
 
-def _repair(files: ReplicaFiles) -> str:
+def repair(files: ReplicaFiles) -> str:
     """Repair a torn snapshot, and return a description of the repair. The result is empty if no
-    repair was needed or possible."""
+    repair was needed or possible. Raises OSError (disk)."""
     found = [
         path
         for path in files.rqlite.joinpath(SNAPSHOTS).glob("*-*-*")

@@ -27,8 +27,8 @@ from runtime.rqlited.outcomes import Exit, Probe, Ready, Snapshot
 from runtime.rqlited.preparation import StartSpec, Timers
 from runtime.rqlited.raft import Removal, remove
 from runtime.rqlited.relay import Relay
-from runtime.rqlited.running import Archiver, Reads, Run
-from runtime.rqlited.verification import FromHistory
+from runtime.rqlited.running import Archiver, Difference, Reads, Run
+from runtime.rqlited.verification import FromHistory, Replay
 
 __all__ = ["Exit", "Orphan", "Probe", "Ready", "Snapshot", "StartSpec", "Supervisor", "Timers"]
 
@@ -48,7 +48,8 @@ class Supervisor:
     - ``on_line``: gets each line of a child's stderr, with its incarnation.
     - ``on_leader``: gets the node id of each leader that a child reports, or an empty string when
       it has started or is left without one.
-    - ``relay``: lets other members reach the processes. Without it, only this machine can."""
+    - ``relay``: lets other members reach the processes. Without it, only this machine can.
+    - ``replay``: decides what a log leads to, if two runs in a row have differed from it."""
 
     def __init__(
         self,
@@ -64,6 +65,7 @@ class Supervisor:
         on_line: Callable[[str, str], None] | None = None,
         on_leader: Callable[[StartSpec, str], None] | None = None,
         relay: Relay | None = None,
+        replay: Replay | None = None,
     ) -> None:
         self._reserve = reserve or DiskReserve(directories.data_dir, 0)
         self.long_log: Final = long_log
@@ -79,8 +81,12 @@ class Supervisor:
             on_line=on_line,
             on_leader=on_leader,
             relay=relay,
+            replay=replay,
         )
         self._runs: dict[str, Run] = {}
+        self._differences: dict[str, list[Difference]] = {}
+        """For each incarnation whose last run has differed from its log, that difference and the
+        one of the run before."""
         self.archiver: Archiver | None = None
         self.failed_starts = 0
         """How many processes could not be spawned, or crashed before they were ready."""
@@ -116,6 +122,12 @@ class Supervisor:
             self._config.directories.replica(spec.name, spec.incarnation),
             self.archiver,
         )
+        match self._differences.get(spec.incarnation):
+            case [earlier, later] if later.lacks <= earlier.applied:
+                # The restart has not helped, so the fault may be in the entry and not in the disk.
+                run.settles_through = later.applied
+            case _:
+                pass
         try:
             await trio.lowlevel.checkpoint_if_cancelled()
             if spec.mode == "bootstrap":
@@ -128,6 +140,9 @@ class Supervisor:
         finally:
             del self._runs[spec.incarnation]
             run.http.close()
+            differences = self._differences.pop(spec.incarnation, [])
+            if run.difference is not None:
+                self._differences[spec.incarnation] = [*differences[-1:], run.difference]
 
     def terminate(self, incarnation: str, run: int, kill_after: float) -> None:
         """Send SIGTERM now, and SIGKILL ``kill_after`` seconds later. Does nothing if ``run`` is

@@ -13,7 +13,8 @@ The member keeps its Raft log and its vote, so a repair needs no leader and can 
 from __future__ import annotations
 
 import json
-from collections.abc import Awaitable, Callable
+import shutil
+from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
 
@@ -22,12 +23,16 @@ import trio
 
 from runtime.machine.directories import ReplicaFiles, sync_directory, write_atomic
 from runtime.pages import outer
+from runtime.rqlited import boltdb, log_check
 from runtime.rqlited.bootstrap import OriginMissing
-from runtime.rqlited.snapshot_files import META, newest_snapshot, snapshot_index
+from runtime.rqlited.snapshot_files import META, is_unfinished, newest_snapshot, snapshot_index
 
 FromHistory = Callable[[int, Path], Awaitable[None]]
 """Durably writes the database as of this Raft index to this path. Raises :class:`OriginMissing` and
 OSError."""
+Replay = Callable[[Path, Iterable[bytes]], None]
+"""Applies these commands to the file, which is alone in its directory. It passes over a batch that
+SQLite rejects, as rqlited does, but raises OSError for any failure of the machine."""
 
 log = structlog.stdlib.get_logger("rqlited")
 
@@ -45,10 +50,11 @@ async def verify(files: ReplicaFiles) -> None:
     snapshot meanwhile. Raises :class:`outer.Damaged` and OSError."""
     if not files.suspect.exists() or (snapshot := newest_snapshot(files)) is None:
         return
-    file, wal = snapshot
-    if wal.exists() and wal.stat().st_size:
+    file, _ = snapshot
+    if is_unfinished(files):
         raise outer.Damaged("it was cut off while it was made, and cannot be verified")
     await trio.to_thread.run_sync(outer.verify, file, abandon_on_cancel=True)
+    await trio.to_thread.run_sync(log_check.verify_snapshot, files, abandon_on_cancel=True)
     # A snapshot that the leader has sent meanwhile needs the mark for itself.
     if newest_snapshot(files) == snapshot:
         files.suspect.unlink(missing_ok=True)
@@ -79,13 +85,59 @@ def _replace(files: ReplicaFiles, intact: Path) -> None:
     snapshot = newest_snapshot(files)
     assert snapshot is not None
     _, wal = snapshot
-    # Raft sends as many bytes as the description says, and the two files may differ in free pages.
-    meta = wal.with_suffix("") / META
-    with suppress(ValueError):  # A torn description makes rqlited's start fail by itself.
-        described = json.loads(meta.read_bytes()) | {"Size": intact.stat().st_size}
-        write_atomic(meta, json.dumps(described).encode(), durable=True)
+    _set_size(wal.with_suffix("") / META, intact)
     intact.replace(wal.with_suffix(".db"))
     sync_directory(wal.parent)
     wal.unlink(missing_ok=True)
     sync_directory(wal.parent)
+    files.anchor.unlink(missing_ok=True)
     files.suspect.unlink(missing_ok=True)
+
+
+def _set_size(meta: Path, file: Path) -> None:
+    """Put the size of ``file`` into a snapshot's description, because Raft sends as many bytes as
+    that says."""
+    with suppress(ValueError):  # A torn description makes rqlited's start fail by itself.
+        described = json.loads(meta.read_bytes()) | {"Size": file.stat().st_size}
+        write_atomic(meta, json.dumps(described).encode(), durable=True)
+
+
+def finish(files: ReplicaFiles) -> None:
+    """Complete the snapshot of a stopped replica, which :func:`is_unfinished`. A damaged one is
+    marked instead. This blocks. Raises OSError."""
+    snapshot = newest_snapshot(files)
+    assert snapshot is not None
+    file, wal = snapshot
+    file = file.replace(wal.with_suffix(".db"))
+    sync_directory(wal.parent)
+    try:
+        outer.checkpoint(file)
+    except outer.Damaged:
+        files.suspect.touch()
+    else:
+        _set_size(wal.with_suffix("") / META, file)
+
+
+def settle(files: ReplicaFiles, applied: int, replay: Replay) -> None:
+    """Replay a stopped replica's log up to the index ``applied`` without rqlited, and store the
+    result as the anchor of later comparisons. This blocks. Raises OSError.
+
+    :mod:`runtime.rqlited.log_check` assumes that SQLite accepts every batch. One that it rejects on
+    every member, such as a sandbox's edit for another version of a page, would otherwise restart
+    the replica for ever."""
+    directory = files.temporary / "settling"
+    copy = directory / "db.sqlite"
+    try:
+        snapshot = newest_snapshot(files)
+        last = next(boltdb.between(files.raft_log, applied, applied), None)
+        if snapshot is None or last is None or applied < snapshot_index(files):
+            return
+        directory.mkdir()
+        shutil.copyfile(snapshot[0], copy)
+        entries = boltdb.between(files.raft_log, snapshot_index(files) + 1, applied)
+        replay(copy, filter(None, map(boltdb.Entry.write, entries)))
+        log_check.store(files, log_check.Anchor(applied, last.term, log_check.row_of(copy)))
+    except (boltdb.Unreadable, outer.Damaged) as error:
+        raise OSError(str(error)) from None
+    finally:
+        shutil.rmtree(directory, ignore_errors=True)

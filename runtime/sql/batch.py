@@ -20,6 +20,9 @@ make the intact replicas clear their heads.
 
 The edits of a large transaction are *staged* in several batches, and its last batch applies them.
 A stage counts like any other batch, so a replica that has missed one never applies the rest.
+
+:func:`runtime.rqlited.log_check.row_after` recognizes fences and takeovers in the log by their
+text, and computes what they do. It has to know every form that a release has written.
 """
 
 from __future__ import annotations

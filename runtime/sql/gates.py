@@ -195,11 +195,6 @@ class Gates:
         removed."""
         return self._routes.get(permit.incarnation)
 
-    def has_open(self, incarnation: str) -> bool:
-        """Whether the gate of this database is open."""
-        gate = self._routes.get(incarnation)
-        return gate is not None and gate.open
-
     def at(self, url: str) -> Gate | None:
         """The gate to the rqlited at this address."""
         return next((gate for gate in self._routes.values() if gate.url == url), None)

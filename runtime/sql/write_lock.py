@@ -13,6 +13,8 @@ with :meth:`Writer.acquire`; other writes queue for it in :meth:`Writer.submit`.
 - A batch is never sent twice. After an unknown outcome the token is raised, and the count shows
   whether it committed. That needs a leader, and this member may be cut off from the new one. So
   only the writes that cannot be repeated wait for it; all others go to another member.
+- A response of rqlited only shows what one file has made of an entry, and that file may have missed
+  another. So a position or an outcome counts once the writer's own log confirms it (decision 0090).
 - An idempotency key is stored in the batch of its request, with the outcome.
 """
 
@@ -25,7 +27,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 import orjson
@@ -36,6 +38,7 @@ from runtime.compression import decompress
 from runtime.machine import clock
 from runtime.machine.quota import NOTHING
 from runtime.problems import IN_DOUBT, ApiError, Retry
+from runtime.rqlited.log_check import Row
 from runtime.sql import batch
 from runtime.sql.batch import Batch, Key, Sql
 from runtime.sql.gates import Gates, Permit
@@ -54,8 +57,7 @@ from runtime.sql.messages import (
     decode,
     encode,
 )
-from runtime.sql.peers import Peers
-from runtime.sql.replica import Replica, not_leading
+from runtime.sql.replica import Differs, Replica, not_leading
 from runtime.sql.responses import results_of
 from runtime.sql.sandboxes import Crashed, Sandboxes, restrict, seconds_until
 from runtime.sql.stages import Stages
@@ -113,7 +115,8 @@ class Services:
     gates: Gates
     sandboxes: Sandboxes
     storage: Storage
-    peers: Peers
+    others_take_writes: Callable[[str, str, float], Awaitable[bool]]
+    """See :meth:`runtime.gateway.routing.queues.Queues.others_take_writes`."""
     key_ttl_s: int
 
 
@@ -243,7 +246,7 @@ class Writer:
         services, gate = self._services, self._replica.gate
         if services.storage.takes_writes or not gate.replicated:
             return
-        if await services.peers.others_take_writes(gate, deadline):
+        if await services.others_take_writes(gate.app, gate.name, deadline):
             raise not_leading()
 
     # Requests without a session.
@@ -495,6 +498,7 @@ class Writer:
         try:
             response = await self._replica.post(permit, target, body, deadline)
             results = results_of(response, write=True)
+            committed = await self._outcome(permit, position, results, deadline)
         except (NotSent, Broken, TooLarge, TimeoutError, ApiError) as error:
             self._replica.doubt()
             detail = error.detail if isinstance(error, ApiError) else str(error) or "no answer came"
@@ -507,13 +511,32 @@ class Writer:
             if not happened:
                 raise Retry(ApiError("unavailable", detail)) from None
             return
-        if error := results[-1].get("error"):
-            # No statement of a batch fails on an intact replica, so the others may have applied it.
-            self._replica.suspect()
-            raise ApiError("storage-failed", str(error), may_have_committed=True)
-        if not batch.is_accepted(results):
+        if not committed:
             raise Fenced
         self._position = Position(position.epoch, position.batches + 1)
+
+    async def _outcome(
+        self, permit: Permit, position: Position, results: list[dict[str, Any]], deadline: float
+    ) -> bool:
+        """Return whether the batch after this position has committed, given the leader's results
+        for it. Raises :class:`ApiError` if that still has to be resolved."""
+        if error := results[-1].get("error"):
+            # The batch is in the log, so the other members and a replay may apply it.
+            raise ApiError(
+                "may-have-committed", f"the leader has failed to store it: {error}", True
+            )
+        if not batch.is_accepted(results):
+            # A missed entry never gives a file a higher fencing token than its log.
+            return False
+        # But a leader that has missed a takeover accepts a batch which the log fences.
+        after = Position(position.epoch, position.batches + 1)
+        try:
+            row = await self._replica.reached(permit, after, deadline)
+        except Retry as retry:
+            raise ApiError("may-have-committed", retry.problem.detail, True) from None
+        if (committed := _has_committed(position, row)) is None:
+            raise ApiError("may-have-committed", "other writers have taken over", True)
+        return committed
 
     async def _resolve(self, permit: Permit, position: Position, deadline: float) -> bool | None:
         """Return whether the batch after this position has committed. If it has not, it never will.
@@ -549,16 +572,14 @@ class Writer:
         waited = 0.0
         while clock() < deadline and waited < RESOLVE_S:
             try:
-                (epoch, _, began, _), _ = await self._state(
-                    permit, batch.end_of(position.epoch), deadline
-                )
+                row = await self._state(permit, batch.end_of(position.epoch), deadline)
             except Retry as retry:
-                if isinstance(retry.__cause__, NotSent):
+                if isinstance(retry, Differs) or isinstance(retry.__cause__, NotSent):
                     return None
                 waited += _POLL_S
                 await asyncio.sleep(_POLL_S)
             else:
-                return began > position.batches if epoch == position.epoch + 1 else None
+                return _has_committed(position, row)
         return None
 
     # Takeover.
@@ -575,27 +596,32 @@ class Writer:
         return self._position
 
     async def _take_over(self, call: Call, permit: Permit) -> Position:
-        replica, writer = self._replica, secrets.randbits(62) + 1
-        takeover = batch.takeover(writer)
-        (epoch, batches, _, _), own = await self._state(permit, takeover, call.deadline)
-        # A follower has got the leader's numbers, and its own have to become equal to them anyway.
-        if own and not await replica.is_first_since_seal(permit, takeover, call.deadline):
-            await replica.barrier(permit, call.deadline)  # lets followers learn of the commit
-            await replica.compare(call, permit, writer, (epoch, batches))
-        return Position(epoch, batches)
+        row = await self._state(permit, batch.takeover(secrets.randbits(62) + 1), call.deadline)
+        return Position(row.epoch, row.began)
 
-    async def _state(
-        self, permit: Permit, statements: list[Sql], deadline: float
-    ) -> tuple[list[int], bool]:
-        """Run the statements through the Raft log. Returns the row of the last one, and whether
-        this replica produced it, rather than its leader."""
+    async def _state(self, permit: Permit, statements: list[Sql], deadline: float) -> Row:
+        """Run statements that end an epoch through the Raft log. Returns this replica's row in the
+        epoch that the leader has reported. Raises :class:`Retry`."""
         target = f"/db/request?{_OPTIONS}&transaction"
-        results, own = await self._replica.through_log(
+        results, _ = await self._replica.through_log(
             permit, target, orjson.dumps(statements), deadline
         )
         if error := next((result["error"] for result in results if "error" in result), None):
             raise Retry(ApiError("storage-failed", str(error)))
-        return results[-1]["values"][0], own
+        epoch, batches, began, writer = results[-1]["values"][0]
+        row = await self._replica.reached(permit, Position(epoch, batches), deadline)
+        # Either another writer has taken over since, or the leader has missed an entry.
+        if (row.epoch, row.began, row.writer) != (epoch, began, writer):
+            raise Fenced
+        return row
+
+
+def _has_committed(position: Position, row: Row) -> bool | None:
+    """Return whether the batch after this position has committed, or None if a row that agrees
+    with the log does not show that."""
+    if row.epoch == position.epoch + 1:
+        return row.began > position.batches
+    return True if row.epoch == position.epoch and row.batches > position.batches else None
 
 
 def _locked() -> ApiError:

@@ -113,7 +113,7 @@ async def test_database_whose_live_replicas_are_all_damaged_repairs_itself(tmp_p
         assert reply.json()["items"] == [{"v": VALUE}]
 
 
-async def test_follower_that_has_missed_a_batch_is_repaired_although_nobody_reads_it(
+async def test_follower_that_nobody_reads_is_restarted_if_damaged_and_then_rebuilt(
     three: list[Node],
 ) -> None:
     await three[0].execute("users", "CREATE TABLE t AS SELECT 1 AS n")
@@ -121,22 +121,23 @@ async def test_follower_that_has_missed_a_batch_is_repaired_although_nobody_read
     follower = next(node for node in three if node is not leader)
     await until_rows(follower, [1])
 
-    async def miss_a_batch(row: int) -> None:
+    def damage_first_page() -> None:
         with closing(apsw.Connection(str(directory(follower) / "db.sqlite"))) as file:
             file.set_busy_timeout(1000)
-            file.execute("UPDATE state SET batches = batches - 1")
-        await leader.execute("users", "INSERT INTO t VALUES (?)", [row])
+            file.execute("UPDATE pages SET data = zeroblob(length(data)) WHERE n = 1")
 
-    await miss_a_batch(2)
+    damage_first_page()
     await follower.until(
-        event("replica damaged", because="it has missed a write", action="restart")
+        event("replica damaged", because="its page 1 has a wrong checksum", action="restart")
     )
+    await leader.execute("users", "INSERT INTO t VALUES (2)")
     # Until the restart is complete, other members answer the follower's reads.
     await follower.until(event("woken"))
     await until_rows(follower, [1, 2])
     assert not follower.count(event("copy begun"))
 
-    await miss_a_batch(3)
+    damage_first_page()
     await follower.until(event("replica damaged", action="rebuild"))
+    await leader.execute("users", "INSERT INTO t VALUES (3)")
     await follower.until(event("copy complete"))
     await until_rows(follower, [1, 2, 3])

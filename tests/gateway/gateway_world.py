@@ -66,7 +66,7 @@ from runtime.gateway.callers.key_ring import new_key
 from runtime.gateway.node_side.bind import bound, reached_at
 from runtime.gateway.node_side.public_tls import PublicTls
 from runtime.gateway.node_side.workers import GatewayHost
-from runtime.machine.directories import Directories
+from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.network.certificates import Certificate
 from runtime.rqlited import bootstrap
 from runtime.rqlited.binary import find_binary
@@ -132,7 +132,12 @@ class Rqlited:
         return f"http://127.0.0.1:{self.http}"
 
     def start(self) -> None:
-        databases[self.url] = str(self.directory / "db.sqlite")
+        # A worker finds the Raft log by the layout that a replica has on a node.
+        files = ReplicaFiles("", "", self.directory.with_name(f"{self.directory.name}.replica"))
+        if not files.path.exists():
+            files.path.mkdir(parents=True)
+            files.rqlite.symlink_to(self.directory)
+        databases[self.url] = str(files.database)
         options = ["-node-id", "n", "-http-addr", f"127.0.0.1:{self.http}"]
         options += ["-raft-addr", f"127.0.0.1:{self.raft}", "-raft-timeout", "100ms"]
         options += ["-raft-election-timeout", "100ms", "-raft-leader-lease-timeout", "100ms"]
@@ -306,14 +311,12 @@ class FakeEngine:
             self.gate(ask.app, ask.name, is_open=True, worker=worker)
             self.host.send(worker, Answer(ask.request))
 
-    def gate(
-        self, app: str, name: str, *, is_open: bool, worker: int | None = None, sealed: bool = False
-    ) -> int:
+    def gate(self, app: str, name: str, *, is_open: bool, worker: int | None = None) -> int:
         assert self.host is not None
         self.generation += 1
         url = self.urls.get((app, name), "http://127.0.0.1:1")
         file = databases.get(url, "")
-        gate = Gate(f"{app}-{name}", app, name, self.generation, is_open, url, file, sealed=sealed)
+        gate = Gate(f"{app}-{name}", app, name, self.generation, is_open, url, file)
         self.host.send(worker, gate)
         return self.generation
 

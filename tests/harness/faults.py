@@ -6,6 +6,7 @@ cancellation. Only killed processes are left for the service manager and the nod
 
 from __future__ import annotations
 
+import errno
 import os
 import random
 import signal
@@ -19,6 +20,7 @@ import trio
 
 from runtime.pages.layout import PAGE, STORED
 from runtime.rqlited import relay_server
+from tests import syscalls
 from tests.harness.machines import Machine
 from tests.launcher import APP
 
@@ -131,6 +133,35 @@ async def fill_disk(machine: Machine, *steps: tuple[int, float]) -> None:
             await trio.sleep(seconds)
     finally:
         machine.empty_disk()
+
+
+async def fail_call(
+    machine: Machine, target: Target, chance: random.Random, seconds: float
+) -> None:
+    """Fail one write, sync or rename within so many seconds: of the node if that is the target, and
+    otherwise of one of its rqlited processes, which may start meanwhile."""
+    pids = [process.pid for process in _select(machine, "node")]
+    program: syscalls.Program = "python"
+    files = "*"
+    if target != "node":
+        program = "rqlited"
+        pids += [process.pid for process in machine.processes("-raft-addr=")]
+        # Most calls are on the Raft log, so the other files would hardly be hit by chance.
+        files = chance.choice(("*", syscalls.WAL, syscalls.WAL, "*/rsnapshots*"))
+    pattern = f"{machine.node.data}/{files}"
+    nth = chance.randint(1, 12)
+    error = chance.choice((errno.EIO, errno.ENOSPC))
+    machine.restart_delay = 1.0
+    try:
+        with syscalls.failing(pids, pattern, nth=nth, error=error, program=program) as trace:
+            with trio.move_on_after(seconds):
+                while not trace.ended:  # noqa: ASYNC110 (the tracer is another process)
+                    await trio.sleep(0.1)
+    except syscalls.NotAttached as because:
+        machine.journal.log(f"node {machine.number} cannot be traced: {because}")
+        return
+    if trace.failed:
+        record(machine, "syscall", f"{errno.errorcode[error]} from {trace.failed}")
 
 
 def flip_bytes(machine: Machine, chance: random.Random) -> None:

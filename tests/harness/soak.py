@@ -65,7 +65,7 @@ SETTINGS: Final[Settings] = {
 """The defaults of production, except that the flight recorder reaches its limit early."""
 KEEP: Final = "10m"
 """``history.keep``. Disk use can only level off once history has begun to expire."""
-_RESTARTS: Final = ("kill", "restart", "power")
+_RESTARTS: Final = ("kill", "restart", "power", "syscall")
 
 
 class Soak:

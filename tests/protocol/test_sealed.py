@@ -109,35 +109,6 @@ def test_start_that_began_before_a_crash_leaves_nothing_to_read() -> None:
     assert effects.actions == (NOTHING,)
 
 
-def test_P34_gate_is_sealed_only_for_the_first_run_after_a_seal() -> None:
-    def is_sealed() -> bool:
-        gate = solo.actions(fx.Gate)[-1]
-        assert gate.open
-        return gate.sealed
-
-    solo = Solo().awake()
-    assert not is_sealed()
-    solo.wait(3 * SECOND)
-    solo.query()
-    assert is_sealed()
-    start = solo.actions(fx.Start)[-1]
-    solo.exited(start.incarnation, start.run, "crashed")
-    assert not is_sealed()
-
-
-def test_P34_gate_is_not_sealed_after_a_run_that_was_never_ready() -> None:
-    """The failed run may have applied writes, and taken a snapshot of them."""
-    solo = Solo().asleep()
-    solo.hold.add(fx.Start)
-    solo.query()
-    start = solo.release(fx.Start)
-    solo.hold.clear()
-    solo.exited(start.incarnation, start.run, "crashed")
-    solo.wait(SECOND)
-    gate = solo.actions(fx.Gate)[-1]
-    assert (gate.open, gate.sealed) == (True, False)
-
-
 def test_P34_sealed_read_neither_wakes_the_database_nor_vetoes_its_sleep() -> None:
     solo = Solo(hold={fx.Probe}).awake()
     solo.wait(2 * SECOND)

@@ -12,6 +12,7 @@ from pathlib import Path
 import trio
 from attrs import define, evolve, field
 
+from runtime.history.replay import replay_log
 from runtime.machine import processes
 from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.machine.reserve import DiskReserve
@@ -158,6 +159,7 @@ async def world(
         reserve=reserve,
         long_log=long_log,
         relay=relay,
+        replay=replay_log,
     )
     try:
         async with trio.open_nursery() as nursery:

@@ -109,29 +109,6 @@ async def test_long_transaction_in_rqlited_is_left_alone(
         assert await count(run) == 500
 
 
-async def test_P38_snapshot_is_postponed_after_a_statement_has_failed(
-    tmp_path: Path,
-) -> None:
-    """The statement may have failed on this replica alone. After a snapshot, only the other
-    replicas could repair that."""
-    async with world(tmp_path, long_log=LONG) as w:
-        run = await w.start("bootstrap", sources=("QmOther",))
-        await write(run)
-        async with run.client() as client:
-            with pytest.raises(RqliteError):
-                await client.execute("INSERT INTO nowhere VALUES (1)", within=10)
-        monitor = LogMonitor(w.supervisor)
-        await monitor.check()
-        assert snapshot_index(run.files) == 2, "only that of the bootstrap"
-        await write(run, 3)
-        await monitor.check()
-        taken = snapshot_index(run.files)
-        assert taken > 2, "but not for ever"
-        await write(run)
-        await monitor.check()
-        assert snapshot_index(run.files) > taken, "a snapshot is the end of the matter"
-
-
 @pytest.mark.parametrize("table", ["t", "nowhere"])
 async def test_statements_that_change_nothing_do_not_fill_the_disk(
     tmp_path: Path, table: str

@@ -1,6 +1,7 @@
 """The rules that keep two writers, or one with old rows, from losing updates (decision 0048). Each
 test runs on three real nodes with the rule on, where the counter is right, and with it off, where it
-is not (``ablations/sitecustomize.py``). ``test_fence.py`` has each rule of the fence itself."""
+is not (``ablations/sitecustomize.py``). ``test_fence.py`` has each rule of the fence itself, and
+``replica/test_log_decides.py`` the rule for a replica that has missed a batch."""
 
 from __future__ import annotations
 
@@ -8,23 +9,17 @@ import os
 import time
 from collections.abc import Callable, Generator, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, contextmanager
 from pathlib import Path
 
-import apsw
 import pytest
-import trio
 
-from runtime.machine.directories import Directories
-from runtime.pages.outer import Damaged
-from runtime.rqlited import raft
-from runtime.rqlited.tls import server_name
-from tests.launcher import APP, Line, Node, blocking, blocking_cluster, event
+from tests.launcher import APP, Node, blocking, blocking_cluster, event
 from tests.sql.database import Database, Problem, Session
 from tests.sql.hrana import Stream
 from tests.sql.revocation import revoke_in_queue
 from tests.sql.scripts import COUNTER, INCREMENT, INCREMENT_TWIN, VALUE
-from tests.waits import until, until_leader
+from tests.waits import until_leader
 
 pytestmark = pytest.mark.real
 
@@ -74,51 +69,6 @@ def deposed(three: list[Node], leader: Node, name: str) -> Generator[None]:
         process.resume()
 
 
-async def elect(node: Node, name: str) -> None:
-    """Make this member the leader, by Raft's TimeoutNow."""
-    (files,) = [
-        replica for replica in Directories(node.data).replicas() if replica.name == f"{APP}_{name}"
-    ]
-    arguments = node.rqliteds(files.name)[0].cmdline()
-    host, _, port = next(a[11:] for a in arguments if a.startswith("-raft-addr=")).rpartition(":")
-    context, server = raft.client_context(files.tls), server_name(files.incarnation)
-    since = len(node.lines)
-
-    def leads(line: Line) -> bool:
-        own = event("rqlited", incarnation=files.incarnation)(line) and node.peer in line["line"]
-        return own and line["line"].endswith("is now Leader")
-
-    with trio.fail_after(40):
-        while not node.count(leads, since=since):
-            plain = await trio.open_tcp_stream(host, int(port))
-            async with trio.SSLStream(
-                plain, context, server_hostname=server, https_compatible=True
-            ) as stream:
-                await stream.send_all(raft.TIMEOUT_NOW)
-                await stream.receive_some()
-            with trio.move_on_after(5):
-                await node.until(leads, since=since)
-
-
-def increment_without(three: list[Node], name: str, node: Node) -> None:
-    """Increment the counter, and undo that batch and any takeover before it on one member, as if
-    its disk had been full."""
-    with closing(Database(three, name)) as database:
-        (state, pages), *_ = database.on_each_member(
-            lambda file: (file.state, file.query("SELECT * FROM pages"))
-        )
-        database.run(INCREMENT)
-        database.states()
-    (file,) = [file for file in database.files() if file.is_relative_to(node.data)]
-    with closing(apsw.Connection(str(file))) as connection, connection:
-        connection.executemany("REPLACE INTO pages VALUES (?, ?)", pages)
-        connection.execute("DELETE FROM state; INSERT INTO state VALUES (?, ?, ?, ?, ?, ?)", state)
-
-
-def is_damaged(name: str) -> Callable[[Line], bool]:
-    return event("replica damaged", database=f"{APP}/{name}")
-
-
 @pytest.mark.parametrize("name", ["fence", "without-fence"])
 def test_rule_6_a_replaced_writer_cannot_commit(
     three: list[Node], counter: Counter, name: str
@@ -143,34 +93,6 @@ def test_rule_6_a_replaced_writer_cannot_commit(
         assert others.run(VALUE) == [(1,)]
     else:
         raise AssertionError("the commit has failed without the fence, too")
-
-
-def test_a_member_that_has_missed_a_batch_is_not_read_and_is_repaired(
-    three: list[Node], counter: Counter
-) -> None:
-    database, _, others = counter("token")
-    stale = others.nodes[0]
-    increment_without(three, "token", stale)
-    database.run(INCREMENT_TWIN)
-
-    def shows_both() -> bool:
-        sql = "SELECT counter.n, twin.n FROM counter, twin"
-        (row,) = follower.must("database/query", sql=sql, consistency="none", format="rows")["rows"]
-        assert row in ([0, 0], [1, 0], [1, 2]), "the database has never had these values"
-        return row == [1, 2]
-
-    def are_equal() -> bool:
-        with suppress(Damaged):
-            first, *rest = everywhere.replicas()
-            return rest == [first, first]
-        return False
-
-    with closing(Database([stale], "token")) as follower:
-        until(shows_both)
-    blocking(stale.until, is_damaged("token"))
-    with closing(Database(three, "token")) as everywhere:
-        until(are_equal)
-    assert [node for node in three if node.count(is_damaged("token"))] == [stale]
 
 
 def test_a_restarted_follower_is_not_read_before_it_has_applied_its_log(
@@ -220,64 +142,8 @@ def test_rule_8_a_batch_that_arrives_late_has_no_effect(
     database.run(f"{INCREMENT} /* delay the batch */", INCREMENT)
     blocking(leader.until, event("delayed batch delivered"))
     assert database.run(VALUE) == [(2,)]
-
-
-@pytest.mark.parametrize("name", ["comparison", "without-comparison"])
-def test_rule_9_a_leader_that_has_missed_a_batch_does_not_write(
-    three: list[Node], counter: Counter, name: str
-) -> None:
-    _, leader, others = counter(name)
-    increment_without(three, name, leader)
-    others.run(INCREMENT)
-    assert others.run(VALUE) == [(2 if name == "comparison" else 1,)]
-    # Even a stale writer that nothing stops cannot make the intact replicas look damaged.
-    repaired = [node for node in three if node.count(is_damaged(name))]
-    assert repaired == ([leader] if name == "comparison" else [])
-
-
-@pytest.mark.parametrize("name", ["read-comparison", "read-without-comparison"])
-def test_a_follower_that_has_missed_the_last_batch_is_not_read_after_its_election(
-    three: list[Node], counter: Counter, name: str
-) -> None:
-    _, _, others = counter(name)
-    stale = others.nodes[0]
-    increment_without(three, name, stale)
-    with closing(Database([stale], name)) as elected:
-        assert elected.run(VALUE) == [(1,)]
-        blocking(elect, stale, name)
-        assert (elected.run(VALUE) == [(1,)]) == (name == "read-comparison")
-
-
-@pytest.mark.parametrize("name", ["counters", "without-counters"])
-def test_a_leader_that_has_missed_all_writes_since_the_seal_does_not_write(
-    three: list[Node], counter: Counter, name: str
-) -> None:
-    """The rqlited of that leader has started from the sealed files, which still have the sealed
-    position."""
-    counter(name)
-    with closing(Database(three, name)) as database:
-        database.seal_and_wake()
-        leader = blocking(until_leader, three, name)
-        stale = next(node for node in three if node is not leader)
-        increment_without(three, name, stale)
-        blocking(elect, stale, name)
-        database.run(INCREMENT)
-        assert database.run(VALUE) == [(2 if name == "counters" else 1,)]
-
-
-@pytest.mark.long
-def test_a_new_leader_that_no_member_confirms_does_not_write(
-    three: list[Node], counter: Counter
-) -> None:
-    database, _, others = counter("unanswered")
-    stale = others.nodes[0]
-    increment_without(three, "unanswered", stale)
-    with closing(Database([stale], "unanswered")) as elected:
-        elected.run(VALUE)
-        blocking(elect, stale, "unanswered")
-        with pytest.raises(Problem, match="unavailable"):
-            elected.run(INCREMENT)
-    assert database.must("database/query", sql=VALUE, consistency="none")["items"] == [{"n": 1}]
+    database.seal_and_wake()  # Each member compares its file with its log before its snapshot.
+    assert not any(node.count(event("replica damaged", database=f"{APP}/late")) for node in three)
 
 
 def test_rule_11_a_leader_that_was_frozen_gives_no_old_rows(

@@ -24,7 +24,7 @@ from runtime.gateway.api.transfers import Exports
 from runtime.gateway.callers.scheduler import Scheduler
 from runtime.gateway.callers.tokens import DROPPED, unauthorized
 from runtime.gateway.routing.executor import Executor
-from runtime.gateway.routing.messages import PositionRequest, SetForeignKeys
+from runtime.gateway.routing.messages import Ping, SetForeignKeys
 from runtime.gateway.routing.queues import Queues
 from runtime.problems import ApiError
 from runtime.sql import lexer
@@ -172,7 +172,7 @@ class Handlers:
         """Create a database. This succeeds once the database answers, even if it existed before."""
         name = checked(call, bodies.decode(call.body, bodies.Named).database)
         call.audit("create", name=name)
-        await self.executor.serve(call, PositionRequest(name, level="weak"))
+        await self.executor.serve(call, Ping(name))
         return _SUCCESS
 
     async def info(self, call: Call) -> bytes:

@@ -8,5 +8,5 @@ finds the Raft leader and retries.
 - ``forwarding`` sends calls to other nodes, whose addresses ``routes`` caches. ``siblings`` sends
   them to other workers of this node. Both use a ``link``, on which ``messages`` travel.
 - ``schema_gate`` migrates a database that is behind its set, before a statement runs.
-- ``stalls`` detects a frozen rqlited, and ``divergence`` a leader that has missed a write.
+- ``stalls`` detects a frozen rqlited.
 """

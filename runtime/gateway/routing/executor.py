@@ -12,19 +12,17 @@ request, it arrives there at :meth:`Executor.serve`, and takes the same steps:
 
 from __future__ import annotations
 
-import asyncio
 import math
 import time
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Final
 
 from attrs import frozen
 from msgspec.structs import replace
 
 from runtime.calls import Call
 from runtime.channel.worker_config import WorkerConfig
-from runtime.gateway.routing.messages import Migrate, PositionRequest, SetForeignKeys
+from runtime.gateway.routing.messages import Migrate, Ping, SetForeignKeys
 from runtime.gateway.routing.queues import Queues
 from runtime.gateway.routing.router import Local, Router
 from runtime.gateway.routing.schema_gate import SchemaGate
@@ -34,10 +32,6 @@ from runtime.problems import ApiError, Retry
 from runtime.sql.gates import Permit
 from runtime.sql.messages import Outcome, Request, Statement, writes
 from runtime.sql.sandboxes import Sandboxes, Source
-
-_POLL_S: Final = 0.003
-_MARGIN_S: Final = 0.1
-"""A member stops waiting for a takeover this long before its caller stops waiting for it."""
 
 
 @frozen
@@ -86,17 +80,15 @@ class Executor:
         finally:
             self.record(call, request.database, request.statements, time.monotonic() - began, error)
 
-    async def serve(
-        self, call: Call, work: Request | SetForeignKeys | PositionRequest | Migrate
-    ) -> object:
+    async def serve(self, call: Call, work: Request | SetForeignKeys | Ping | Migrate) -> object:
         """Run work wherever it belongs, and return the result that its type describes."""
         match work:
             case Request():
                 return await self._dispatch(call, work)
             case SetForeignKeys():
                 return await self.router.run(call, work, "writer", _set_foreign_keys)
-            case PositionRequest():
-                return await self.router.run(call, work, "any replica", _position)
+            case Ping():
+                return await self.router.run(call, work, "any replica", _ping)
             case Migrate():
                 return await self.schema_gate.migrate(call, work)
 
@@ -187,20 +179,8 @@ async def _set_foreign_keys(call: Call, work: SetForeignKeys, local: Local, perm
     await local.writer.set_foreign_keys(call, permit, work.enabled)
 
 
-async def _position(
-    call: Call, work: PositionRequest, local: Local, permit: Permit
-) -> tuple[int, int]:
-    until = call.deadline - _MARGIN_S
-    while asyncio.get_running_loop().time() < until:
-        epoch, batches, began, writer = await local.replica.position(permit, work.level, until)
-        if not work.writer:
-            return epoch, batches
-        if writer == work.writer:
-            return epoch, began
-        await asyncio.sleep(_POLL_S)
-    raise Retry(
-        ApiError("unavailable", "this replica is still catching up after a change of leader: retry")
-    )
+async def _ping(call: Call, _: Ping, local: Local, permit: Permit) -> None:
+    await local.replica.position(permit, "weak", call.deadline)
 
 
 def _error_type(request: Request, outcome: Outcome) -> str:

@@ -6,7 +6,7 @@ All SQL travels as a :class:`Request`, whatever its dialect was, and comes back 
 
 from __future__ import annotations
 
-from typing import Any, Final, Literal
+from typing import Any, Final
 
 import msgspec
 from msgspec import Struct
@@ -23,14 +23,10 @@ class SetForeignKeys(Struct, frozen=True, array_like=True, tag=True):
     enabled: bool
 
 
-class PositionRequest(Struct, frozen=True, array_like=True, tag=True):
-    """Requests a member's position, as a pair of epoch and batch count. The result is the position
-    right after the takeover with the number ``writer``, or the current position if ``writer`` is 0.
-    ``level`` is rqlite's read consistency level."""
+class Ping(Struct, frozen=True, array_like=True, tag=True):
+    """Checks that the database has a leader which responds. The result is None."""
 
     database: str
-    writer: int = 0
-    level: Literal["none", "weak"] = "none"
 
 
 class Migrate(Struct, frozen=True, array_like=True, tag=True):
@@ -55,7 +51,7 @@ class Export(Struct, frozen=True, array_like=True, tag=True):
     as_sql: bool = False
 
 
-Work = Request | SetForeignKeys | PositionRequest | Migrate | Export
+Work = Request | SetForeignKeys | Ping | Migrate | Export
 
 
 class Forwarded(Struct, array_like=True):
@@ -97,7 +93,7 @@ decode_problem: Final = msgspec.msgpack.Decoder(Problem).decode
 RESULTS: Final[dict[type, msgspec.msgpack.Decoder[Any]]] = {
     Request: msgspec.msgpack.Decoder(Outcome),
     SetForeignKeys: msgspec.msgpack.Decoder(None),
-    PositionRequest: msgspec.msgpack.Decoder(tuple[int, int]),
+    Ping: msgspec.msgpack.Decoder(None),
     Migrate: msgspec.msgpack.Decoder(Migrated),
     Export: msgspec.msgpack.Decoder(None),
 }

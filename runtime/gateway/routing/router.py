@@ -29,7 +29,7 @@ from attrs import evolve, frozen
 
 from protocol.workers import Hop, LeaderSuspected, ReadConfirmed, ResumeNeeded
 from runtime.calls import Call
-from runtime.channel.frames import Gate
+from runtime.channel.frames import Gate, ReplicaDamaged
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.callers.tokens import DROPPED, unauthorized
 from runtime.gateway.routing.forwarding import Forwarding, most_useful
@@ -133,7 +133,7 @@ class Router:
         routes: Routes,
         forwarding: Forwarding,
         siblings: Siblings,
-        send: Callable[[LeaderSuspected], None],
+        send: Callable[[LeaderSuspected | ReplicaDamaged], None],
     ) -> None:
         self._config, self._services, self._queues = config, services, queues
         self._upstream, self._routes = upstream, routes
@@ -141,10 +141,9 @@ class Router:
         self._gates, self._storage = services.gates, services.storage
         self._locals: dict[str, Local] = {}
         """The databases that are awake on this node, by incarnation."""
-        self._elected: set[str] = set()
-        """The incarnations that have had an election since their wake."""
         self._servers: dict[tuple[str, str], _Server] = {}
         self._leaving = False
+        self._send = send
         self._suspicion = Suspicion(send)
         self._loop = asyncio.get_running_loop()
         self._clock = self._loop.time
@@ -173,14 +172,9 @@ class Router:
                 # workers with different claims would each become the writer.
                 self.forget(gate.incarnation)
 
-    def new_leader(self, incarnation: str, *, resuming: bool) -> None:
-        """Handle the news that the local rqlited has a new leader, or has lost its leader. For
-        ``resuming``, see :class:`runtime.channel.frames.NewLeader`."""
-        if self._gates.has_open(incarnation) and not resuming:
-            self._elected.add(incarnation)
+    def new_leader(self, incarnation: str) -> None:
+        """Handle the news that the local rqlited has a new leader, or has lost its leader."""
         if local := self._locals.get(incarnation):
-            if not resuming:
-                local.replica.suspect()
             self._forwarding.abandon(incarnation)
             local.replica.doubt()
             gate = local.replica.gate
@@ -193,7 +187,6 @@ class Router:
     def forget(self, incarnation: str) -> None:
         """Discard all state for a database that hibernates or was dropped."""
         self._suspicion.forget(incarnation)
-        self._elected.discard(incarnation)
         if local := self._locals.pop(incarnation, None):
             self._siblings.release(local.claim)
             self._services.sandboxes.forget(local.replica.source)
@@ -218,13 +211,14 @@ class Router:
                     ApiError("unavailable", "the database is not awake here any more: retry")
                 )
             replica = Replica(
-                gate, self._gates, self._upstream, self._services.peers, self._services.sandboxes
+                gate, self._gates, self._upstream, self._report, self._services.sandboxes
             )
-            if permit.incarnation in self._elected:
-                replica.suspect()
             local = Local(replica, Writer(replica, self._services), self._claim(gate))
             self._locals[permit.incarnation] = local
         return local
+
+    def _report(self, gate: Gate, because: str) -> None:
+        self._send(ReplicaDamaged(self._config.worker, gate.incarnation, because[:200]))
 
     def _claim(self, gate: Gate) -> str:
         """Return the socket name that a worker binds to become the database's writer. The name is

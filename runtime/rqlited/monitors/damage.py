@@ -1,7 +1,8 @@
 """Repairs a running replica that has missed a batch, or has a damaged page.
 
-The gateway reports what its sandboxes find. Nobody reads a follower, so this monitor also checks
-the head of each replica that has been written. It also verifies the snapshots that are suspect.
+The gateway reports what its sandboxes find. Nobody reads a follower, so this monitor also compares
+each running replica with its log (:meth:`Run.verify`), and checks its head. It
+also verifies the snapshots that are suspect.
 
 rqlited builds its database file from its snapshot and its log at each start, and the snapshot is
 verified first (:mod:`runtime.rqlited.verification`). So a restart repairs most damage. It also
@@ -15,14 +16,13 @@ import math
 from contextlib import suppress
 from typing import Final
 
-import structlog
 import trio
 
 from runtime.machine.directories import ReplicaFiles, WalState
 from runtime.pages import outer
 from runtime.pages.snapshot import FilesReplaced, SnapshotLost
 from runtime.rqlited import verification
-from runtime.rqlited.outcomes import Cause
+from runtime.rqlited.http import RqliteError
 from runtime.rqlited.running import Run
 from runtime.rqlited.supervisor import Supervisor
 
@@ -35,8 +35,6 @@ too."""
 MEMORY_S: Final = 3600.0
 """Damage counts as found again for this long after a restart."""
 
-log = structlog.stdlib.get_logger("rqlited")
-
 
 class DamageMonitor:
     def __init__(self, supervisor: Supervisor) -> None:
@@ -47,6 +45,7 @@ class DamageMonitor:
         has the same for restarts."""
         self._intact: dict[Run, WalState | None] = {}
         """The state of each run's write-ahead log at its last good check."""
+        self._due = trio.Event()
 
     async def run(self) -> None:
         """Check the replicas at every interval, until cancelled."""
@@ -54,7 +53,9 @@ class DamageMonitor:
             # A large snapshot takes long to verify, which must not delay the other checks.
             nursery.start_soon(self._verify_snapshots)
             while True:
-                await trio.sleep(INTERVAL_S)
+                with trio.move_on_after(INTERVAL_S):
+                    await self._due.wait()
+                self._due = trio.Event()
                 await self.check()
 
     async def _verify_snapshots(self) -> None:
@@ -69,27 +70,44 @@ class DamageMonitor:
                             async with run.snapshot_lock:
                                 await verification.verify(run.files)
                 except outer.Damaged as damage:
-                    _end(run, "crashed", f"its snapshot: {damage}")
+                    run.end_damaged("crashed", f"its snapshot: {damage}")
 
     async def check(self) -> None:
         checked, self._intact = self._intact, {}
-        for run in [run for run in self._supervisor.running() if run.ready]:
-            state = run.wal_state
-            try:
-                if state not in (None, checked.get(run)):
-                    await trio.to_thread.run_sync(_read, run.files, abandon_on_cancel=True)
-            except (OSError, FilesReplaced, SnapshotLost):
-                continue  # The next check tries again.
-            except outer.Damaged as damage:
-                self._repair(run, str(damage))
-            else:
-                self._intact[run] = state
+        # The checks run concurrently, so that an rqlited that hangs does not delay the others.
+        async with trio.open_nursery() as nursery:
+            for run in self._supervisor.running():
+                if not run.ready or run.killed or run.terminated:
+                    continue
+                state = run.wal_state
+                if run in checked and state == checked[run] and _has_whole_log(run):
+                    self._intact[run] = state
+                else:
+                    nursery.start_soon(self._check, run, state)
+
+    async def _check(self, run: Run, state: WalState | None) -> None:
+        try:
+            await run.verify()
+            await trio.to_thread.run_sync(_read, run.files, abandon_on_cancel=True)
+        except (OSError, FilesReplaced, SnapshotLost):
+            pass  # The next check tries again.
+        except RqliteError as error:
+            if isinstance(error.__cause__, outer.Damaged):
+                self._repair(run, str(error))
+        except outer.Damaged as damage:
+            self._repair(run, str(damage))
+        else:
+            self._intact[run] = state
 
     def report(self, incarnation: str, because: str) -> None:
-        """Repair this node's replica of a database, if it is running."""
-        for run in self._supervisor.running():
-            if run.spec.incarnation == incarnation:
-                self._repair(run, because)
+        """Repair this node's replica of a database, if it is running. Without a reason, compare it
+        with its log at once."""
+        if (run := self._supervisor.run_of(incarnation)) is None:
+            return
+        if because:
+            self._repair(run, because)
+        else:
+            self._due.set()
 
     def _repair(self, run: Run, because: str) -> None:
         if not run.ready or run.killed or run.terminated:
@@ -100,17 +118,19 @@ class DamageMonitor:
         if restarted < MEMORY_S and rebuilt > REBUILD_S and len(run.spec.sources) > 1:
             del self._restarted[incarnation]
             self._rebuilt[incarnation] = now
-            _end(run, "data_damaged", because)
+            run.end_damaged("data_damaged", because)
         elif restarted > RESTART_S:
             self._restarted[incarnation] = now
-            _end(run, "crashed", because)
+            run.end_damaged("crashed", because)
 
 
-def _end(run: Run, cause: Cause, because: str) -> None:
-    action = "rebuild" if cause == "data_damaged" else "restart"
-    log.error("replica damaged", database=run.files.name, because=because, action=action)
-    verification.mark(run.files)
-    run.abort(cause, f"its replica is damaged: {because}")
+def _has_whole_log(run: Run) -> bool:
+    """Whether the file is known to have every entry. An entry that fails may leave the write-ahead
+    log unchanged, so the state of that does not show it."""
+    if run.paused:
+        return True  # It was verified before its pause.
+    comparison = run.log_check.compare_quickly()
+    return comparison is not None and comparison.lacks is None
 
 
 def _read(files: ReplicaFiles) -> None:

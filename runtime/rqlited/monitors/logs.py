@@ -4,10 +4,6 @@ A snapshot waits for readers of older states, and blocks writes meanwhile. rqlit
 even during a long read, so its own trigger is disabled, and this monitor picks a moment without one
 (P36).
 
-A snapshot also makes each statement's result permanent. If one has failed since the last snapshot,
-possibly on this replica only, the log may grow longer, so that it can repair the replica after the
-next comparison (P38).
-
 A leader also takes one if a follower cannot continue from the last one.
 
 While rqlited applies a large transaction, that counts as a long read. So the log may grow as large
@@ -22,7 +18,6 @@ import structlog
 import trio
 
 from runtime.machine.directories import ReplicaFiles
-from runtime.rqlited.lifecycle import FORCE_SNAPSHOT_FACTOR
 from runtime.rqlited.running import Run
 from runtime.rqlited.snapshot_files import snapshot_index
 from runtime.rqlited.supervisor import Supervisor
@@ -75,13 +70,6 @@ class LogMonitor:
         files, long = run.files, self._supervisor.long_log
         size, needed = run.unsnapshotted_bytes, run.installs.repeats
         if size < long and not needed and not (count and await _many_entries(run)):
-            return
-        if (
-            size < FORCE_SNAPSHOT_FACTOR * long
-            and not needed
-            and run.spec.replicated
-            and not await run.no_failed_statements(READER_WAIT_S)
-        ):
             return
         if await _wait_for_short_readers(files):
             # Sessions hold no lock, so the snapshot cannot fail because of them. They lose their

@@ -14,7 +14,6 @@ import httpx
 import pytest
 import trio
 
-from protocol.workers import DatabaseRequest
 from runtime.channel.frames import NewLeader
 from runtime.gateway.api import rqlite_interface
 from runtime.problems import ApiError
@@ -187,20 +186,6 @@ async def test_a_batch_that_reaches_a_replaced_leader_late_has_no_effect(
         late.release.set()
         await late.done.wait()
         assert await rows(client, "SELECT v FROM t") == [[2]]
-
-
-async def test_leader_looks_for_missed_batches_after_a_failover_but_not_after_a_slow_resume(
-    tmp_path: Path,
-) -> None:
-    """That check needs rqlited, so each slow resume would cause another. It begins with a request
-    for the other members' gateways."""
-    async with behind_proxy(tmp_path, TABLE) as (world, client, _):
-        for resuming in (True, False):
-            world.engine.frames.clear()
-            world.host.send(None, NewLeader("one-users", resuming))
-            await client.get("/v1/database/list")  # answered after that frame
-            assert await rows(client, COUNT) == [[0]]
-            assert any(asked.elsewhere for asked in world.engine.of(DatabaseRequest)) != resuming
 
 
 async def test_new_leader_does_a_strong_read_before_it_serves_reads(

@@ -30,6 +30,7 @@ Kind: TypeAlias = Literal[
     "one-way",
     "partition",
     "disk",
+    "syscall",
     "flip",
     "loss",
     "join",
@@ -44,6 +45,7 @@ WEIGHTS: Final[dict[Kind, int]] = {
     "one-way": 3,
     "partition": 2,
     "disk": 2,
+    "syscall": 4,
     "flip": 3,
 }
 """The relative frequencies of the transient faults. Losses and joins have fixed times."""
@@ -182,6 +184,8 @@ class Injector:
                 self.journal.log(f"node {machine.number} is down, so its disk is not filled")
             case "disk":
                 await faults.fill_disk(machine, ALMOST_FULL, (0, seconds))
+            case "syscall":
+                await faults.fail_call(machine, fault.target, random.Random(fault.at), seconds)
             case "flip":
                 faults.flip_bytes(machine, random.Random(fault.at))
             case _:

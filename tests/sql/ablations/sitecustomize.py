@@ -1,7 +1,7 @@
-"""Switches rules of the writer off, and loses its messages, for tests/sql/test_fencing.py.
+"""Switches rules of the writer off, and loses its messages, for the tests in tests/sql/.
 
 Python imports this in every process that has this folder on its path. It changes only gateway
-workers and their sandboxes, and only for databases whose names ask for it."""
+workers and their sandboxes, and only for databases whose paths ask for it."""
 
 from __future__ import annotations
 
@@ -10,24 +10,29 @@ import re
 import sys
 
 
-def without_fence(body: bytes) -> bytes:
-    """A batch that every replica applies, whatever its epoch, its batch count and its head are."""
-    body = re.sub(rb"epoch <?= \d+ AND (batches = \d+ AND )?", b"", body)
-    return re.sub(rb"\(batches > \d+ OR [^)]*\)", b"0", body)
+def without_fence(body: bytes, epoch: int, batches: int) -> bytes:
+    """Make a batch pass the fence of a replica at this position, whatever its head is."""
+    body = re.sub(rb"(epoch <?= )\d+", rb"\g<1>%d" % epoch, body)
+    body = re.sub(rb"(batches [>=] |max\(batches, )\d+", rb"\g<1>%d" % batches, body)
+    return re.sub(rb"head <> \d+", b"head <> head", body)
 
 
 def in_worker() -> None:
+    from runtime.rqlited.log_check import Comparison, LogCheck, row_of
+    from runtime.sql.batch import is_accepted
     from runtime.sql.replica import Replica
     from runtime.sql.upstream.connection import Broken
     from runtime.sql.write_lock import Writer
 
-    post, resolve, compare = Replica.post, Writer._resolve, Replica.compare
+    post, resolve, outcome = Replica.post, Writer._resolve, Writer._outcome
+    compare = LogCheck.compare
     lost, late = set(), set()
 
     async def faulty_post(self, permit, target, body, deadline):
         name = self.gate.name
-        if "without-fence" in name:
-            body = without_fence(body)
+        if "without-fence" in name and target.startswith("/db/execute"):
+            epoch, batches, *_ = await self.position(permit, "strong", deadline)
+            body = without_fence(body, epoch, batches)
         fault = next(
             (marker for marker in (b"lose the answer", b"delay the batch") if marker in body), None
         )
@@ -50,26 +55,26 @@ def in_worker() -> None:
     async def maybe_resolve(self, *arguments):
         return "without-settling" not in self._replica.gate.name and await resolve(self, *arguments)
 
-    async def maybe_compare(self, *arguments):
-        if "without-comparison" not in self.gate.name:
-            await compare(self, *arguments)
+    async def maybe_confirmed(self, permit, position, results, deadline):
+        if re.search("without-(fence|position|log-check)", self._replica.gate.file):
+            return is_accepted(results)
+        return await outcome(self, permit, position, results, deadline)
 
-    async def maybe_counted(self, *arguments):
-        if "without-counters" in self.gate.name:
-            return self.gate.sealed
-        return await is_first_since_seal(self, *arguments)
+    def maybe_compare(self):
+        files = self._files
+        if "without-log-check" in str(files.path):
+            return Comparison(row_of(files.database, files.wal, files.wal_index), None)
+        return compare(self)
 
-    is_first_since_seal, Replica.is_first_since_seal = Replica.is_first_since_seal, maybe_counted
-    Replica.post, Writer._resolve, Replica.compare = (
-        faulty_post,
-        maybe_resolve,
-        maybe_compare,
-    )
+    Replica.post = faulty_post
+    Writer._resolve = maybe_resolve
+    Writer._outcome = maybe_confirmed
+    LogCheck.compare = maybe_compare
 
 
 def between_gateways() -> None:
     from runtime.gateway.routing.forwarding import Forwarding
-    from runtime.gateway.routing.messages import PositionRequest, pack
+    from runtime.gateway.routing.messages import pack
     from runtime.problems import ApiError, Retry
 
     send, lost, late = Forwarding.send, set(), set()
@@ -79,8 +84,7 @@ def between_gateways() -> None:
         for hop in [hop for hop in hops if f"cannot reach {hop.peer}".encode() in message]:
             self.avoid(hop)
             hops = tuple(other for other in hops if other != hop)
-        unanswered = isinstance(work, PositionRequest) and work.database.startswith("unanswered")
-        if not hops or (unanswered and work.level == "none"):
+        if not hops:
             raise Retry(ApiError("unavailable", "the test has cut the connection"))
         loses, delays = (fault in message for fault in (b"lose the response", b"delay the run"))
         if not (loses or delays) or call.request_id in lost:

@@ -1,0 +1,282 @@
+"""One write, sync or rename fails, and every answer that a client has got stays true.
+
+The sweep fails the first, second, … nth call of an operation until the operation makes no nth call,
+as SQLite's own tests do (https://sqlite.org/testing.html#i_o_error_testing). To run a slice of it:
+
+    pytest --tier long-real tests/cluster/test_io_errors.py -s -k 'only and rqlited and wake'
+"""
+
+from __future__ import annotations
+
+import errno
+import itertools
+from collections.abc import AsyncGenerator, Generator, Iterator
+from contextlib import asynccontextmanager, contextmanager, suppress
+from pathlib import Path
+from typing import Any
+
+import httpx
+import psutil
+import pytest
+import trio
+from attrs import Factory, define
+
+from runtime.admin.rpc import Rejected, Unreachable
+from runtime.machine.directories import ReplicaFiles
+from runtime.rqlited import credentials
+from runtime.rqlited.http import RqliteHttp
+from runtime.spawned_cluster import formed, node_rpc
+from tests.history.bucket import backups
+from tests.history.bucket.backups import ROWS, eventually
+from tests.launcher import APP, POLL_INTERVAL, WAIT_TIMEOUT, Node, blocking_cluster, event
+from tests.syscalls import Program, failing
+from tests.waits import inspected, own_rows, until, until_leader
+
+pytestmark = [pytest.mark.real, pytest.mark.tools]
+
+NAME = "users"
+ROLES = ("only", "leader", "follower")
+DAMAGED = event("replica damaged")
+
+
+def bucket_of(directory: Path) -> str:
+    return str(directory / "bucket")
+
+
+def with_bucket(directory: Path, size: int) -> Iterator[list[Node]]:
+    (directory / "bucket").mkdir()
+    history = backups.settings(directory, bucket_of(directory))
+    with blocking_cluster(directory, size, history=history) as nodes:
+        yield nodes
+
+
+@pytest.fixture(scope="module")
+def one_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Node]]:
+    yield from with_bucket(tmp_path_factory.mktemp("one"), 1)
+
+
+@pytest.fixture(scope="module")
+def three_nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Node]]:
+    yield from with_bucket(tmp_path_factory.mktemp("three"), 3)
+
+
+@pytest.fixture
+def nodes(request: pytest.FixtureRequest, role: str) -> list[Node]:
+    return request.getfixturevalue("one_node" if role == "only" else "three_nodes")
+
+
+@define
+class Ledger:
+    """A client that inserts increasing numbers, and checks each read against all earlier answers.
+    Its writes have no idempotency key, which would hide one that is applied twice."""
+
+    nodes: list[Node]
+    committed: set[int] = Factory(set[int])
+    in_doubt: set[int] = Factory(set[int])
+    numbers: Iterator[int] = Factory(itertools.count)
+
+    async def post(self, what: str, **body: Any) -> dict[str, Any]:
+        """Return the response, with any problem as its ``error``."""
+        try:
+            async with self.nodes[0].client() as client:
+                reply = await client.post(f"/v1/database/{what}", json={"database": NAME} | body)
+        except httpx.TransportError:
+            return {"error": {"may_have_committed": True}}
+        return reply.json() if reply.is_success else {"error": reply.json()}
+
+    def note(self, number: int, answer: dict[str, Any]) -> bool:
+        if "error" not in answer:
+            self.committed.add(number)
+        elif answer["error"].get("may_have_committed"):
+            self.in_doubt.add(number)
+        return "error" not in answer
+
+    async def write(self) -> bool:
+        number = next(self.numbers)
+        return self.note(number, await self.post("exec", sql=f"INSERT INTO t VALUES ({number})"))
+
+    async def read(self) -> bool:
+        """Returns False if the read has failed. A row that was read counts as committed."""
+        answer = await self.post("query", sql=ROWS, consistency="strong")
+        if "error" in answer:
+            return False
+        found = [row["n"] for row in answer["items"]]
+        self.committed |= self.in_doubt.intersection(found)
+        assert found == sorted(self.committed)
+        return True
+
+    async def member(self, role: str) -> Node:
+        leader = await until_leader(self.nodes)
+        return self.nodes[self.nodes.index(leader) - 1] if role == "follower" else leader
+
+    async def revive(self) -> None:
+        """Do a service manager's work, because a node exits if it cannot write to its store."""
+        for node in self.nodes:
+            if not node.running:
+                await node.start()
+                await formed(self.nodes)
+
+    async def reach(self, command: str, *wanted: tuple[str, str]) -> None:
+        """Send an operator's command, until all replicas have one of these states and process
+        states. A fault may cancel the command, or end the node that has got it."""
+        with trio.fail_after(3 * WAIT_TIMEOUT):
+            for attempt in itertools.count():
+                await self.revive()
+                with suppress(Rejected, Unreachable):
+                    views = [await inspected(node) for node in self.nodes]
+                    if all((view.get("state"), view.get("process")) in wanted for view in views):
+                        return
+                    if attempt % 20 == 0:
+                        await node_rpc(self.nodes[0], command, app=APP, name=NAME)
+                await trio.sleep(POLL_INTERVAL / 2)
+
+    async def hibernate(self) -> None:
+        await self.reach("sleep", ("hibernating", "none"))
+
+    async def wake(self) -> None:
+        await self.reach("wake", *itertools.product(("active", "idle"), ("ready", "paused")))
+
+    async def heal(self) -> None:
+        """Wait until the database takes a write, and each replica has exactly the right rows."""
+
+        async def is_healthy() -> bool:
+            await self.revive()
+            if not (await self.read() and await self.write() and await self.read()):
+                return False
+            await self.wake()
+            with suppress(httpx.TransportError, AssertionError):  # A replica may restart just now.
+                replicas = [await own_rows(node) for node in self.nodes]
+                return all(rows == sorted(self.committed) for rows in replicas)
+            return False
+
+        await eventually(is_healthy)
+
+
+@asynccontextmanager
+async def new_ledger(nodes: list[Node]) -> AsyncGenerator[Ledger]:
+    """Create the database. Afterwards the bucket and a replay of the logs must have its rows."""
+    ledger, directory = Ledger(nodes), nodes[0].directory.parent
+    await ledger.revive()
+    await ledger.post("drop")
+    for node in nodes:
+        node.forget_log()
+    await backups.fill(nodes[0], NAME)
+    await ledger.heal()
+    yield ledger
+    await ledger.heal()
+    await backups.until_backed_up(directory, bucket_of(directory), users=sorted(ledger.committed))
+    for node in nodes:
+        for process in node.rqliteds():
+            process.kill()
+    await ledger.heal()
+
+
+@contextmanager
+def failing_wal(node: Node, error: int = errno.EIO) -> Generator[None]:
+    with failing([process.pid for process in node.rqliteds()], error=error) as trace:
+        yield
+        until(lambda: trace.ended)
+    assert trace.failed
+
+
+@pytest.mark.parametrize("role", ROLES)
+async def test_replica_that_fails_to_apply_a_write_restarts_once(
+    nodes: list[Node], role: str
+) -> None:
+    """No later write or read shows the node that something is missing."""
+    async with new_ledger(nodes) as ledger:
+        victim = await ledger.member(role)
+        with failing_wal(victim):
+            await ledger.write()
+        await victim.until(DAMAGED)
+        await ledger.heal()
+        assert [node.count(DAMAGED) for node in nodes] == [node is victim for node in nodes]
+
+
+@pytest.mark.parametrize("role", ["only", "leader"])
+async def test_commit_that_the_leader_fails_to_apply_is_reported_as_committed(
+    nodes: list[Node], role: str
+) -> None:
+    async with new_ledger(nodes) as ledger:
+        number = next(ledger.numbers)
+        queries = ["BEGIN", f"INSERT INTO t VALUES ({number})"]
+        begun = await ledger.post("session", queries=queries, n=1)
+        session = {name: begun[name] for name in ("session", "state")}
+        with failing_wal(await ledger.member(role), errno.ENOSPC):
+            answer = await ledger.post("session", queries=["COMMIT"], n=2, **session)
+        assert ledger.note(number, answer), answer
+
+
+@pytest.mark.parametrize("role", ["follower"])
+async def test_feed_of_a_follower_omits_no_write_that_it_has_failed_to_apply(
+    nodes: list[Node], role: str
+) -> None:
+    async with new_ledger(nodes) as ledger:
+        victim = await ledger.member(role)
+        async with victim.client() as client:
+            path = f"/v1/database/changes?database={NAME}"
+            cursor = (await client.get(path)).json()["cursor"]
+            with failing_wal(victim):
+                assert await ledger.write()
+                page = await client.get(f"{path}&after={cursor}")
+        assert page.status_code == 503 or page.json()["batches"]
+
+
+@pytest.mark.parametrize("role", ["only", "follower"])
+async def test_snapshot_that_lacks_a_write_is_replaced_from_history(
+    nodes: list[Node], role: str
+) -> None:
+    """A write may fail between the node's check and its snapshot. To get that order, the node is
+    suspended, and the test requests the snapshot."""
+    async with new_ledger(nodes) as ledger:
+        await ledger.hibernate()
+        await ledger.heal()
+        victim = await ledger.member(role)
+        ledger.nodes = sorted(nodes, key=lambda node: node is victim)
+        await ledger.heal()
+        (process,) = victim.rqliteds()
+        *flags, directory = process.cmdline()
+        address = next(flag for flag in flags if flag.startswith("-http-addr="))
+        password = credentials.password_of(ReplicaFiles.around(Path(directory, "db.sqlite")))
+        psutil.Process(victim.pid).suspend()
+        try:
+            with failing([process.pid]) as trace:
+                await ledger.write()
+                until(lambda: trace.ended)
+            async with RqliteHttp("127.0.0.1", int(address.rpartition(":")[2]), password) as http:
+                await http.snapshot(100, WAIT_TIMEOUT)
+        finally:
+            psutil.Process(victim.pid).resume()
+        await victim.until(event("snapshot replaced"))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("operation", ["write", "hibernation", "wake"])
+@pytest.mark.parametrize("program", ["rqlited", "python"], ids=["rqlited", "node"])
+@pytest.mark.parametrize("role", ROLES)
+async def test_answers_stay_true_whichever_call_fails(
+    nodes: list[Node], role: str, program: Program, operation: str
+) -> None:
+    async with new_ledger(nodes) as ledger:
+        for nth in itertools.count(1):
+            began = trio.current_time()
+            victim = await ledger.member(role)
+            if operation == "wake":
+                await ledger.hibernate()
+            pids = [victim.pid, *(process.pid for process in victim.rqliteds())]
+            error = errno.EIO if nth % 2 else errno.ENOSPC
+            files = f"{victim.data}/*"
+            with failing(pids, files, nth=nth, error=error, program=program) as trace:
+                if operation == "hibernation":
+                    await ledger.hibernate()
+                else:
+                    await ledger.write()
+                    await ledger.wake()
+                await ledger.read()
+            print(nth, trace.failed.replace(f"{victim.data}/", ""), end=" ", flush=True)
+            await ledger.heal()
+            print(f"({trio.current_time() - began:.1f} s)")
+            if not trace.failed:
+                break
+        # A node stores nothing for a write, unless a periodic job happens to run.
+        assert nth > 1 or (program, operation) == ("python", "write")

@@ -1,0 +1,133 @@
+"""The node compares a replica's file with its log, and no snapshot keeps a missed entry (decision
+0090)."""
+
+from __future__ import annotations
+
+import random
+import secrets
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from runtime.pages.layout import PAGE, USABLE
+from runtime.rqlited import lifecycle, running
+from runtime.rqlited.http import RqliteError
+from runtime.rqlited.log_check import Comparison, LogCheck, Row, row_of
+from runtime.sql import batch
+from runtime.sql.messages import ChangeSet, Position
+from tests.rqlited.rqlited_world import INCARNATION, Run, World, world
+from tests.syscalls import failing
+
+pytestmark = [pytest.mark.real, pytest.mark.tools]
+
+FIRST = batch.Batch(()).statements(Position(0, 0))
+NO_EDITS = ChangeSet(base=0, head=1, stages=0, edits={}, growth=0)
+with_and_without = pytest.mark.parametrize("ablated", [False, True], ids=["with", "without"])
+
+
+async def send(run: Run, statements: list[batch.Sql], path: str = "/db/execute") -> None:
+    async with run.client() as client:
+        await client.request("POST", f"{path}?transaction&noparse", 10, batch.encoded(statements))
+
+
+def row(run: Run) -> Row:
+    return row_of(run.files.database, run.files.wal, run.files.wal_index)
+
+
+async def is_intact(w: World) -> bool:
+    with suppress(RqliteError):
+        return (await w.supervisor.running()[0].verify()).lacks is None
+    return False
+
+
+async def test_log_leads_to_the_row_that_SQLite_computes(tmp_path: Path) -> None:
+    """Most of these batches are fenced or stale, and none may look like a missed one."""
+    chance = random.Random(0)
+    async with world(tmp_path) as w:
+        run = await w.start()
+        check = LogCheck(run.files)
+        check.compare()
+        for step in range(300):
+            before = row(run)
+            # A batch that is ahead clears the head for good, so those come last.
+            offsets = (-1, 0, 0) if step < 270 else (-1, 0, 1)
+            epoch, batches = (max(0, number + chance.choice(offsets)) for number in before[:2])
+            changes = replace(NO_EDITS, base=chance.choice((before.head or 0, 7)), head=step)
+            origins = [secrets.token_hex(chance.choice((1, 3000)))]
+            written = batch.Batch(origins, chance.choice((changes, None)))
+            statements = written.statements(Position(epoch, batches))
+            match chance.randrange(6):
+                case 0:
+                    await send(run, batch.takeover(chance.getrandbits(62) + 1), "/db/request")
+                case 1:
+                    await send(run, batch.end_of(epoch), "/db/request")
+                case 2:  # rqlited compresses a request with this many statements.
+                    await send(run, statements + [["DELETE FROM staged"]] * 600)
+                case _:
+                    await send(run, statements)
+            assert check.compare_quickly() == Comparison(row(run), None)
+            if step == 100:
+                assert (await w.supervisor.snapshot(INCARNATION, 10)).ok
+        assert LogCheck(run.files).compare() == Comparison(row(run), None)
+        assert row(run).head is None
+
+
+@with_and_without
+async def test_replica_that_has_missed_a_batch_takes_no_snapshot(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, ablated: bool
+) -> None:
+    if ablated:
+        monkeypatch.setattr(Comparison, "differs", lambda *_: False)
+    async with world(tmp_path) as w:
+        run = await w.start()
+        with failing(w.supervisor.pids().values()):
+            await send(run, FIRST)
+        assert row(run).batches == 0
+        assert (await w.supervisor.snapshot(INCARNATION, 10)).ok == ablated
+        await run.stop()
+        assert row(await w.start("restart")).batches == (0 if ablated else 1)
+
+
+async def test_orderly_stop_does_not_make_a_missed_batch_permanent(tmp_path: Path) -> None:
+    """Later versions of rqlite take a snapshot when they stop."""
+    async with world(tmp_path) as w:
+        run = await w.start()
+        with failing(w.supervisor.pids().values()):
+            await send(run, FIRST)
+        assert row(run).batches == 0
+        assert (await run.stop()).cause == "stopped"
+        assert row(await w.start("restart")).batches == 1
+
+
+@with_and_without
+async def test_snapshot_whose_checkpoint_fails_silently_is_completed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, ablated: bool
+) -> None:
+    for module in (running, lifecycle) if ablated else ():
+        monkeypatch.setattr(module, "is_unfinished", lambda _: False)
+    async with world(tmp_path) as w:
+        run = await w.start()
+        await send(run, FIRST)
+        # The first call on such a file renames the previous snapshot's.
+        with failing(w.supervisor.pids().values(), "*/rsnapshots/*.db", nth=2):
+            assert (await w.supervisor.snapshot(INCARNATION, 10)).ok == ablated
+        await run.stop()
+        assert row(await w.start("restart")).batches == (0 if ablated else 1)
+
+
+async def test_batch_that_SQLite_always_rejects_does_not_restart_a_replica_for_ever(
+    tmp_path: Path,
+) -> None:
+    changes = replace(NO_EDITS, edits={PAGE + USABLE: b"mismatch"})
+    async with world(tmp_path) as w:
+        run = await w.start()
+        await send(run, batch.Batch((), changes).statements(Position(0, 0)))
+        for _ in range(2):
+            assert not await is_intact(w)
+            await run.until_ended()
+            run = await w.start("restart")
+        await send(run, FIRST)
+        assert await is_intact(w)
+        assert row(run).batches == 1

@@ -1,0 +1,77 @@
+"""Makes one real system call of a running process fail. This needs x86-64, and the permission to
+trace the process."""
+
+from __future__ import annotations
+
+import errno
+import subprocess
+import sys
+from collections.abc import Generator, Iterable
+from contextlib import contextmanager
+from typing import Final, Literal
+
+from attrs import Factory, define
+
+from tests import syscall_tracer
+
+Program = Literal["rqlited", "python"]
+
+WAL: Final = "*/db.sqlite-wal"
+"""The file that rqlited writes when it applies an entry of its log."""
+
+
+class NotAttached(Exception):
+    """The processes have ended, are traced already, or may not be traced."""
+
+
+@define
+class Trace:
+    """``calls`` has the name and the file of each counted call, once the block has ended."""
+
+    nth: int
+    _tracer: subprocess.Popen[str]
+    calls: list[str] = Factory(list[str])
+
+    @property
+    def ended(self) -> bool:
+        """Whether the call has failed by now, or all processes have exited."""
+        return self._tracer.poll() is not None
+
+    @property
+    def failed(self) -> str:
+        """The call that has failed, or an empty string if there were too few calls."""
+        return self.calls[-1] if len(self.calls) == self.nth else ""
+
+
+@contextmanager
+def failing(
+    pids: Iterable[int],
+    files: str = WAL,
+    *,
+    nth: int = 1,
+    error: int = errno.EIO,
+    program: Program = "rqlited",
+) -> Generator[Trace]:
+    """Fail the ``nth`` write, sync or rename during the block, counted over all threads.
+
+    Args:
+        pids: The processes to trace. Those that they start meanwhile are traced too.
+        files: A glob. Only calls on files with such a path count.
+        error: The ``errno`` that the call returns.
+        program: Only the calls of this program count.
+
+    Raises:
+        NotAttached: None of the processes can be traced.
+    """
+    arguments = map(str, (program, files, nth, error, *pids))
+    command = [sys.executable, "-IS", syscall_tracer.__file__, *arguments]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as tracer:
+        assert tracer.stdout is not None
+        trace = Trace(nth, tracer)
+        try:
+            if (line := tracer.stdout.readline().strip()) != "attached":
+                raise NotAttached(line)
+            yield trace
+        finally:
+            tracer.terminate()
+            trace.calls = tracer.stdout.read().splitlines()
