@@ -18,7 +18,7 @@ ROOT: Final = Path(__file__).resolve().parent.parent
 PAGES: Final = tuple(
     ROOT / "specs" / "design" / name for name in ("requirements.md", "protocol.md")
 )
-NUMBER: Final = re.compile(r"(?<![A-Za-z0-9])(?:[RP](?:[1-4]\d\d|\d{1,2})|H[1-8])(?![A-Za-z0-9])")
+NUMBER: Final = re.compile(r"(?<![A-Za-z0-9])(?:[RP](?:[1-4]\d\d|\d{1,2})|H[1-9])(?![A-Za-z0-9])")
 ROW: Final = re.compile(
     r"\| (?P<number>[RPH]\d+) \| (?P<text>.*?) \| (?P<state>.*?) \| (?P<kept>.*?) ?\| "
     r"?(?P<shown>.*?) ?\|"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import sqlite3
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from contextlib import closing
 from pathlib import Path
 from typing import Any, cast
@@ -69,6 +69,16 @@ def write(index: int) -> Write:
     insert = f"CREATE TABLE IF NOT EXISTS t (n); INSERT INTO t VALUES ({index})"
     fence = f"SELECT ? -- , epoch = 1, batches = max(batches, {index}) + 1 "
     return logged(index, [[fence, origins], [insert]])
+
+
+def upto(last: int, more: Iterable[int] = ()) -> list[int]:
+    return [*range(2, last + 1), *more]
+
+
+def damage(file: Path) -> None:
+    with file.open("r+b") as opened:
+        opened.seek(40)
+        opened.write(b"damage")
 
 
 @define

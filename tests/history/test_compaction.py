@@ -5,26 +5,19 @@ Weeks of use are planned over names alone. The other tests merge real files, in 
 from __future__ import annotations
 
 import random
-from pathlib import Path
 
 import pytest
 from attrs import evolve
 
 from protocol.wire.records import Origin, Position
 from runtime.history import compaction
-from runtime.history.bucket import rewriting
-from runtime.history.bucket.encryption import BucketError
-from runtime.history.bucket.objects import Objects
-from runtime.history.bucket.prefix import Prefix
 from runtime.history.compaction import GROWTH, Growth, Window
 from runtime.history.directory import CHAIN
 from runtime.history.errors import Gap
 from runtime.history.segment import Segment, write_entries
 from runtime.history.timeline import Timeline
-from tests.history.bucket import test_prefix as bucket
-from tests.history.places import HOUR, ID, START, Cluster, Place, cluster, write
-from tests.history.test_segments import at, checkpoint, link, writes
-from tests.history.test_service import damage, upto
+from tests.history.names import at, checkpoint, link, writes
+from tests.history.places import HOUR, ID, START, Cluster, Place, cluster, damage, upto, write
 
 __all__ = ["cluster"]
 
@@ -178,22 +171,3 @@ async def test_damaged_segment_is_not_merged_and_another_member_replaces_it(
     await a.histories.fill(ID)
     cluster.down.add("b")
     assert await a.rows(LAST) == upto(LAST)
-
-
-def test_H8_objects_are_not_deleted_in_favour_of_a_damaged_one(tmp_path: Path) -> None:
-    prefix = Prefix(Objects(str(tmp_path), bucket.CLUSTER, bucket.SECRET))
-    bucket.put(prefix, tmp_path, *(bucket.writes(n, n + 1) for n in range(1, 12)))
-    bucket.put(prefix, tmp_path, bucket.writes(1, 12))
-    listing = prefix.listing(bucket.ONE)
-    bucket.damage(str(tmp_path), listing[bucket.span(1, 12)][0].name)
-
-    def compact() -> None:
-        listing = prefix.listing(bucket.ONE)
-        (merge,) = compaction.merges(Timeline(bucket.ONE, listing), {}, Window(0, WEEK, []))
-        rewriting.merge(prefix, bucket.ONE, listing, merge, tmp_path / "scratch", 1 << 30)
-
-    with pytest.raises(BucketError, match="is damaged"):
-        compact()
-    compact()
-    assert len(prefix.listing(bucket.ONE)) == 5
-    assert bucket.stored(prefix, tmp_path) == upto(12)

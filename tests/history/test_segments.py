@@ -9,32 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from protocol.wire.records import EMPTY, LogEnd, Origin, Position
+from protocol.wire.records import LogEnd, Origin, Position
 from runtime.history import segment as segments
 from runtime.history.directory import CHAIN, History
 from runtime.history.errors import Damaged, Expired, Gap, NotYet
 from runtime.history.segment import Segment, Write
 from runtime.history.timeline import Timeline
-
-
-def writes(after: int, through: int, time: int = 1, generation: int = 1) -> Segment:
-    return Segment("h", generation, after, through, "writes", time)
-
-
-def checkpoint(index: int, own: int, parent: int = 0, time: int = 1) -> Segment:
-    ids = {"id": f"{own:032x}", "parent": f"{parent:032x}" if parent else ""}
-    return Segment("h", 1, index, index, "checkpoint", time, **ids)
-
-
-def link(
-    number: int, index: int, origin: Origin = EMPTY, end: LogEnd | None = None, time: int = 1
-) -> Segment:
-    return Segment("h", number, index, index, "link", time, origin=origin, end=end)
-
-
-def at(index: int, generation: int = 1, term: int = 0) -> Origin:
-    return Origin("h", Position(generation, index), term)
-
+from tests.history.names import at, checkpoint, link, writes
 
 TAIL = Segment("h", 1, 10, 14, "tail", 1, term=3)
 

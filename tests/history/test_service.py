@@ -8,7 +8,6 @@ from __future__ import annotations
 import os
 import shutil
 import sqlite3
-from collections.abc import Iterable
 from contextlib import closing
 from pathlib import Path
 
@@ -37,21 +36,13 @@ from tests.history.places import (
     START,
     Cluster,
     cluster,
+    damage,
     logged,
+    upto,
 )
 from tests.page_file.replica import replica_with_sandbox, request, rows_of, stored
 
 __all__ = ["cluster"]
-
-
-def upto(last: int, more: Iterable[int] = ()) -> list[int]:
-    return [*range(2, last + 1), *more]
-
-
-def damage(file: Path) -> None:
-    with file.open("r+b") as opened:
-        opened.seek(40)
-        opened.write(b"damage")
 
 
 async def test_any_node_materializes_a_position_from_the_segments_of_several_members(

@@ -21,7 +21,8 @@ from protocol.wire.records import (
     Preference,
     initial_record,
 )
-from runtime.history.bucket import backup
+from runtime.history import compaction
+from runtime.history.bucket import backup, rewriting
 from runtime.history.bucket.catalog import Catalog, Database
 from runtime.history.bucket.encryption import BucketError, Secret, WrongSecret
 from runtime.history.bucket.objects import Objects
@@ -199,6 +200,26 @@ def test_H8_retention_deletes_only_segments_that_a_checkpoint_in_the_bucket_repl
     assert prefix.prune(ONE, 100, [Position(1, 3)]).holds(Origin(ONE, Position(1, 3)))
     prefix.prune(ONE, 100, [])
     assert {segment.kind for segment in prefix.listing(ONE)} == {"link", "checkpoint"}
+
+
+def test_H8_objects_are_not_deleted_in_favour_of_a_damaged_one(
+    prefix: Prefix, directory: str, tmp_path: Path
+) -> None:
+    put(prefix, tmp_path, *(writes(n, n + 1) for n in range(1, 12)))
+    put(prefix, tmp_path, writes(1, 12))
+    listing = prefix.listing(ONE)
+    damage(directory, listing[span(1, 12)][0].name)
+
+    def compact() -> None:
+        listing = prefix.listing(ONE)
+        (merge,) = compaction.merges(Timeline(ONE, listing), {}, compaction.Window(0, 1000, []))
+        rewriting.merge(prefix, ONE, listing, merge, tmp_path / "scratch", 1 << 30)
+
+    with pytest.raises(BucketError, match="is damaged"):
+        compact()
+    compact()
+    assert len(prefix.listing(ONE)) == 5
+    assert stored(prefix, tmp_path) == [*range(2, 13)]
 
 
 def test_damaged_segment_file_is_not_uploaded(prefix: Prefix, tmp_path: Path) -> None:
