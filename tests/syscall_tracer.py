@@ -1,11 +1,11 @@
 """The program behind :mod:`tests.syscalls`. It fails one system call of other processes.
 
-    python syscall_tracer.py PROGRAM PATTERN NTH ERRNO PID...
+    python syscall_tracer.py PROGRAM PATTERN NTH ERRNO UNIT PID...
 
-It traces the processes, and those that they start. It counts the writes, syncs and renames of files
-whose paths match the glob PATTERN, by processes whose executable's name begins with PROGRAM. It
-prints a line once it is attached, and one for each such call. It exits after the NTH has failed, or
-at SIGTERM.
+It traces the processes, and those that they start. It counts the writes, syncs and renames of
+processes whose executable's name begins with PROGRAM; :func:`tests.syscalls.failing` explains the
+other arguments. It prints a line once it is attached, and one for each counted call. It exits after
+the NTH has failed, or at SIGTERM.
 
 strace cannot do this, because it counts for each thread and each system call, and matches only
 whole paths. See ptrace(2). The numbers are those of x86-64."""
@@ -14,11 +14,11 @@ from __future__ import annotations
 
 import ctypes
 import os
+import re
 import signal
 import struct
 import sys
 from contextlib import suppress
-from fnmatch import fnmatchcase
 from pathlib import Path
 
 POKEUSER, CONT, SYSCALL = 6, 7, 24
@@ -95,8 +95,9 @@ def fail(thread: int, errno: int) -> None:
     ptrace(POKEUSER, thread, RAX, -errno)
 
 
-def trace(program: str, pattern: str, nth: int, errno: int) -> None:
+def trace(program: str, pattern: str, nth: int, errno: int, unit: str) -> None:
     count = 0
+    previous = None
     while True:
         thread, status = os.waitpid(-1, os.WNOHANG | ALL_THREADS)
         if not thread and signal.sigwait({signal.SIGCHLD, signal.SIGTERM}) == signal.SIGTERM:
@@ -105,7 +106,9 @@ def trace(program: str, pattern: str, nth: int, errno: int) -> None:
             continue
         number, event = os.WSTOPSIG(status), status >> 16
         if number == SYSCALL_STOP:
-            if (call := entered_call(thread)) and fnmatchcase(call[1], pattern):
+            call = entered_call(thread)
+            if call and call != previous and re.search(pattern, " ".join(call)):
+                previous = call if unit == "series" else None
                 print(*call, flush=True)
                 count += 1
                 if count == nth:
@@ -118,13 +121,13 @@ def trace(program: str, pattern: str, nth: int, errno: int) -> None:
             ptrace(SYSCALL if runs(thread, program) else CONT, thread, 0, 0 if event else number)
 
 
-def main(program: str, pattern: str, nth: str, errno: str, *pids: str) -> None:
+def main(program: str, pattern: str, nth: str, errno: str, unit: str, *pids: str) -> None:
     assert os.uname().machine == "x86_64"
     signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGCHLD, signal.SIGTERM})
     attached = [pid for pid in pids if attach(int(pid))]
     print("attached" if attached else os.strerror(ctypes.get_errno()), flush=True)
     with suppress(ChildProcessError):  # All traced processes have ended.
-        trace(program, pattern, int(nth), int(errno))
+        trace(program, pattern, int(nth), int(errno), unit)
 
 
 if __name__ == "__main__":

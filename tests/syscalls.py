@@ -4,10 +4,12 @@ trace the process."""
 from __future__ import annotations
 
 import errno
+import re
 import subprocess
 import sys
 from collections.abc import Generator, Iterable
 from contextlib import contextmanager
+from pathlib import Path
 from typing import Final, Literal
 
 from attrs import Factory, define
@@ -16,8 +18,14 @@ from tests import syscall_tracer
 
 Program = Literal["rqlited", "python"]
 
-WAL: Final = "*/db.sqlite-wal"
-"""The file that rqlited writes when it applies an entry of its log."""
+WAL: Final = r"^pwrite64 .*/db\.sqlite-wal$"
+"""The calls with which rqlited applies an entry of its log."""
+
+
+def below(directory: Path) -> str:
+    """Return the pattern of all calls on files in a directory. It leaves out that rqlited syncs its
+    database whenever its status is read, because those calls come at any time and serve nothing."""
+    return rf"^(?!fsync .*/rqlite/db\.sqlite(-wal)?$)\w+ {re.escape(str(directory))}/"
 
 
 class NotAttached(Exception):
@@ -46,24 +54,26 @@ class Trace:
 @contextmanager
 def failing(
     pids: Iterable[int],
-    files: str = WAL,
+    calls: str = WAL,
     *,
     nth: int = 1,
     error: int = errno.EIO,
     program: Program = "rqlited",
+    unit: Literal["call", "series"] = "call",
 ) -> Generator[Trace]:
     """Fail the ``nth`` write, sync or rename during the block, counted over all threads.
 
     Args:
         pids: The processes to trace. Those that they start meanwhile are traced too.
-        files: A glob. Only calls on files with such a path count.
+        calls: A regular expression for the calls that count, which look like ``fsync /a/file``.
         error: The ``errno`` that the call returns.
         program: Only the calls of this program count.
+        unit: With ``series``, only the first of consecutive equal calls on one file counts.
 
     Raises:
         NotAttached: None of the processes can be traced.
     """
-    arguments = map(str, (program, files, nth, error, *pids))
+    arguments = map(str, (program, calls, nth, error, unit, *pids))
     command = [sys.executable, "-IS", syscall_tracer.__file__, *arguments]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as tracer:
         assert tracer.stdout is not None

@@ -135,9 +135,9 @@ def _ending(rng: Random, machines: Machines) -> Fault:
 
 
 def _failed_statements(rng: Random) -> Scenario:
-    """Draw a scenario in which one member's contents go wrong unnoticed, so that only the comparison
-    before a seal finds it (P38). No process is killed, because clients would read that replica if
-    it became the leader: the model has neither checksums nor the check against the log."""
+    """Draw a scenario in which one member's contents go wrong unnoticed, so that only the
+    comparison before a seal finds it (P38). No process is killed, because clients would read that
+    replica if it led: the model has neither checksums nor the check against the log."""
     machines = _machines(rng, 3, 3)
     at, node = FIRST_QUERY + rng.randrange(3000) * MS, rng.choice(machines.names)
     return Scenario(

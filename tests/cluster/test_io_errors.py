@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import errno
 import itertools
+import re
 from collections.abc import AsyncGenerator, Generator, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
 from pathlib import Path
@@ -25,16 +26,24 @@ from runtime.admin.rpc import Rejected, Unreachable
 from runtime.machine.directories import ReplicaFiles
 from runtime.rqlited import credentials
 from runtime.rqlited.http import RqliteHttp
+from runtime.rqlited.snapshot_files import FULL_NEEDED
 from runtime.spawned_cluster import formed, node_rpc
 from tests.history.bucket import backups
 from tests.history.bucket.backups import ROWS, eventually
-from tests.launcher import APP, POLL_INTERVAL, WAIT_TIMEOUT, Node, blocking_cluster, event
-from tests.syscalls import Program, failing
-from tests.waits import inspected, own_rows, until, until_leader
+from tests.launcher import (
+    APP,
+    POLL_INTERVAL,
+    WAIT_TIMEOUT,
+    Node,
+    blocking_cluster,
+    end_application,
+    event,
+)
+from tests.syscalls import Program, below, failing
+from tests.waits import inspected, until, until_leader
 
 pytestmark = [pytest.mark.real, pytest.mark.tools]
 
-NAME = "users"
 ROLES = ("only", "leader", "follower")
 DAMAGED = event("replica damaged")
 
@@ -71,15 +80,18 @@ class Ledger:
     Its writes have no idempotency key, which would hide one that is applied twice."""
 
     nodes: list[Node]
+    name: str
     committed: set[int] = Factory(set[int])
     in_doubt: set[int] = Factory(set[int])
     numbers: Iterator[int] = Factory(itertools.count)
 
-    async def post(self, what: str, **body: Any) -> dict[str, Any]:
+    async def post(self, what: str, node: Node | None = None, **body: Any) -> dict[str, Any]:
         """Return the response, with any problem as its ``error``."""
         try:
-            async with self.nodes[0].client() as client:
-                reply = await client.post(f"/v1/database/{what}", json={"database": NAME} | body)
+            async with (node or self.nodes[0]).client() as client:
+                reply = await client.post(
+                    f"/v1/database/{what}", json={"database": self.name} | body
+                )
         except httpx.TransportError:
             return {"error": {"may_have_committed": True}}
         return reply.json() if reply.is_success else {"error": reply.json()}
@@ -95,9 +107,9 @@ class Ledger:
         number = next(self.numbers)
         return self.note(number, await self.post("exec", sql=f"INSERT INTO t VALUES ({number})"))
 
-    async def read(self) -> bool:
+    async def read(self, **options: Any) -> bool:
         """Returns False if the read has failed. A row that was read counts as committed."""
-        answer = await self.post("query", sql=ROWS, consistency="strong")
+        answer = await self.post("query", sql=ROWS, consistency="strong", **options)
         if "error" in answer:
             return False
         found = [row["n"] for row in answer["items"]]
@@ -106,7 +118,7 @@ class Ledger:
         return True
 
     async def member(self, role: str) -> Node:
-        leader = await until_leader(self.nodes)
+        leader = await until_leader(self.nodes, self.name)
         return self.nodes[self.nodes.index(leader) - 1] if role == "follower" else leader
 
     async def revive(self) -> None:
@@ -123,11 +135,11 @@ class Ledger:
             for attempt in itertools.count():
                 await self.revive()
                 with suppress(Rejected, Unreachable):
-                    views = [await inspected(node) for node in self.nodes]
+                    views = [await inspected(node, self.name) for node in self.nodes]
                     if all((view.get("state"), view.get("process")) in wanted for view in views):
                         return
-                    if attempt % 20 == 0:
-                        await node_rpc(self.nodes[0], command, app=APP, name=NAME)
+                    if attempt % 10 == 0:
+                        await node_rpc(self.nodes[0], command, app=APP, name=self.name)
                 await trio.sleep(POLL_INTERVAL / 2)
 
     async def hibernate(self) -> None:
@@ -144,31 +156,37 @@ class Ledger:
             if not (await self.read() and await self.write() and await self.read()):
                 return False
             await self.wake()
-            with suppress(httpx.TransportError, AssertionError):  # A replica may restart just now.
-                replicas = [await own_rows(node) for node in self.nodes]
-                return all(rows == sorted(self.committed) for rows in replicas)
-            return False
+            rows = [{"n": number} for number in sorted(self.committed)]
+            for node in self.nodes:
+                own = await self.post("query", node, sql=ROWS, consistency="none")
+                if own.get("items") != rows:
+                    return False
+            return True
 
         await eventually(is_healthy)
 
 
 @asynccontextmanager
-async def new_ledger(nodes: list[Node]) -> AsyncGenerator[Ledger]:
-    """Create the database. Afterwards the bucket and a replay of the logs must have its rows."""
-    ledger, directory = Ledger(nodes), nodes[0].directory.parent
-    await ledger.revive()
-    await ledger.post("drop")
+async def new_ledgers(nodes: list[Node], count: int = 1) -> AsyncGenerator[list[Ledger]]:
+    """Create databases. Afterwards the bucket and a replay of the logs must have their rows."""
+    ledgers = [Ledger(nodes, f"users{number}") for number in range(count)]
+    await end_application(nodes)
     for node in nodes:
         node.forget_log()
-    await backups.fill(nodes[0], NAME)
-    await ledger.heal()
-    yield ledger
-    await ledger.heal()
-    await backups.until_backed_up(directory, bucket_of(directory), users=sorted(ledger.committed))
+    for ledger in ledgers:
+        await backups.fill(nodes[0], ledger.name)
+        await ledger.heal()
+    yield ledgers
+    for ledger in ledgers:
+        await ledger.heal()
+    directory = nodes[0].directory.parent
+    rows = {ledger.name: sorted(ledger.committed) for ledger in ledgers}
+    await backups.until_backed_up(directory, bucket_of(directory), **rows)
     for node in nodes:
         for process in node.rqliteds():
             process.kill()
-    await ledger.heal()
+    for ledger in ledgers:
+        await ledger.heal()
 
 
 @contextmanager
@@ -184,7 +202,7 @@ async def test_replica_that_fails_to_apply_a_write_restarts_once(
     nodes: list[Node], role: str
 ) -> None:
     """No later write or read shows the node that something is missing."""
-    async with new_ledger(nodes) as ledger:
+    async with new_ledgers(nodes) as (ledger,):
         victim = await ledger.member(role)
         with failing_wal(victim):
             await ledger.write()
@@ -197,7 +215,7 @@ async def test_replica_that_fails_to_apply_a_write_restarts_once(
 async def test_commit_that_the_leader_fails_to_apply_is_reported_as_committed(
     nodes: list[Node], role: str
 ) -> None:
-    async with new_ledger(nodes) as ledger:
+    async with new_ledgers(nodes) as (ledger,):
         number = next(ledger.numbers)
         queries = ["BEGIN", f"INSERT INTO t VALUES ({number})"]
         begun = await ledger.post("session", queries=queries, n=1)
@@ -211,15 +229,16 @@ async def test_commit_that_the_leader_fails_to_apply_is_reported_as_committed(
 async def test_feed_of_a_follower_omits_no_write_that_it_has_failed_to_apply(
     nodes: list[Node], role: str
 ) -> None:
-    async with new_ledger(nodes) as ledger:
+    async with new_ledgers(nodes) as (ledger,):
         victim = await ledger.member(role)
         async with victim.client() as client:
-            path = f"/v1/database/changes?database={NAME}"
+            path = f"/v1/database/changes?database={ledger.name}"
             cursor = (await client.get(path)).json()["cursor"]
             with failing_wal(victim):
                 assert await ledger.write()
                 page = await client.get(f"{path}&after={cursor}")
         assert page.status_code == 503 or page.json()["batches"]
+        await victim.until(DAMAGED)
 
 
 @pytest.mark.parametrize("role", ["only", "follower"])
@@ -228,7 +247,7 @@ async def test_snapshot_that_lacks_a_write_is_replaced_from_history(
 ) -> None:
     """A write may fail between the node's check and its snapshot. To get that order, the node is
     suspended, and the test requests the snapshot."""
-    async with new_ledger(nodes) as ledger:
+    async with new_ledgers(nodes) as (ledger,):
         await ledger.hibernate()
         await ledger.heal()
         victim = await ledger.member(role)
@@ -257,24 +276,35 @@ async def test_snapshot_that_lacks_a_write_is_replaced_from_history(
 async def test_answers_stay_true_whichever_call_fails(
     nodes: list[Node], role: str, program: Program, operation: str
 ) -> None:
-    async with new_ledger(nodes) as ledger:
-        for nth in itertools.count(1):
+    # The databases take turns, because one hibernates only a second after its last query, and an
+    # rqlited that keeps dying is restarted with a backoff.
+    async with new_ledgers(nodes, 3) as ledgers:
+        for nth, ledger in enumerate(itertools.cycle(ledgers), 1):
             began = trio.current_time()
+            await ledger.wake()
             victim = await ledger.member(role)
             if operation == "wake":
                 await ledger.hibernate()
-            pids = [victim.pid, *(process.pid for process in victim.rqliteds())]
+            internal = f"{APP}_{ledger.name}"
+            pids = [victim.pid, *(process.pid for process in victim.rqliteds(internal))]
             error = errno.EIO if nth % 2 else errno.ENOSPC
-            files = f"{victim.data}/*"
-            with failing(pids, files, nth=nth, error=error, program=program) as trace:
+            calls, unit = below(victim.data / internal), "call"
+            if program == "python":
+                # The node exits whichever write of a transaction of its store fails.
+                calls, unit = re.escape(f" {victim.data}/"), "series"
+            with failing(pids, calls, nth=nth, error=error, program=program, unit=unit) as trace:
                 if operation == "hibernation":
                     await ledger.hibernate()
                 else:
                     await ledger.write()
                     await ledger.wake()
-                await ledger.read()
+                await ledger.read(wake=False)
             print(nth, trace.failed.replace(f"{victim.data}/", ""), end=" ", flush=True)
             await ledger.heal()
+            if any(victim.data.glob(f"{internal}/*/rqlite/*/{FULL_NEEDED}")):
+                # Otherwise the sweep would go on with full snapshots, and miss the ordinary ones.
+                await ledger.hibernate()
+                await ledger.heal()
             print(f"({trio.current_time() - began:.1f} s)")
             if not trace.failed:
                 break

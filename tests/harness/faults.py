@@ -142,13 +142,12 @@ async def fail_call(
     otherwise of one of its rqlited processes, which may start meanwhile."""
     pids = [process.pid for process in _select(machine, "node")]
     program: syscalls.Program = "python"
-    files = "*"
+    pattern = syscalls.below(machine.node.data)
     if target != "node":
         program = "rqlited"
         pids += [process.pid for process in machine.processes("-raft-addr=")]
         # Most calls are on the Raft log, so the other files would hardly be hit by chance.
-        files = chance.choice(("*", syscalls.WAL, syscalls.WAL, "*/rsnapshots*"))
-    pattern = f"{machine.node.data}/{files}"
+        pattern = chance.choice((pattern, syscalls.WAL, syscalls.WAL, "/rsnapshots"))
     nth = chance.randint(1, 12)
     error = chance.choice((errno.EIO, errno.ENOSPC))
     machine.restart_delay = 1.0

@@ -110,8 +110,7 @@ async def test_snapshot_whose_checkpoint_fails_silently_is_completed(
     async with world(tmp_path) as w:
         run = await w.start()
         await send(run, FIRST)
-        # The first call on such a file renames the previous snapshot's.
-        with failing(w.supervisor.pids().values(), "*/rsnapshots/*.db", nth=2):
+        with failing(w.supervisor.pids().values(), r"pwrite64 .*/rsnapshots/.*\.db$"):
             assert (await w.supervisor.snapshot(INCARNATION, 10)).ok == ablated
         await run.stop()
         assert row(await w.start("restart")).batches == (0 if ablated else 1)
