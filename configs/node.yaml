@@ -16,7 +16,7 @@ node:
     - /ip4/0.0.0.0/tcp/4001
   join_listen: ""               # for `torpor join` of new machines, such as 0.0.0.0:9345; "" = nowhere
   max_connections: 50           # to other nodes
-  disk_reserve: 256MiB          # stays free on the disk of data_dir; with less, writes are rejected; 0B = none
+  disk_reserve: 256MiB          # stays free on the disk of data_dir; with less, writes may only delete; 0B = none
   maintenance: 10m              # after a graceful stop, the others wait this long before they replace this node
   advertise_host: ""            # by which others reach this machine; "" = from listen_addresses, or the default route's
   raft_port: 7000               # where the other members of this node's databases connect, by mutual TLS

@@ -63,6 +63,7 @@ Problem = Literal[
     "exists",
     "quota-reached",
     "origin-unavailable",
+    "storage-low",
 ]
 """The reasons for which a request can be rejected. Each comes with a detail that names the cause
 (R61)."""

@@ -199,12 +199,14 @@ class Decommission:
 @frozen
 class DiskChanged:
     """The disk's usage has changed. ``short``: free space is below the reserve (P37). ``spare``:
-    free bytes above the reserve. ``stored``: the bytes of all replicas here."""
+    free bytes above the reserve. ``stored``: the bytes of all replicas here. ``exhausted``: so
+    little is free that no member of a replicated database starts."""
 
     now: int
     short: bool
     spare: int = limits.BOUNDLESS
     stored: int = 0
+    exhausted: bool = False
 
 
 @frozen

@@ -62,6 +62,15 @@ def dispensable(turn: Turn, record: Record) -> bool:
     return bool(condition(turn, turn.me)) and enough(healthy(turn, record.peers), record)
 
 
+def needs_reserve(turn: Turn, record: Record) -> bool:
+    """Return whether the database has no quorum without members that are short of disk. It then
+    runs in their reserves, and takes only writes that delete (P37). Replicas have the same data, so
+    their disks usually fill together."""
+    conditions = [condition(turn, peer) for peer in record.peers]
+    short = any(found is not None and found.kind == "disk" for found in conditions)
+    return short and not enough(healthy(turn, record.peers), record)
+
+
 def replaceable(turn: Turn, peer: Peer, record: Record) -> bool:
     """Return whether this member has been unhealthy for so long that it counts as dead."""
     if not condition(turn, peer, record.wanted):
@@ -90,6 +99,7 @@ def on_disk(turn: Turn, changed: DiskChanged) -> None:
     state = turn.state
     state.disk_short, state.disk_spare = changed.short, changed.spare
     state.disk_stored = changed.stored
+    state.disk_exhausted = changed.exhausted
     review(turn)
 
 

@@ -25,10 +25,25 @@ from protocol.wire.records import enough
 def request(turn: Turn, replica: Replica) -> None:
     """Send a wake intent for a local client, unless this node has no room for the database. In that
     case the other members would wake although the client could not be served here."""
+    if _keeps_seal(turn, replica):
+        return
     if not _refused(
         turn, replica, admission.request_error(turn, replica.record.creation.app, replica.waiters)
     ):
         turn.broadcast(WakeIntent(replica.incarnation, replica.sleep_epoch))
+
+
+def _keeps_seal(turn: Turn, replica: Replica) -> bool:
+    """Reject a wake if the disk is too full for rqlited to start, and return whether it is. The
+    attempt would fence an epoch, and the sealed copy could not be read any more (P35)."""
+    futile = turn.state.disk_exhausted and health.needs_reserve(turn, replica.record)
+    if not futile or len(replica.record.members) == 1 or replica.record.seal is None:
+        return False
+    detail = "this node's disk is too full to wake the database: make room"
+    turn.decide("wake refused", replica, detail, "P37")
+    set_error(turn, replica, "storage-low", detail)
+    reject_waiters(turn, replica)
+    return True
 
 
 def _refused(turn: Turn, replica: Replica, error: tuple[Shortage, str] | None) -> bool:
@@ -60,6 +75,8 @@ def on_intent(turn: Turn, sender: Peer, message: WakeIntent) -> None:
             requester=sender,
         )
         replica_status.send(turn, sender, message.incarnation)
+        return
+    if _keeps_seal(turn, replica):
         return
     # If the sender is a member, it has checked for room before it sent the intent. If each of the
     # other members decided again, they would start different databases, and few of those would get

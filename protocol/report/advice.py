@@ -242,7 +242,7 @@ def _unhealthy(turn: Turn) -> Iterator[Finding]:
         if needed and condition.kind == "disk":
             then = (
                 f"{_have(size_of(needed))} no healthy majority without it, so writes fail with "
-                f"storage-low where it leads. {then}"
+                f"storage-low unless they delete. {then}"
             )
         detail = (
             f"{condition.reason[:1].upper()}{condition.reason[1:]}. {_REMEDIES[condition.kind]}"

@@ -314,6 +314,8 @@ class NodeState:
     """The disk space that this node has offered for replicas, by incarnation."""
     disk_short: bool = False
     """Whether the disk is below its reserve (P37)."""
+    disk_exhausted: bool = False
+    """Whether so little of the reserve is left that no member of a replicated database starts."""
     disk_spare: int = limits.BOUNDLESS
     disk_stored: int = 0
     versions: Versions = UNKNOWN

@@ -205,9 +205,16 @@ class SealedReplica:
 
 @frozen
 class Writes:
-    """Whether this node accepts writes now. It does not when its disk is nearly full (P37)."""
+    """Whether this node accepts all writes now. On a nearly full disk it only deletes (P37)."""
 
     taken: bool
+
+
+@frozen
+class ShortOfDisk:
+    """All databases of this node that have no quorum without a nearly full disk (P37)."""
+
+    incarnations: frozenset[str] = frozenset()
 
 
 @frozen
@@ -401,6 +408,7 @@ ToWorker = (
     | Operated
     | Keys
     | Writes
+    | ShortOfDisk
     | Full
     | AppLimits
     | MigrationSets

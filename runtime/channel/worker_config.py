@@ -120,6 +120,8 @@ class WorkerConfig:
     """An SQL request that takes this long gets a log line; 0 means that none does."""
     writes: bool = True
     """Whether this node accepts writes when the worker starts."""
+    short_of_disk: frozenset[str] = frozenset()
+    """See :class:`runtime.channel.frames.ShortOfDisk`."""
     full: Full = field(factory=Full)
     """The databases and applications that have reached their quotas when the worker starts."""
     limits: AppLimits = field(factory=AppLimits)

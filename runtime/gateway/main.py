@@ -52,6 +52,7 @@ from runtime.channel.frames import (
     Operated,
     SealedReplica,
     SetsLoaded,
+    ShortOfDisk,
     SnapshotPending,
     Submit,
     Submitted,
@@ -317,6 +318,7 @@ class Worker:
             case WorkerConfig():
                 self._storage.takes_writes, self._storage.full = frame.writes, frame.full
                 self._storage.limits = frame.limits
+                self._storage.short_of_disk = frame.short_of_disk
                 if not frame.awaits_sets:
                     self._sets.loaded.set()
                 self._configured.set_result(frame)
@@ -326,6 +328,8 @@ class Worker:
                 self._sets.loaded.set()
             case Writes():
                 self._storage.takes_writes = frame.taken
+            case ShortOfDisk():
+                self._storage.short_of_disk = frame.incarnations
             case Full():
                 self._storage.full = frame
             case AppLimits():

@@ -1,14 +1,22 @@
-"""Keeps disk space free, because a statement that fails on one full disk makes replicas diverge.
+"""Keeps disk space free, so that no write of rqlited or of the node meets a full disk (P37).
 
-rqlited records such a failure and continues with the next statement (P37). So below the reserve
-this node accepts no writes. Other nodes can still write to its replicas, so below half of the
-reserve those are killed. They restart and catch up when there is space again."""
+Below the reserve, this node leaves writes to healthy members. Those still reach its replicas, so
+below half of the reserve the replicas are killed. They catch up when there is space again.
+
+A database without a healthy majority *needs the reserve*
+(:func:`protocol.cluster.health.needs_reserve`). No member lets it grow, so its replicas may use
+most of the reserve, for reads and for the deletes that end the shortage:
+
+    below 1/8 of the reserve     deletes are rejected too
+    below 1/16                   no replica starts, and sealed ones are still read
+    below 1/32                   the replicas are killed
+"""
 
 from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Generator
+from collections.abc import Callable, Generator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
@@ -17,6 +25,8 @@ import trio
 from attrs import frozen
 
 GUARD_S: Final = 0.1
+_START_PART: Final = 16
+_RUN_PART: Final = 32
 
 
 @frozen
@@ -25,6 +35,8 @@ class DiskReserve:
 
     path: Path
     wanted: int
+    is_needed_by: Callable[[str], bool] = lambda _incarnation: False
+    """Returns whether the database with this incarnation needs the reserve."""
 
     def free(self) -> int:
         """Bytes that this user may still write. Raises OSError."""
@@ -39,21 +51,32 @@ class DiskReserve:
         """Return why writes must be rejected, or an empty string."""
         return self._below(self.wanted)
 
-    def critical(self) -> str:
-        """Return why replicas of replicated databases must be killed, or an empty string."""
-        return self._below(self.wanted // 2)
+    def critical(self, incarnation: str) -> str:
+        """Return why this replica of a replicated database must be killed, or an empty string."""
+        return self._below(self.wanted // (_RUN_PART if self.is_needed_by(incarnation) else 2))
+
+    def exhausted(self) -> bool:
+        """Return whether not even a replica that needs the reserve may start."""
+        return bool(self._below(self.wanted // _START_PART))
+
+    def restart_error(self, incarnation: str, size: int) -> str:
+        """Return why this replica of a replicated database must not start on its existing data, or
+        an empty string. ``size`` is the number of further bytes that the start takes."""
+        if self.shortage() and self.is_needed_by(incarnation):
+            return self._below(self.wanted // _START_PART + size)
+        return self.shortage()
 
     @contextmanager
-    def guard(self, tasks: trio.Nursery) -> Generator[None]:
-        """Interrupt a transfer of unknown size before it reaches the reserve: when less than twice
-        that is free. Raises OSError then."""
+    def guard(self, tasks: trio.Nursery, reserves: float = 2) -> Generator[None]:
+        """Interrupt a transfer of unknown size when less than so many times the reserve is free.
+        Raises OSError then."""
         transfer, watching = trio.CancelScope(), trio.CancelScope()
 
         async def watch() -> None:
             with watching, suppress(OSError):
                 while True:
                     await trio.sleep(GUARD_S)
-                    if self.spare() < self.wanted:
+                    if self.free() < reserves * self.wanted:
                         transfer.cancel()
 
         tasks.start_soon(watch)

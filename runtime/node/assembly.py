@@ -20,6 +20,7 @@ import structlog
 import trio
 from attrs import evolve, frozen
 
+from protocol.cluster import health
 from protocol.effects import Effects
 from protocol.inputs import (
     Boot,
@@ -30,6 +31,7 @@ from protocol.node import Config, Node
 from protocol.replica import overload
 from protocol.report import views
 from protocol.report.advice import Finding
+from protocol.turn import Turn
 from protocol.wire import codec
 from protocol.wire.records import Record
 from protocol.workers import WorkerLeft
@@ -277,7 +279,12 @@ async def assemble(
         max_connections=settings.node.max_connections,
         discovery_interval=settings.discovery.discovery_interval,
     )
-    reserve = DiskReserve(data_dir, settings.node.disk_reserve)
+
+    def needs_reserve(incarnation: str) -> bool:
+        record = engine.state.records.get(incarnation)
+        return record is not None and health.needs_reserve(Turn(engine.state, monotonic()), record)
+
+    reserve = DiskReserve(data_dir, settings.node.disk_reserve, needs_reserve)
     relay = Relay(raft_listener, settings.database.raft_ports)
     processes.start_soon(relay.run)
     supervisor = Supervisor(

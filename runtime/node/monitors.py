@@ -8,11 +8,13 @@ from typing import Any, Final
 import trio
 from attrs import asdict
 
-from protocol.cluster import quotas
+from protocol.cluster import health, quotas
 from protocol.inputs import DiskChanged, RaftChecked, RqlitedChecked
 from protocol.report.advice import Finding
+from protocol.turn import Turn
 from protocol.wire.records import Record
 from runtime.admin.raft_ports import RaftPorts
+from runtime.channel.frames import ShortOfDisk
 from runtime.gateway.node_side.workers import GatewayHost
 from runtime.local_node import LocalNode
 from runtime.machine.directories import Directories
@@ -20,7 +22,7 @@ from runtime.machine.quota import AT_ITS_LIMIT, Quota
 from runtime.machine.reserve import DiskReserve
 from runtime.network.peer_query import PeerQuery
 from runtime.rqlited.binary import Binary
-from runtime.rqlited.monitors.bounds import BoundsMonitor
+from runtime.rqlited.monitors.bounds import INTERVAL_S, BoundsMonitor
 from runtime.rqlited.monitors.cpu_share import CpuShareMonitor
 from runtime.rqlited.monitors.damage import DamageMonitor
 from runtime.rqlited.monitors.deleted import DeletedFilesMonitor
@@ -55,10 +57,15 @@ class Monitors(Service):
         origin_size: Callable[[Record], int | None],
     ) -> None:
         self._state = state = node.state
+        self._clock = node.clock
+        self._gateway = gateway
         replicas = state.replicas
 
         def size_of(app: str) -> int:
             return quotas.value(state, app, "size", settings.database.max_size_per_app)
+
+        def on_room(short: bool, spare: int, stored: int, exhausted: bool) -> None:
+            node.feed(DiskChanged(0, short, spare, stored, exhausted))
 
         self.damage: Final = DamageMonitor(supervisor)
         self.sizes: Final = SizeMonitor(
@@ -76,7 +83,7 @@ class Monitors(Service):
             reserve,
             settings.rqlite.max_memory,
             lambda shortage: gateway.take_writes(not shortage),
-            lambda short, spare, stored: node.feed(DiskChanged(0, short, spare, stored)),
+            on_room,
             lambda: self.sizes.total,
         )
         self._others = (
@@ -99,6 +106,26 @@ class Monitors(Service):
         async with trio.open_nursery() as nursery:
             for monitor in (self.damage, self.sizes, self._stalls, self._bounds, *self._others):
                 nursery.start_soon(monitor.run)
+            nursery.start_soon(self._restrict_growth)
+
+    async def _restrict_growth(self) -> None:
+        """Notify the workers of the databases that need the reserve of another member. A leader
+        with room would otherwise fill its followers' disks, and lose its quorum for reads too."""
+        state = self._state
+        sent = ShortOfDisk()
+        while True:
+            await trio.sleep(INTERVAL_S)
+            turn = Turn(state, self._clock())
+            groups = state.catalog.groups() if state.unhealthy else ()
+            incarnations = frozenset(
+                incarnation
+                for group in groups
+                if turn.me in group.example.peers and health.needs_reserve(turn, group.example)
+                for incarnation in group.records
+            )
+            if incarnations != sent.incarnations:
+                sent = ShortOfDisk(incarnations)
+                self._gateway.restrict(sent)
 
     def problems(self) -> list[Finding]:
         found: list[Finding] = []
@@ -108,7 +135,8 @@ class Monitors(Service):
             detail = "It survives SIGKILL: check the disk." if stall.killed else "Check the disk."
             found.append(Finding("warning", "stalled", summary, detail))
         if self._bounds.shortage:
-            found.append(Finding("critical", "disk-full", self._bounds.shortage))
+            detail = "It is too full to wake a database." if self._state.disk_exhausted else ""
+            found.append(Finding("critical", "disk-full", self._bounds.shortage, detail))
         return found + [Finding("warning", "quota-reached", text) for text in self._full()]
 
     def status_fields(self) -> dict[str, Any]:

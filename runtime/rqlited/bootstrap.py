@@ -20,6 +20,7 @@ import os
 import shutil
 import struct
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -57,6 +58,17 @@ async def write(directories: Directories, spec: StartSpec, materialize: Material
     await trio.to_thread.run_sync(_finish, directories, spec, database, materialize is None)
 
 
+def delete_unfinished(files: ReplicaFiles) -> None:
+    """Free the space that a failed bootstrap has taken. A directory with data is left alone."""
+    with suppress(OSError):
+        if not _has_data(files):
+            shutil.rmtree(files.path)
+
+
+def _has_data(files: ReplicaFiles) -> bool:
+    return files.marker.exists() or files.raft_log.exists()
+
+
 def _index(spec: StartSpec) -> int:
     return max(spec.index, 2)
 
@@ -65,7 +77,7 @@ def _clear(directories: Directories, files: ReplicaFiles, snapshot: Path) -> Non
     """Make room for a new bootstrap. Existing data is set aside. The marker is written last, so a
     directory with neither a marker nor a log is an interrupted bootstrap. It may be large and has
     nothing worth keeping, so it is deleted."""
-    if files.marker.exists() or files.raft_log.exists():
+    if _has_data(files):
         directories.set_aside(files)
     elif files.path.exists():
         shutil.rmtree(files.path)

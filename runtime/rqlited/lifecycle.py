@@ -17,7 +17,7 @@ import os
 import re
 import subprocess
 from collections.abc import Callable, Mapping
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, nullcontext, suppress
 from functools import partial
 from typing import Final
 
@@ -48,7 +48,12 @@ from runtime.rqlited.preparation import (
 from runtime.rqlited.relay import Relay
 from runtime.rqlited.relay_server import Route
 from runtime.rqlited.running import Run
-from runtime.rqlited.snapshot_files import incoming_bytes, is_unfinished, snapshot_end
+from runtime.rqlited.snapshot_files import (
+    incoming_bytes,
+    is_unfinished,
+    newest_snapshot,
+    snapshot_end,
+)
 from runtime.rqlited.tls import server_name
 
 _POLL: Final = 0.1
@@ -139,7 +144,7 @@ async def write_directory(
     ``on_progress`` is called while a large origin is fetched and written."""
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_monitor_progress, run, on_progress, partial(_last_change, run, config))
-        ended = await _write_directory(run, config, materialize)
+        ended = await _write_directory(run, config, materialize, nursery)
         nursery.cancel_scope.cancel()
     return ended
 
@@ -153,23 +158,29 @@ def _last_change(run: Run, config: ProcessConfig) -> int:
 
 
 async def _write_directory(
-    run: Run, config: ProcessConfig, materialize: bootstrap.Materialize | None
+    run: Run, config: ProcessConfig, materialize: bootstrap.Materialize | None, tasks: trio.Nursery
 ) -> Exit:
     cause: Cause = "killed"
     detail = ""
     try:
-        if shortage := config.reserve.shortage():
+        # A fork or a repaired replica cannot be read before its bootstrap. Its size is unknown, so
+        # it gets only half of the reserve.
+        reserve = config.reserve
+        shortage = reserve.shortage()
+        lent = reserve.is_needed_by(run.spec.incarnation) and 2 * reserve.free() >= reserve.wanted
+        if shortage and not lent:
             cause, detail = "disk", shortage
         elif others := orphans.running(run.files):
             cause, detail = "crashed", f"refused: process {others[0].pid} runs on this directory"
         else:
-            with run.preparing:
+            with run.preparing, reserve.guard(tasks, 0.5) if shortage else nullcontext():
                 await bootstrap.write(config.directories, run.spec, materialize)
                 cause = "bootstrapped"
     except bootstrap.OriginMissing as error:
         cause, detail = "origin_missing", str(error)
     except OSError as error:
         cause, detail = "disk", _describe(error)
+        await trio.to_thread.run_sync(bootstrap.delete_unfinished, run.files)
     return Exit(run.spec.run, None, cause, detail[:DETAIL], wal_empty=False)
 
 
@@ -241,9 +252,8 @@ def _exit(run: Run, code: int | None) -> Exit:
 def _prepare(run: Run, config: ProcessConfig) -> None:
     """Make the replica's directory fit for a start. Raises _NotStarted if it must not start."""
     spec, files = run.spec, run.files
-    fresh = spec.replicated or spec.mode != "restart"
     try:
-        if fresh and (shortage := config.reserve.shortage()):
+        if shortage := _disk_error(run, config.reserve):
             raise _NotStarted("disk", shortage)
         if others := orphans.running(files):
             raise _NotStarted(
@@ -254,6 +264,18 @@ def _prepare(run: Run, config: ProcessConfig) -> None:
         raise _NotStarted(error.cause, str(error)) from error
     except OSError as error:
         raise _NotStarted("disk", _describe(error)) from error
+
+
+def _disk_error(run: Run, reserve: DiskReserve) -> str:
+    """Return why the disk has no room for this start, or an empty string. Raises OSError."""
+    if run.spec.mode != "restart":
+        return reserve.shortage()
+    if not (run.spec.replicated and reserve.shortage()):
+        return ""
+    # rqlited deletes the database file before it copies its snapshot, so most starts take no space.
+    snapshot = newest_snapshot(run.files) or ()
+    size = sum(path.stat().st_size for path in snapshot if path.exists())
+    return reserve.restart_error(run.spec.incarnation, max(0, size - run.files.file_bytes))
 
 
 async def _repair_snapshot(

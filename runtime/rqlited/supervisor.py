@@ -210,7 +210,7 @@ class Supervisor:
         current = self._runs.get(incarnation)
         if current is None or current.process is None:
             return Snapshot(ok=False, error="not running")
-        if current.spec.replicated and (need := self._reserve.critical()):
+        if current.spec.replicated and (need := self._reserve.critical(incarnation)):
             # A statement may have failed already. The log still has it, but a snapshot would not.
             current.abort("disk", need)
             return Snapshot(ok=False, error=need)

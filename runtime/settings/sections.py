@@ -59,8 +59,9 @@ class NodeSettings:
     disk_reserve: int = setting(
         size(0, 1 << 40),
         256 << 20,
-        "Disk space to keep free in `data_dir`. Below it, the node rejects writes. Below half of "
-        "it, the node also stops its replicas of replicated databases until there is space. A "
+        "Disk space to keep free in `data_dir`. Below it, the node leaves writes to healthy "
+        "members, and below half of it, it stops its replicas. A database without enough healthy "
+        "members uses the reserve for reads and deletes, and takes no other writes. A "
         "large transaction must leave twice as much free. 0: no reserve.",
     )
     maintenance: float = setting(

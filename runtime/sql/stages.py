@@ -9,13 +9,17 @@ from __future__ import annotations
 import asyncio
 import shutil
 import tempfile
-from typing import IO
+from typing import IO, Final
 
 from runtime.channel.sql_limits import Limits
 from runtime.pages.layout import PAGE
 from runtime.pages.vfs import STEP
 from runtime.problems import ApiError
 from runtime.sql.storage import Storage
+
+_DELETE_PART: Final = 16
+"""``keep_free`` is twice the disk reserve, so this part of it is an eighth of the reserve. A delete
+may change that much in the reserve, and has to leave as much (:mod:`runtime.machine.reserve`)."""
 
 
 class Stages:
@@ -33,7 +37,7 @@ class Stages:
 
     async def add(self, edits: bytes) -> None:
         end = self._offsets[-1] + len(edits)
-        if not self._storage.takes_writes:
+        if not self._storage.takes_writes and end > STEP:
             raise ApiError("storage-low", "the disk has no room for the transaction")
         if 0 < self._limits.scratch_bytes < end:
             raise ApiError("quota-reached", "the transaction is larger than its database may be")
@@ -60,15 +64,23 @@ class Stages:
             detail = f"the transaction cannot be read back: {error.strerror}"
             raise ApiError("storage-low", detail) from None
 
-    async def check_room(self, pages: int) -> None:
+    async def check_room(self, pages: int, *, deletes: bool = False) -> None:
         """Check that the disk has room to write or free so many pages. Each takes a frame of
-        rqlited's write-ahead log however small its edit is, and a committed batch cannot wait."""
+        rqlited's write-ahead log however small its edit is, and a committed batch cannot wait.
+        ``deletes`` says that the batch may use the disk reserve."""
         directory, needed = self._limits.scratch, pages * PAGE
-        if directory and needed > STEP:
-            disk = await asyncio.to_thread(shutil.disk_usage, directory)
-            if disk.free - needed < self._limits.keep_free:
-                detail = f"the disk has no room to change {needed >> 20} MiB: change less at a time"
-                raise ApiError("storage-low", detail)
+        if not directory or (needed <= STEP and self._storage.takes_writes):
+            return
+        keep_free = self._limits.keep_free
+        if deletes and needed <= keep_free // _DELETE_PART:
+            # The next snapshot makes a copy of the write-ahead log.
+            keep_free = keep_free // _DELETE_PART + needed
+        disk = await asyncio.to_thread(shutil.disk_usage, directory)
+        if disk.free - needed < keep_free:
+            detail = f"the disk has no room to change {needed >> 20} MiB: change less at a time"
+            if needed <= STEP:
+                detail = "the disk has no room even for a delete: drop a database, or make room"
+            raise ApiError("storage-low", detail)
 
     def clear(self) -> None:
         file, self._file, self._offsets = self._file, None, [0]

@@ -6,6 +6,7 @@ diverge (P37). The node measures sizes and sends its workers what is full, so th
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
 from attrs import define, field
@@ -13,7 +14,7 @@ from attrs import define, field
 from runtime.calls import Call
 from runtime.machine.quota import ANYTHING, AT_ITS_LIMIT, KEYED, NOTHING, AppLimits, Full
 from runtime.problems import ApiError
-from runtime.sql.messages import ChangeSet, Failure
+from runtime.sql.messages import ChangeSet, Effect, Failure
 
 _WHAT_TO_DO: Final = {
     ANYTHING: "delete rows or drop tables, and then write again",
@@ -27,6 +28,8 @@ class Storage:
 
     takes_writes: bool = True
     """False when the disk is nearly full."""
+    short_of_disk: frozenset[str] = frozenset()
+    """The incarnations that have no quorum without a member whose disk is nearly full."""
     full: Full = field(factory=Full)
     limits: AppLimits = field(factory=AppLimits)
 
@@ -36,17 +39,12 @@ class Storage:
 
     def check_new(self, call: Call) -> None:
         """Raise :class:`ApiError` if a limit is the reason why this call created no database."""
-        self.check(call.app, "", ANYTHING)
+        self.check_quota(call.app)
         if (limit := self.limits.databases.get(call.app)) and call.caller.may("write"):
             detail = (
                 f"this application may have {limit} databases: drop one, or have the limit raised"
             )
             raise ApiError("quota-reached", detail)
-
-    def check(self, app: str, incarnation: str, growth: int) -> None:
-        """Raises :meth:`failure` as a :class:`ApiError`."""
-        if (failure := self.failure(app, incarnation, growth)) is not None:
-            raise ApiError(failure.type, failure.detail)
 
     def check_quota(self, app: str) -> None:
         """Raises :class:`ApiError` if this application has no room for another database. This
@@ -54,15 +52,19 @@ class Storage:
         if (failure := self.over_quota(app, "", ANYTHING)) is not None:
             raise ApiError(failure.type, failure.detail)
 
-    def failure(self, app: str, incarnation: str, growth: int) -> Failure | None:
-        """Return the reason why a write may not add this much to the database, or None if it may.
-        ``growth`` is one of the levels from :data:`NOTHING` to :data:`ANYTHING`."""
-        if not self.takes_writes:
-            return Failure("storage-low", "the leader's node takes no writes until there is room")
-        return self.over_quota(app, incarnation, growth)
+    def disk_failure(self, incarnation: str) -> Failure | None:
+        """Return the error for a write that does not delete, or None if the disks have room."""
+        if self.takes_writes and incarnation not in self.short_of_disk:
+            return None
+        return Failure(
+            "storage-low",
+            "the database's disks are nearly full: delete rows, drop tables or databases, or make "
+            "room, and then write again",
+        )
 
     def over_quota(self, app: str, incarnation: str, growth: int) -> Failure | None:
-        """Like :meth:`failure`, but check only the quotas and not the free space of the disk."""
+        """Return the reason why a write may not add this much to the database, or None if it may.
+        ``growth`` is one of the levels from :data:`NOTHING` to :data:`ANYTHING`."""
         of_database = self.full.databases.get(incarnation, ANYTHING)
         of_application = self.full.applications.get(app, ANYTHING)
         if growth > min(of_database, of_application):
@@ -71,6 +73,21 @@ class Storage:
                 cause = f"the databases of this application {AT_ITS_LIMIT} (VACUUM may help)"
             return Failure("quota-reached", f"{cause}: {_WHAT_TO_DO[growth]}")
         return None
+
+
+def only_deletes(changes: ChangeSet | None, effects: Sequence[Effect | None]) -> bool:
+    """Return whether a batch may use the disk reserve: it frees pages, or it takes none and each of
+    its requests leaves fewer rows. ``effects`` has one entry for each request, or None if unknown.
+
+    At a quota it is enough to take no page. But every write grows the logs, so an application's
+    ordinary updates would use up the reserve before an operator could delete anything."""
+    if changes is None or changes.growth < 0:
+        return True
+    return changes.growth == 0 and all(
+        effect is not None
+        and sum(rows.deleted - rows.inserted for rows in effect.tables.values()) > 0
+        for effect in effects
+    )
 
 
 def growth_of(changes: ChangeSet | None, *, keyed: bool) -> int:

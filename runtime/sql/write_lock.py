@@ -36,7 +36,6 @@ from attrs import define, frozen
 from runtime.calls import Call
 from runtime.compression import decompress
 from runtime.machine import clock
-from runtime.machine.quota import NOTHING
 from runtime.problems import IN_DOUBT, ApiError, Retry
 from runtime.rqlited.log_check import Row
 from runtime.sql import batch
@@ -61,7 +60,7 @@ from runtime.sql.replica import Differs, Replica, not_leading
 from runtime.sql.responses import results_of
 from runtime.sql.sandboxes import Crashed, Sandboxes, restrict, seconds_until
 from runtime.sql.stages import Stages
-from runtime.sql.storage import Storage, growth_of
+from runtime.sql.storage import Storage, growth_of, only_deletes
 from runtime.sql.upstream.connection import Broken, NotSent, TooLarge
 
 FINAL: Final = ("sql-error", "sql-refused", "transaction-gone")
@@ -92,8 +91,8 @@ _OPTIONS: Final = "noparse&retries=0"
 outcome of the first attempt."""
 
 
-class _OverQuota(Exception):
-    """A change set would make a full database larger, and nothing has happened."""
+class _NoRoom(Exception):
+    """A change set has no room in its quota or on the disks, and nothing has happened."""
 
     def __init__(self, failure: Failure) -> None:
         self.failure = failure
@@ -241,8 +240,8 @@ class Writer:
 
     async def yield_to_healthy(self, deadline: float) -> None:
         """Raise :class:`Retry` if this node takes no writes, and healthy members do (P78). Call
-        this right before :meth:`Storage.failure`, so that no write fails with ``storage-low`` in
-        the moment before they have taken over."""
+        this right before :meth:`Storage.disk_failure`, so that no write fails with ``storage-low``
+        in the moment before they have taken over."""
         services, gate = self._services, self._replica.gate
         if services.storage.takes_writes or not gate.replicated:
             return
@@ -315,12 +314,12 @@ class Writer:
             for write in group:
                 if write.call.stand_in:
                     _answer(write, fenced)
-        except (Crashed, _OverQuota) as error:
+        except (Crashed, _NoRoom) as error:
             for write in group:
                 write.alone = True
             if len(group) == 1 and isinstance(error, Crashed):
                 _answer(group[0], error.problem(group[0].call))
-            elif len(group) == 1 and isinstance(error, _OverQuota):
+            elif len(group) == 1 and isinstance(error, _NoRoom):
                 _answer(group[0], Outcome(error=error.failure))
         except Exception as error:  # noqa: BLE001 (each caller raises it)
             doubtful = isinstance(error, ApiError) and error.may_have_committed
@@ -336,12 +335,9 @@ class Writer:
 
     async def _in_sandbox(self, group: list[_Write], position: Position) -> Reply:
         await self.yield_to_healthy(group[0].call.deadline)
-        gate, source, storage = self._replica.gate, self._replica.source, self._services.storage
+        gate, source = self._replica.gate, self._replica.source
         for write in group:
-            request = write.request
-            restrict(request, write.call)
-            if request.statements:
-                request.rejected = storage.failure(gate.app, gate.incarnation, NOTHING)
+            restrict(write.request, write.call)
         deadline = group[0].call.deadline
         if len(group) > 1:
             deadline = min(deadline, asyncio.get_running_loop().time() + _GROUP_S)
@@ -373,7 +369,10 @@ class Writer:
         if origins:
             self._check_quota(reply.changes, keyed=keyed)
             last = max((write.call for write, _ in ran), key=lambda call: call.deadline)
-            await self._stage(last, permit, reply.changes)
+            # A request without statements settles a lost commit, which no full disk may prevent.
+            if reply.changes or any(write.request.statements for write, _ in ran):
+                effects = [effect_of(reply, place) for place in range(len(ran))]
+                await self._stage(last, permit, reply.changes, effects)
             if not all(_is_wanted(write) for write, _ in ran):
                 # A client has timed out or lost its credential, and its error promised that the
                 # write did not happen. So the batch must not be sent.
@@ -412,15 +411,17 @@ class Writer:
         changes: ChangeSet | None,
         keys: Sequence[Key],
         origins: Sequence[object],
+        *,
+        effect: Effect | None,
     ) -> None:
         """Replicate a change set that :meth:`run` has produced. The caller must still hold the
         write lock. Raises :class:`Retry` if nothing has happened, and otherwise :class:`Crashed` or
         :class:`ApiError`."""
         try:
             self._check_quota(changes, keyed=bool(keys))
-        except _OverQuota as error:
+            await self._stage(call, permit, changes, [effect])
+        except _NoRoom as error:
             raise ApiError(error.failure.type, error.failure.detail) from None
-        await self._stage(call, permit, changes)
         try:
             call.caller.check()
         except ApiError:
@@ -442,25 +443,40 @@ class Writer:
     def _check_quota(self, changes: ChangeSet | None, *, keyed: bool) -> None:
         gate, growth = self._replica.gate, growth_of(changes, keyed=keyed)
         if failure := self._services.storage.over_quota(gate.app, gate.incarnation, growth):
-            raise _OverQuota(failure)
+            raise _NoRoom(failure)
 
-    async def _stage(self, call: Call, permit: Permit, changes: ChangeSet | None) -> None:
-        """Send the stages of a change set. They commit nothing, whatever their outcome is."""
-        if changes is None:
-            return
-        count, gate = changes.stages, self._replica.gate
+    async def _check_disks(self, call: Call, *, deletes: bool) -> None:
+        await self.yield_to_healthy(call.deadline)
+        failure = self._services.storage.disk_failure(self._replica.gate.incarnation)
+        if failure is not None and not deletes:
+            raise _NoRoom(failure)
+
+    async def _stage(
+        self,
+        call: Call,
+        permit: Permit,
+        changes: ChangeSet | None,
+        effects: Sequence[Effect | None],
+    ) -> None:
+        """Check that the disks have room for a change set, and send its stages. They commit
+        nothing, whatever their outcome is."""
+        deletes = only_deletes(changes, effects)
+        await self._check_disks(call, deletes=deletes)
+        await self.stages.check_room(changes.pages if changes else 0, deletes=deletes)
+        count = changes.stages if changes else 0
         if count > len(self.stages):
             raise Crashed(late=False)
-        await self.stages.check_room(changes.pages)
         try:
             for number in range(count):
                 if seconds_until(call.deadline) <= 0:
                     raise ApiError("query-timeout", call.too_late)
-                await self.yield_to_healthy(call.deadline)
-                self._services.storage.check(gate.app, gate.incarnation, NOTHING)
+                await self._check_disks(call, deletes=deletes)
                 edits = await self.stages.read(len(self.stages) - count + number)
                 write = partial(batch.stage, number=number, edits=edits)
                 await self._apply(permit, write, call.deadline)
+        except _NoRoom:
+            await self._unstage(permit, changes)
+            raise
         except ApiError as problem:
             if problem.may_have_committed:
                 raise Retry(

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from random import Random
 from typing import Any, Literal
 
 from attrs import Factory, define, frozen
 
 from protocol.config import Config
+from protocol.effects import Start
 from protocol.inputs import Cause
 from sim.cpu import Cpu
 from sim.rqlite.disk import Disk
@@ -52,6 +54,14 @@ class Host:
     """The direction in which connections to the Raft port are blocked."""
     cpu: Cpu | None = None
     """The machine's CPU, or None if it has an unlimited number of cores."""
+    needs_reserve: Callable[[str], bool] = lambda _incarnation: False
+    """Returns whether the node lets this database start in its disk's reserve (P37)."""
+
+    def has_room(self, start: Start) -> bool:
+        """Return whether the disk has room for this start."""
+        if self.disk.short and not self.disk.full:
+            return start.mode != "join" and self.needs_reserve(start.incarnation)
+        return not self.disk.full
 
     def run(self, process: object, needs: int, call: Call, *arguments: object) -> None:
         """Call ``call(*arguments)`` after ``needs`` µs of CPU time. With unlimited cores the call

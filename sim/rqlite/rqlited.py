@@ -39,7 +39,7 @@ def bootstrap(groups: Groups, host: Host, start: Start) -> tuple[Cause, str]:
         raise Violation("one-process", f"{start.internal} is bootstrapped under pid {found.pid}")
     if found is not None and found.raft and found.marker == start.node_id:
         return "bootstrapped", ""
-    if disk.full or disk.short:
+    if not host.has_room(start):
         return "disk", "no space left on device"
     if (rows := disk.origin_rows(start.incarnation, start.generation)) is None:
         return "origin_missing", f"history lacks {start.generation.origin}"
@@ -115,7 +115,7 @@ class Rqlited(Member):
             # Without its data, rqlited would bootstrap an empty database that acknowledges writes
             # (P54).
             self._later(self.end, None, "data_missing", "marker or Raft state is not there")
-        elif (host.disk.full or host.disk.short) and (start.sources or start.mode != "restart"):
+        elif not host.has_room(start) and (start.sources or start.mode != "restart"):
             self._later(self.end, None, "disk", "no space left on device")
         else:
             if (

@@ -10,8 +10,9 @@ from collections.abc import Mapping
 
 from attrs import evolve
 
-from protocol.cluster import upgrade
+from protocol.cluster import health, upgrade
 from protocol.inputs import DiskChanged, RaftChecked, RqlitedChecked
+from protocol.turn import Turn
 from protocol.wire.versions import Versions, directory_mismatch
 from sim import timings
 from sim.rqlite.disk import Backup
@@ -43,6 +44,7 @@ class Machine(Site):
         self.halted = False
         """Whether the engine has halted the node. ``start_node`` does nothing while this is set."""
         self._network = network
+        self.host.needs_reserve = self._needs_reserve
 
         self._workers = 0
 
@@ -238,6 +240,13 @@ class Machine(Site):
             for rqlited in list(self.processes.values()):
                 if self.disk.full and not self.node.paused and rqlited.start.sources:
                     rqlited.kill("disk")
+
+    def _needs_reserve(self, incarnation: str) -> bool:
+        if self.node is None:
+            return False
+        state = self.node.engine.state
+        record = state.records.get(incarnation)
+        return record is not None and health.needs_reserve(Turn(state, self.clock()), record)
 
     def check_rqlited(self) -> None:
         """Report to the engine whether rqlited can be started (P78)."""

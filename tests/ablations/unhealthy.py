@@ -8,6 +8,7 @@ from unittest.mock import patch
 from protocol import limits
 from protocol.cluster import health
 from protocol.dispatch import requests
+from protocol.hibernate import wake
 from protocol.ids import Peer
 from protocol.membership import unhealthy
 from protocol.planner import observe
@@ -102,6 +103,21 @@ UNHEALTHY: Final[tuple[Ablation, ...]] = (
         UnitTest(
             "test_unhealthy",
             "test_node_below_its_reserve_campaigns_only_without_a_healthy_majority",
+        ),
+    ),
+    Ablation(
+        "P37",
+        "no database wakes while all disks are below their reserves",
+        replaced(health, "needs_reserve", never),
+        "all_members_short_of_disk",
+    ),
+    Ablation(
+        "P37",
+        "a wake on exhausted disks breaks the seal",
+        replaced(wake, "_keeps_seal", never),
+        UnitTest(
+            "test_unhealthy",
+            "test_P37_rejected_write_leaves_a_database_readable_on_exhausted_disks",
         ),
     ),
     Ablation(

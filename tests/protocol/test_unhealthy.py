@@ -16,7 +16,7 @@ from protocol.state.rounds import Election
 from protocol.turn import Turn
 from protocol.wire.messages import PreVoteRequest
 from tests.protocol.replaced import REPLACE_AFTER, created
-from tests.protocol.setups import lose, message_with, record, until, watch
+from tests.protocol.setups import asleep, lose, message_with, record, until, watch
 from tests.protocol.several import COPY_BYTES, Several
 
 
@@ -189,3 +189,15 @@ def test_P79_member_at_the_former_address_of_another_is_never_taken_for_it() -> 
     accepts = {(start.generation.number, start.accepts) for peer, start in starts if peer == "p3"}
     assert accepts == {(1, False), (2, True)}
     assert [member.host for member in record(world).members] == ["hp1", "p2.invalid", "hp2"]
+
+
+def test_P37_rejected_write_leaves_a_database_readable_on_exhausted_disks() -> None:
+    world = asleep()
+    for peer in world.machines:
+        world.step(peer, ip.DiskChanged, short=True, spare=0, exhausted=True)
+    world.run(SECOND)
+    starts = watch(world, fx.Start)
+    request = world.query("p1")
+    world.run(SECOND)
+    assert (starts, world.problem(request)) == ([], "storage-low")
+    assert all(world.read(peer).open for peer in world.machines)

@@ -140,7 +140,11 @@ async def test_reported_spare_space_excludes_what_the_next_snapshot_needs(tmp_pa
     disk, reports = Disk(tmp_path, RESERVE), list[int]()
     async with world(tmp_path, reserve=disk) as w:
         monitor = BoundsMonitor(
-            w.supervisor, disk, 1 << 40, print, lambda _, spare, __: reports.append(spare)
+            w.supervisor,
+            disk,
+            1 << 40,
+            print,
+            lambda _, spare, _stored, _exhausted: reports.append(spare),
         )
         monitor.check()
         monitor.check()

@@ -42,7 +42,7 @@ GAUGES: Final = {
     "stored_bytes": "What the replicas on this node hold.",
     "disk_free_bytes": "Free space on the disk of the data directory.",
     "disk_size_bytes": "The size of the disk of the data directory.",
-    "writes_refused": "1 while this node takes no writes, because its disk is nearly full.",
+    "writes_refused": "1 while this node takes only deletes, because its disk is nearly full.",
     "rqlited_resident_memory_bytes": "Memory of all rqlited processes of this node.",
     "certificate_expiry_timestamp_seconds": "When the certificate for clients ends.",
     "backup_missing": "1 while this node has no bucket, and no operator has waived the backup.",

@@ -40,6 +40,7 @@ from runtime.channel.frames import (
     SealedReplica,
     Served,
     SetsLoaded,
+    ShortOfDisk,
     SnapshotPending,
     Submit,
     Submitted,
@@ -326,6 +327,10 @@ class GatewayHost:
     def take_writes(self, taken: bool) -> None:
         """Notify the workers whether this node accepts writes from now on."""
         self._reconfigure(Writes(taken), writes=taken)
+
+    def restrict(self, short: ShortOfDisk) -> None:
+        """Send the workers the complete list of databases that take only writes that delete."""
+        self._reconfigure(short, short_of_disk=short.incarnations)
 
     def limit(self, full: Full) -> None:
         """Send the workers the complete list of databases and applications that have reached their

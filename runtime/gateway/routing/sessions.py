@@ -29,7 +29,6 @@ from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.routing.router import Local, Router
 from runtime.gateway.routing.siblings import Siblings
 from runtime.machine import clock
-from runtime.machine.quota import NOTHING
 from runtime.problems import IN_DOUBT, ApiError, Retry
 from runtime.sql import lexer
 from runtime.sql.gates import Permit
@@ -268,12 +267,11 @@ class Sessions:
     async def _statements(
         self, call: Call, session: Session, request: Request, outcome: Outcome
     ) -> None:
-        writer, gate = session.local.writer, session.local.replica.gate
+        writer = session.local.writer
         rest, key, window = request.statements, request.key, len(request.statements)
         may_write = call.caller.may("write") and writes(rest)
         if may_write:
             await writer.yield_to_healthy(call.deadline)
-            outcome.error = self._services.storage.failure(gate.app, gate.incarnation, NOTHING)
         while outcome.error is None:
             fetch = request.fetch if len(rest) <= window else 0
             part = msgspec.structs.replace(request, statements=rest[:window], key=key, fetch=fetch)
@@ -313,8 +311,11 @@ class Sessions:
                     keys = [writer.key(request.key, "", result)] if request.key else []
                     # The statement that commits has succeeded only when its batch has.
                     last = [outcome.results.pop()] if done and outcome.error is None else []
-                    about = origin(call, [*session.written.values()], effect_of(reply, 0))
-                    await writer.commit(call, session.permit, reply.changes, keys, [about])
+                    effect = effect_of(reply, 0)
+                    about = origin(call, [*session.written.values()], effect)
+                    await writer.commit(
+                        call, session.permit, reply.changes, keys, [about], effect=effect
+                    )
                     outcome.results += last
                     session.committed, key = True, ""
                 self._unlock(session)

@@ -5,7 +5,8 @@ diverge, whereas a killed process replays its log and misses nothing.
 
 One statement can take gigabytes of disk. So when space is short, the processes that took it are
 killed first and their files removed, while the others keep serving. If there are none, all
-replicas of replicated databases are killed before the disk is full.
+replicas of replicated databases are killed before the disk is full
+(:mod:`runtime.machine.reserve`).
 
 Memory is limited only once a process is ready, since it must be able to replay its log."""
 
@@ -37,8 +38,8 @@ log = structlog.stdlib.get_logger("rqlited")
 class BoundsMonitor:
     """Enforces the disk reserve, and ``max_memory`` bytes per process. ``on_shortage(reason)`` is
     called when writes must be rejected, and with "" when that ends. ``on_room(short, spare,
-    stored)`` reports notable changes of the free bytes beyond the reserve, and of ``stored()``, the
-    bytes of all replicas."""
+    stored, exhausted)`` reports notable changes of the fields of
+    :class:`protocol.inputs.DiskChanged`. ``stored()`` returns the bytes of all replicas."""
 
     def __init__(
         self,
@@ -46,7 +47,9 @@ class BoundsMonitor:
         reserve: DiskReserve,
         max_memory: int,
         on_shortage: Callable[[str], None],
-        on_room: Callable[[bool, int, int], None] = lambda _short, _spare, _stored: None,
+        on_room: Callable[[bool, int, int, bool], None] = (
+            lambda _short, _spare, _stored, _exhausted: None
+        ),
         stored: Callable[[], int] = lambda: 0,
     ) -> None:
         self._supervisor = supervisor
@@ -55,7 +58,7 @@ class BoundsMonitor:
         self._on_shortage = on_shortage
         self._on_room = on_room
         self._stored = stored
-        self._reported: tuple[bool, int, int] | None = None
+        self._reported: tuple[bool, int, int, bool] | None = None
         self.shortage = ""
         """Why writes are rejected, or empty."""
 
@@ -76,8 +79,8 @@ class BoundsMonitor:
             self._on_shortage(shortage)
         self.shortage = shortage
         self._report_space(bool(shortage))
-        need = self._reserve.critical()
         for run in self._supervisor.running():
+            need = shortage and self._reserve.critical(run.spec.incarnation)
             if need and run.spec.replicated:
                 run.abort("disk", need)
             elif run.ready and not run.paused:
@@ -90,27 +93,31 @@ class BoundsMonitor:
         due = 2 * sum(wal.size for run in self._supervisor.running() if (wal := run.wal_state))
         spare = max(0, self._reserve.spare() - due)
         reported, stored = self._reported, self._stored()
+        exhausted = short and self._reserve.exhausted()
         if (
             reported is None
             or short != reported[0]
+            or exhausted != reported[3]
             or abs(spare - reported[1]) > spare * REPORT_CHANGE
             or stored // BYTES_PER_REPLICA != reported[2] // BYTES_PER_REPLICA
         ):
-            self._reported = short, spare, stored
-            self._on_room(short, spare, stored)
+            self._reported = short, spare, stored, exhausted
+            self._on_room(short, spare, stored, exhausted)
 
     def _kill_disk_hogs(self, shortage: str) -> bool:
         """Kill the processes whose temporary data is large enough to have caused the shortage.
-        Returns True if the caller should wait for the space that this frees."""
+        Returns True if the caller should wait for the space that this frees. A database that needs
+        the reserve is spared, because its restart would only take the same space again."""
         hogs = {
             run: taken
             for run in self._supervisor.running()
-            if run.spec.replicated and (taken := _temporary_bytes(run)) >= self._reserve.wanted // 2
+            if run.spec.replicated and not self._reserve.is_needed_by(run.spec.incarnation)
+            if (taken := _temporary_bytes(run)) >= self._reserve.wanted // 2
         }
         living = [run for run in hogs if not run.killed]
         for run in living:
             run.abort("disk", f"its statements took {hogs[run] >> 20} MiB; {shortage}")
-        return bool(living) or (bool(hogs) and not self._reserve.critical())
+        return bool(living) or any(not self._reserve.critical(run.spec.incarnation) for run in hogs)
 
     def _limit_memory(self, run: Run) -> None:
         assert run.process is not None
