@@ -114,6 +114,7 @@ def count_time(turn: Turn) -> None:
 def await_witnesses(turn: Turn) -> None:
     """Begin the time after a boot in which the peers can check this store (P71)."""
     turn.state.witnesses = known_nodes.joined(turn)
+    turn.state.absent_witnesses = known_nodes.joined(turn)
     if turn.state.witnesses:
         turn.after("witnesses", "", limits.WITNESS_WINDOW)
 
@@ -126,16 +127,13 @@ def on_witness(turn: Turn, peer: Peer) -> None:
 
 
 def on_witnesses_deadline(turn: Turn, _key: str) -> None:
-    """Stop waiting for the peers that have not responded. Those that have sent a heartbeat are not
-    awaited again, or a one-way partition would hold the starts for as long as it lasts."""
-    turn.state.absent_witnesses |= turn.state.witnesses - turn.state.peers.keys()
+    """Stop waiting for the peers that have not responded."""
     turn.state.witnesses.clear()
 
 
 def await_again(turn: Turn, peer: Peer) -> None:
     """Wait for a peer that was absent, and has just sent a message. That message may wake a
     database, whose election must not overtake the peer's check of this store (P71)."""
-    turn.state.absent_witnesses.remove(peer)
     turn.state.witnesses.add(peer)
     turn.after("witnesses", "", limits.WITNESS_WINDOW)
 

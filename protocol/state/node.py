@@ -334,7 +334,7 @@ class NodeState:
     """The nodes for which starts still wait, because they have not checked this store since the
     boot (P71)."""
     absent_witnesses: set[Peer] = Factory(set[Peer])
-    """The nodes for which this process has stopped waiting, and waits again when they return."""
+    """The joined nodes that have sent no message since the boot."""
     unjoined: dict[Peer, str] = Factory(dict[Peer, str])
     """For each node that responded that it has not joined, its store, if that is the node's first
     store (P61)."""

@@ -54,7 +54,9 @@ async def test_P15_an_operator_gets_the_rows_of_a_quarantined_database_and_choos
         await die(*nodes)
         await put_back(*others)
         # A node that joins now gets the second database, because it has the most free slots.
-        joined = single_node(tmp_path / "late", found=False, **joining(*others))
+        joined = single_node(
+            tmp_path / "late", found=False, database={"max_databases": 48}, **joining(*others)
+        )
         late = await stack.enter_async_context(joined)
         await late.until(merged)
         for node in others:

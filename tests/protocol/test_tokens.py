@@ -146,6 +146,7 @@ def test_P24_workers_are_notified_of_a_revocation_and_a_drop() -> None:
     describe(world, "p2")
     revoke(world, "p1")
     assert drop(world, "p1") == ""
+    assert len(world.described) > 1
     _, *revocations, dropped = world.described
     revoked = fx.Described(None, incarnation, "active", 1)
     assert dict(revocations) == dict.fromkeys(("p1", "p2", "p3"), revoked)
