@@ -119,7 +119,8 @@ class WallClocks:
         """Shift the processes that do not have their node's offset yet."""
         with self._lock:
             for node, seconds in [*self._offsets.items()]:
-                for process in _processes(self._starting.get(node) or node.pid):
+                pid = self._starting.get(node) or (node.pid if node.gateway else None)
+                for process in _processes(pid) if pid else ():
                     if self._shifted.get(process, 0) != seconds:
                         with suppress(OSError):  # The process has just ended.
                             shift(process[0], seconds)

@@ -35,6 +35,23 @@ groups:
           summary: >-
             {{ $labels.instance }} hears no majority of the nodes, and can create and repair
             nothing. Start the others, or look at the network.
+      - alert: TorporClockWrong
+        expr: abs(torpor_clock_offset_seconds) > 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The clock of {{ $labels.instance }} differs from the cluster's time by
+            {{ $value | humanizeDuration }}. Correct it, and check its NTP service.
+      - alert: TorporClockUnconfirmed
+        # Only NaN differs from itself.
+        expr: torpor_clock_offset_seconds != torpor_clock_offset_seconds
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} has found no majority of clocks that agree, so nothing expires
+            there. `torpor status` names the nodes that differ or are down.
       - alert: TorporDatabasesWithoutQuorum
         expr: min by (job) (torpor_databases_without_quorum) > 0
         for: 1m

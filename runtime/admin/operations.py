@@ -583,7 +583,7 @@ class ReadAudit(Arguments, frozen=True, kw_only=True):
 
 
 class AuditEntry(Struct, frozen=True):
-    """One change, or an attempt. `time`: Unix seconds, by the clock of the `node` that received it.
+    """One change, or an attempt. `time`: Unix seconds, when the `node` received it.
     `key`: the caller's key id, or `local`. `app`: the application that it concerns. `outcome`:
     `ok`, `unknown`, or a problem type."""
 

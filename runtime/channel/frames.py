@@ -45,6 +45,7 @@ from protocol.workers import (
 from runtime.channel.tally import DatabaseTallies
 from runtime.channel.worker_config import WorkerConfig
 from runtime.credentials import TokenKey
+from runtime.machine.clock import Estimate
 from runtime.machine.quota import AppLimits, Full
 
 Request = int
@@ -201,6 +202,13 @@ class SealedReplica:
     """The replica had the newest rows when the worker sent its request (P35)."""
     retry: bool = False
     """The replica is closed only until the database's start has begun."""
+
+
+@frozen
+class Time:
+    """The node has a new estimate of the cluster's time."""
+
+    estimate: Estimate
 
 
 @frozen
@@ -407,6 +415,7 @@ ToWorker = (
     | Described
     | Operated
     | Keys
+    | Time
     | Writes
     | ShortOfDisk
     | Full

@@ -12,6 +12,7 @@ from attrs import field, frozen
 
 from runtime.channel.sql_limits import Limits
 from runtime.credentials import TokenKey
+from runtime.machine.clock import Estimate
 from runtime.machine.quota import AppLimits, Full
 
 
@@ -139,6 +140,8 @@ class WorkerConfig:
     """Whether the log has the format for people, instead of JSON."""
     local_key: str = field(default="", repr=False)
     """SHA-256, in hex, of the operator key for commands on the node's own machine."""
+    time: Estimate = field(factory=Estimate)
+    """The node's estimate of the cluster's time when the worker starts."""
 
     @property
     def of_sessions(self) -> Limits:

@@ -56,6 +56,7 @@ from runtime.channel.frames import (
     SnapshotPending,
     Submit,
     Submitted,
+    Time,
     ToHost,
     TokenKeys,
     Unpinned,
@@ -316,6 +317,7 @@ class Worker:
         """Apply one frame from the node."""
         match frame:
             case WorkerConfig():
+                clock.CURRENT.get().estimate = frame.time
                 self._storage.takes_writes, self._storage.full = frame.writes, frame.full
                 self._storage.limits = frame.limits
                 self._storage.short_of_disk = frame.short_of_disk
@@ -326,6 +328,8 @@ class Worker:
                 self._sets.learn(frame)
             case SetsLoaded():
                 self._sets.loaded.set()
+            case Time():
+                clock.CURRENT.get().estimate = frame.estimate
             case Writes():
                 self._storage.takes_writes = frame.taken
             case ShortOfDisk():

@@ -13,7 +13,7 @@ import msgspec
 import orjson
 
 from runtime.compression import decompress
-from runtime.sql.batch import LARGEST, position_in_fence
+from runtime.sql.batch import LARGEST, position_in_fence, time_in
 from runtime.sql.messages import Effect
 
 Value = int | float | str | bytes | None
@@ -60,6 +60,15 @@ def batch(command: bytes) -> LoggedBatch | None:
             return LoggedBatch(after.epoch, after.batches, origins)
         case _:
             return None
+
+
+def time_of(command: bytes) -> int | None:
+    """Return the cluster's time at which a write was sent, in Unix nanoseconds. Returns None if it
+    has none, like the writes of 0.3.0. It raises nothing, because any command can be archived."""
+    try:
+        return time_in(statement(request(command).statements[0])[0])
+    except (ValueError, IndexError):
+        return None
 
 
 def origins(command: bytes) -> list[dict[str, Any]]:

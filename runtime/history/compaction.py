@@ -19,6 +19,7 @@ from protocol.wire.records import Origin, Position
 from runtime.history.errors import Gap
 from runtime.history.segment import Segment
 from runtime.history.timeline import Timeline
+from runtime.machine import clock
 
 PERIODS: Final = 16
 """A segment expires with its newest write, so a merge delays an expiry by up to one period."""
@@ -199,7 +200,8 @@ def _irreplaceable(timeline: Timeline, window: Window) -> Iterator[Segment]:
     it has seen the checkpoint there (H8)."""
     soon = window.cutoff + min(_EXPIRES_SOON_NS, window.keep // PERIODS)
     checkpoints = timeline.checkpoints()
-    yield from checkpoints[:1]
+    # Without the cluster's time, this node cannot tell which writes expire soon.
+    yield from checkpoints[:1] if clock.estimate().agreed else checkpoints
     for earlier, later in pairwise(checkpoints):
         same_generation = earlier.generation == later.generation
         covered = timeline.covers(later.generation, earlier.through, later.through)

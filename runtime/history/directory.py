@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 from protocol.wire.records import Generation, LogEnd, Origin, Position
-from runtime.history import replay
+from runtime.history import commands, replay
 from runtime.history import segment as segments
 from runtime.history.errors import Damaged, Gap, HistoryError
 from runtime.history.segment import Pages, Segment, Write
@@ -50,6 +50,14 @@ class _Hole(Exception):
         self.index = index
 
 
+def write_of(entry: boltdb.Entry) -> Write | None:
+    """Return the write in an entry of the Raft log, or None if it has none. An entry of 0.3.0 has
+    only the time of its leader's clock."""
+    if (command := entry.write()) is None:
+        return None
+    return Write(entry.index, commands.time_of(command) or entry.time(), command)
+
+
 def log_writes(files: ReplicaFiles, after: int, through: int) -> Iterator[Write]:
     """The writes of ``(after, through]`` in a replica's log. Raises :class:`Gap` unless it has all
     these entries, and OSError."""
@@ -73,8 +81,8 @@ def _writes(files: ReplicaFiles, after: int, through: int) -> Iterator[Write]:
         if entry.index != wanted:
             raise _Hole(entry.index)
         wanted += 1
-        if (command := entry.write()) is not None:
-            yield Write(entry.index, entry.time(), command)
+        if (write := write_of(entry)) is not None:
+            yield write
     if wanted <= through:
         raise _Hole(through + 1)
 
@@ -507,7 +515,7 @@ class History:
         for ending in (segments.DRAFT, DAMAGED):
             for path in self.path.glob(f"*{ending}"):
                 with suppress(FileNotFoundError):
-                    if path.stat().st_ctime < clock.now() - _ABANDONED_S:
+                    if clock.file_age(path.stat().st_ctime) > _ABANDONED_S:
                         path.unlink()
         return needless
 

@@ -140,7 +140,7 @@ class Leftovers(Service):
             for key, note in notes.items()
             if key not in records
         ]
-        needless, now = list[Kept](), clock.now()
+        needless, now = list[Kept](), clock.earliest()
         needed = views.scarce(self.node.state, self.node.clock())
         short = self.reserve.spare() < self.reserve.wanted
         for leftover in kept:

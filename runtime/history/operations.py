@@ -83,7 +83,7 @@ class HistoryWrite(Struct, frozen=True):
 
 class HistoryEntry(Struct, frozen=True):
     """One entry of a database's log. Requests that were committed together share it. `time`: Unix
-    seconds, by the leader's clock. `statements`: their beginnings, without arguments. `keys` and
+    seconds, by the cluster's time. `statements`: their beginnings, without arguments. `keys` and
     `requests`: the ids of the API keys and of the requests. `writes` has each request by itself."""
 
     position: str

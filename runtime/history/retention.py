@@ -204,7 +204,9 @@ class Retention(Service):
             if any(history.path.joinpath(name).exists() for name in OTHERS):
                 return False
             own = [segment for segment in history.segments() if segment.history == history.id]
-            age = clock.now() - history.path.stat().st_mtime
+            # The directory's own time is too early if this machine's clock was behind then.
+            newest = max((segment.time for segment in own), default=0) / 1e9
+            age = min(clock.file_age(history.path.stat().st_mtime), clock.earliest() - newest)
             if history.id.startswith(STAGED) or all(segment.kind == "pin" for segment in own):
                 return age > _UNCLAIMED_S
             return known and age > max(self._keep_s, _UNCLAIMED_S)

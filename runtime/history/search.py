@@ -26,6 +26,8 @@ SEARCH_S: Final = 5.0
 _READ_BYTES: Final = 4 << 20
 _FIRST_PIECE, _LARGEST_PIECE = 1 << 10, 1 << 15
 """The numbers of log entries that a search decodes at one time."""
+_SET_BACK_NS: Final = 5 * 10**9
+"""A write whose time is so much before that of an earlier write shows that a clock was set back."""
 
 T = TypeVar("T")
 
@@ -57,7 +59,7 @@ class Entry:
 
     position: Position
     time: int
-    """Unix nanoseconds, by the leader's clock."""
+    """Unix nanoseconds, by the cluster's time."""
     parts: tuple[Part, ...]
 
     @property
@@ -260,9 +262,8 @@ def _first_writes(history: History, step: Step) -> tuple[list[Write], int]:
 
 
 async def at_time(transfer: Readable, history: str, time: int) -> tuple[Position, bool]:
-    """The position of the last write before the first one that is later than ``time``, so a clock
-    that goes back does no harm. Also whether a later write or generation was seen. Raises
-    :class:`Gap` if history cannot tell."""
+    """The position of the last write before the first one that is later than ``time``. Also whether
+    a later write or generation was seen. Raises :class:`Gap` if history cannot tell."""
     while True:
         timeline = transfer.timeline(history)
         try:
@@ -297,7 +298,8 @@ async def _in_generation(
     reached = link.through if link else 0
     known = reached if link is not None and link.time <= time else None
     doubt, later = link is None, False
-    for step in sorted(steps, key=lambda step: step[1:]):
+    steps.sort(key=lambda step: step[1:])
+    for place, step in enumerate(steps):
         segment = step.segment
         if step.after > reached:
             # There is a gap before this step, and the requested time may be in it.
@@ -314,6 +316,7 @@ async def _in_generation(
                 raise _Vanished
             known, later = seen[0] or known, seen[1]
             if later:
+                await _check_order(transfer, steps[place:], time)
                 break
     if known is None and doubt:
         oldest = timeline.oldest()
@@ -321,6 +324,35 @@ async def _in_generation(
             raise _expired(timeline, time)
         raise Gap(f"history lacks the writes around {_shown(time)}")
     return known, later
+
+
+async def _check_order(transfer: Readable, steps: list[Step], time: int) -> None:
+    """Raise :class:`Gap` if the writes' times pass ``time`` in the first step, and then return to
+    before it. A cluster of one node follows its clock, as 0.3.0 did, and nothing shows which of the
+    two times was wrong. Beside the first segment, this reads only those whose names show a jump."""
+    peak = 0
+    for step in steps:
+        segment = step.segment
+        if segment.kind not in ("writes", "tail"):
+            continue
+        if not peak or segment.time < peak - _SET_BACK_NS:
+            read = partial(_set_back, step=step, time=time, peak=peak)
+            if index := await transfer.read(segment, read):
+                raise Gap(
+                    f"the clock was set back before {segment.generation}.{index}, so "
+                    f"{_shown(time)} may mean several states: give a position from the history"
+                )
+        peak = segment.time
+
+
+def _set_back(history: History, step: Step, time: int, peak: int) -> int:
+    """Return the index of the first write that is not later than ``time``, although an earlier
+    write is, or else 0. ``peak`` is the latest time in the step before."""
+    for write in history.writes(step):
+        if write.time <= time < peak and write.time < peak - _SET_BACK_NS:
+            return write.index
+        peak = max(peak, write.time)
+    return 0
 
 
 def _until(history: History, step: Step, time: int) -> tuple[int, bool]:

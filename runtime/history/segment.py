@@ -153,7 +153,7 @@ class Write(NamedTuple):
 
     index: int  # pyright: ignore[reportIncompatibleMethodOverride]
     time: int
-    """Unix nanoseconds, by the clock of the leader that appended it."""
+    """Unix nanoseconds, by the cluster's time."""
     command: bytes
     """As rqlited wrote it; see :mod:`runtime.history.commands`."""
 

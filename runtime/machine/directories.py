@@ -303,7 +303,7 @@ class Directories:
             return None
         aside = self.histories / files.incarnation / _ASIDE
         aside.mkdir(parents=True, exist_ok=True)
-        target = Path(tempfile.mkdtemp(prefix=f"{int(clock.now())}-", dir=aside), files.name)
+        target = Path(tempfile.mkdtemp(prefix=f"{int(clock.latest())}-", dir=aside), files.name)
         files.path.rename(target)
         self.moves += 1
         sync_directory(target.parent)

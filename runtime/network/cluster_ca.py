@@ -43,7 +43,7 @@ log = structlog.stdlib.get_logger("gateway")
 
 
 def _now() -> dt.datetime:
-    return dt.datetime.fromtimestamp(clock.wall(), dt.UTC)
+    return dt.datetime.fromtimestamp(clock.now(), dt.UTC)
 
 
 def ca_key(secret: bytes) -> bytes:

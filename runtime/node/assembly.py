@@ -63,6 +63,7 @@ from runtime.network import certificates
 from runtime.network.addresses import PeerAddress, advertised, advertised_host
 from runtime.network.book import FILE, AddressBook
 from runtime.network.cluster_ca import ClusterCa, IssuedTls
+from runtime.network.cluster_time import ClusterTime
 from runtime.network.identity import DIRECTORY, Identity
 from runtime.network.join.server import JoinServer, Welcome
 from runtime.network.network import Network
@@ -253,6 +254,9 @@ async def assemble(
         driver.feed(outcome)
 
     def offer(message: Input) -> bool:
+        return cluster_time.offer(message)
+
+    def offer_to_engine(message: Input) -> bool:
         return driver.offer(message)
 
     def deliver(frame: FromWorker | WorkerLeft) -> None:
@@ -323,6 +327,10 @@ async def assemble(
 
     # The features.
     node = LocalNode(engine.state, monotonic, feed, network, data_dir)
+    cluster_time = ClusterTime(
+        clock.CURRENT.get(), engine.state, network, offer_to_engine, gateway.set_time
+    )
+    node.add(cluster_time)
     logs.name_nodes(node.names.shown)
     audit = AuditLog(node)
     control = Control(node, audit, gateway.send)
@@ -347,7 +355,13 @@ async def assemble(
     )
     usage = add_statistics(node, engine)
     gateway.served = usage.served
-    started, inherited = clock.now(), tuple(saved.inherited(settings))
+    started, inherited = clock.microseconds(), tuple(saved.inherited(settings))
+
+    def profile() -> Profile:
+        # The cluster's time is not known at the start, so the start is dated afterwards.
+        running_s = (clock.microseconds() - started) / 1e6
+        return Profile(rotation.credentials, inherited, max(0.0, clock.earliest() - running_s))
+
     history = add_history(
         node,
         settings,
@@ -359,7 +373,7 @@ async def assemble(
         secret=means.history_secret,
         store=_store_id(rows),
         rolled_back=lambda because: halt(RolledBack(because)),
-        profile=lambda: Profile(rotation.credentials, inherited, started),
+        profile=profile,
         tasks=processes,
     )
     store, scans = add_migrations(

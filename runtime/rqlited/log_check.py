@@ -51,7 +51,9 @@ _NEXT_EPOCH: Final = (
     rb"\x0a%b\x08\x01\x12%b\x0a%b" % (_VARINT, _VARINT, _VARINT)
     + rb"UPDATE state SET epoch = epoch \+ 1, began = batches, writer = "
 )
-_ARGUMENT: Final = rb"\?\x12[\x02-\x0b]\x08(%b)" % _VARINT
+_TIME: Final = rb"(?: /\* at \d+ \*/)?"
+"""The comment of :func:`runtime.sql.batch.dated`, which the entries of 0.3.0 lack."""
+_ARGUMENT: Final = rb"\?%b\x12[\x02-\x0b]\x08(%b)" % (_TIME, _VARINT)
 _TAKEOVER: Final = re.compile(_NEXT_EPOCH + _ARGUMENT)
 _END_OF_EPOCH: Final = re.compile(_NEXT_EPOCH + rb"0 WHERE epoch = " + _ARGUMENT)
 _FENCE: Final = re.compile(

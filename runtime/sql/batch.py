@@ -49,6 +49,7 @@ this."""
 
 _NEXT_EPOCH: Final = "UPDATE state SET epoch = epoch + 1, began = batches, writer = "
 _COUNTED: Final = re.compile(r", epoch = ([0-9]+), batches = max\(batches, ([0-9]+)\) \+ 1 ")
+_DATED: Final = re.compile(r" /\* at ([0-9]+) \*/$")
 _STAGE_ROWS: Final = 2 * STAGE_BYTES
 """The keys of the table ``staged`` that are set aside for each stage."""
 _KEYS_SWEPT: Final = 16
@@ -103,6 +104,19 @@ class Batch:
                 [f"UPDATE state SET foreign_keys = ? WHERE {accepted}", int(self.foreign_keys)]
             ]
         return statements
+
+
+def dated(statements: list[Sql], time: int) -> list[Sql]:
+    """Return the statements with ``time``, in Unix nanoseconds, as a comment in the first one. It
+    becomes their time in history, because rqlited dates its entries by one machine's clock."""
+    (sql, *arguments), *others = statements
+    return [[f"{sql} /* at {time} */", *arguments], *others]
+
+
+def time_in(sql: str) -> int | None:
+    """Return the time that :func:`dated` has put into a statement, or None if it has none."""
+    match = _DATED.search(sql)
+    return None if match is None else int(match[1])
 
 
 def encoded(statements: list[Sql]) -> bytes:

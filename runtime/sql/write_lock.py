@@ -30,7 +30,6 @@ from functools import partial
 from typing import Any, Final
 
 import msgspec
-import orjson
 from attrs import define, frozen
 
 from runtime.calls import Call
@@ -401,8 +400,8 @@ class Writer:
             encoded = encode(msgspec.structs.replace(outcome, results=empty))
         elif len(encoded) > _DEFLATE_BYTES:  # the results of a batch are much alike
             encoded = zlib.compress(encoded, 1)
-        now = int(clock.now())
-        return Key(key, digest, encoded, now, now - self._services.key_ttl_s)
+        expired = int(clock.earliest()) - self._services.key_ttl_s
+        return Key(key, digest, encoded, int(clock.latest()), expired)
 
     async def commit(
         self,
@@ -504,7 +503,7 @@ class Writer:
         if position is None:
             raise Fenced
         try:
-            body = batch.encoded(write(position))
+            body = batch.encoded(batch.dated(write(position), clock.now_ns()))
         except batch.Invalid:
             raise Crashed(late=False) from None
         self._services.gates.note_write(permit)
@@ -601,6 +600,7 @@ class Writer:
     # Takeover.
 
     async def _ready(self, call: Call, permit: Permit) -> Position:
+        await _await_cluster_time(call)
         replica = self._replica
         if not call.stand_in and (self._position is None or not replica.trusted):
             # A follower must not take over from the leader's writer.
@@ -620,7 +620,7 @@ class Writer:
         epoch that the leader has reported. Raises :class:`Retry`."""
         target = f"/db/request?{_OPTIONS}&transaction"
         results, _ = await self._replica.through_log(
-            permit, target, orjson.dumps(statements), deadline
+            permit, target, batch.encoded(batch.dated(statements, clock.now_ns())), deadline
         )
         if error := next((result["error"] for result in results if "error" in result), None):
             raise Retry(ApiError("storage-failed", str(error)))
@@ -638,6 +638,15 @@ def _has_committed(position: Position, row: Row) -> bool | None:
     if row.epoch == position.epoch + 1:
         return row.began > position.batches
     return True if row.epoch == position.epoch and row.batches > position.batches else None
+
+
+async def _await_cluster_time(call: Call) -> None:
+    """Wait while a node that has just started reads the other nodes' clocks. Its rqlited may lead
+    before that, and the write would enter history with this machine's time."""
+    while clock.estimate().awaited:
+        if seconds_until(call.deadline) <= 0:
+            raise Retry(ApiError("unavailable", "the node has just started"))
+        await asyncio.sleep(_POLL_S)
 
 
 def _locked() -> ApiError:

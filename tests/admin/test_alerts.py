@@ -21,6 +21,8 @@ STORIES: dict[str, tuple[int, dict[str, Any], dict[str, Any]]] = {
     "NodeUnheard": (10, {KNOWN: 3, HEARD: 2}, {HEARD: 3}),
     "NodeUnhealthy": (2, {"torpor_peer_unhealthy": 1}, {"torpor_peer_unhealthy": 0}),
     "NoMajority": (3, {KNOWN: 4, HEARD: 2}, {HEARD: 3}),
+    "ClockWrong": (2, {"torpor_clock_offset_seconds": 2}, {"torpor_clock_offset_seconds": 0}),
+    "ClockUnconfirmed": (5, {"torpor_clock_offset_seconds": "NaN"}, {"torpor_clock_offset_seconds": 0}),
     "DatabasesWithoutQuorum": (1, {"torpor_databases_without_quorum": 1}, {"torpor_databases_without_quorum": 0}),
     "CopiesMissing": (10, {SHORT: 1, REPAIRS: 0}, {REPAIRS: 1}),
     "Conflict": (1, {"torpor_databases_in_conflict": 1}, {"torpor_databases_in_conflict": 0}),

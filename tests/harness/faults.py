@@ -78,6 +78,16 @@ def restart(machine: Machine, restart_delay: float) -> None:
         machine.node.process.terminate()
 
 
+async def shift_clock(machine: Machine, offset: int, seconds: float) -> None:
+    """Let the machine's wall clock be ``offset`` seconds ahead, or behind if that is negative."""
+    record(machine, "clock", f"its clock is off by {offset:+} s for {seconds:.1f} s")
+    try:
+        machine.clocks.set(machine.node, offset)
+        await trio.sleep(seconds)
+    finally:
+        machine.clocks.set(machine.node, 0)
+
+
 def _power_off(machine: Machine) -> None:
     """The cable goes first, so that no peer sees its connections close."""
     machine.cable.pull()

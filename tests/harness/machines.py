@@ -19,6 +19,7 @@ import trio
 from attrs import define, field
 
 from runtime.spawned import NodeDidNotStart, children
+from tests.clocks import WallClocks, wall_clocks
 from tests.harness import network
 from tests.harness.journal import Journal
 from tests.launcher import APP, Node, Settings, cluster, joining
@@ -34,6 +35,7 @@ class Machine:
     node: Node
     cable: network.Cable
     journal: Journal
+    clocks: WallClocks
     restart_delay: float = 0.5
     lost: bool = False
     """Whether the machine is lost for good, so that it is never restarted."""
@@ -48,7 +50,7 @@ class Machine:
         while not self.lost:
             try:
                 if not self.node.running:
-                    await self.node.start()
+                    await self.clocks.start(self.node)
                 self.journal.write(node=self.number, exit_code=await self.node.process.wait())
                 self.journal.counts["node exits"] += 1
             except NodeDidNotStart as error:
@@ -89,6 +91,7 @@ class Machines:
     delay: float
     by_number: dict[int, Machine] = field(init=False, factory=dict[int, Machine])
     _hardware: ExitStack = field(init=False, factory=ExitStack)
+    _clocks: WallClocks = field(init=False)
     _services: trio.Nursery = field(init=False)
 
     @property
@@ -100,7 +103,7 @@ class Machines:
     async def started(self, size: int) -> AsyncGenerator[None]:
         """Form a cluster of ``size`` machines, and remove them all when the block ends."""
         network.switch()
-        with self._hardware:
+        with self._hardware, wall_clocks() as self._clocks:
             cables = [self._install(number) for number in range(1, size + 1)]
             # A recording cannot be replayed if its disk was full.
             options: dict[str, Any] = {"replayed": False, "cables": cables, **self.settings}
@@ -156,7 +159,8 @@ class Machines:
         return self._hardware.enter_context(network.cable(number, delay=self.delay))
 
     def _add(self, node: Node, cable: network.Cable) -> None:
-        self.by_number[cable.number] = machine = Machine(cable.number, node, cable, self.journal)
+        machine = Machine(cable.number, node, cable, self.journal, self._clocks)
+        self.by_number[cable.number] = machine
         self._services.start_soon(machine.supervise)
 
     @contextmanager

@@ -9,6 +9,7 @@ import os
 import shutil
 import sqlite3
 from contextlib import closing
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -25,6 +26,7 @@ from runtime.history import segment as segments
 from runtime.history.directory import History
 from runtime.history.errors import Expired, Gap, NotYet, Unavailable
 from runtime.history.segment import Segment
+from runtime.machine import clock
 from runtime.machine.directories import Directories
 from runtime.sql import batch
 from runtime.sql.messages import Position as WriterPosition
@@ -39,6 +41,7 @@ from tests.history.places import (
     damage,
     logged,
     upto,
+    write,
 )
 from tests.page_file.replica import replica_with_sandbox, request, rows_of, stored
 
@@ -128,6 +131,22 @@ async def test_H4_last_writes_of_a_generation_stay_readable_after_a_restore(
     assert await a.rows(14, 2) == upto(4, [13, 14])
     assert await a.rows(11) == upto(11)
     assert await a.histories.resolve(ID, before=Position(2, 12)) == Position(1, 12)
+
+
+@pytest.mark.parametrize("cuts", [(1, 9), (1, 4, 9), (1, 3, 4, 5, 9)])
+async def test_a_time_that_the_clock_has_passed_twice_is_an_error(
+    cluster: Cluster, cuts: tuple[int, ...]
+) -> None:
+    a = cluster.places["a"]
+    a.archive()
+    writes = {index: write(index) for index in range(2, 10)}
+    writes[4] = writes[4]._replace(time=START + 1000 * HOUR)
+    for after, through in pairwise(cuts):
+        part = [writes[index] for index in range(after + 1, through + 1)]
+        segments.write_entries(a.own.path, ID, 1, after, through, part)
+    assert await a.histories.resolve(ID, time=START + 2 * HOUR) == Position(1, 2)
+    with pytest.raises(Gap, match=r"the clock was set back before 1\.5"):
+        await a.histories.resolve(ID, time=START + 7 * HOUR)
 
 
 async def test_entries_are_listed_page_by_page_and_found_by_their_text(cluster: Cluster) -> None:
@@ -290,5 +309,12 @@ async def test_sweep_deletes_only_old_histories_that_no_database_can_claim(
     assert len(c.histories.ids()) == 4
     for history in c.histories.ids():
         os.utime(c.histories.history(history).path, (0, 0))
+    # A clock that was behind has dated the directories, so their times alone prove nothing.
     await c.histories.retention.sweep()
+    assert FORK in c.histories.ids()
+    token = clock.CURRENT.set(clock.Clock(lambda: START + 1000 * HOUR))
+    try:
+        await c.histories.retention.sweep()
+    finally:
+        clock.CURRENT.reset(token)
     assert c.histories.ids() == [unknown.id, dropped.id]

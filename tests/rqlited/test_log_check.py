@@ -27,6 +27,11 @@ NO_EDITS = ChangeSet(base=0, head=1, stages=0, edits={}, growth=0)
 with_and_without = pytest.mark.parametrize("ablated", [False, True], ids=["with", "without"])
 
 
+def maybe_dated(chance: random.Random, statements: list[batch.Sql]) -> list[batch.Sql]:
+    """Return the statements as this release sends them, or as 0.3.0 did."""
+    return chance.choice((batch.dated(statements, 1 << 60), statements))
+
+
 async def send(run: Run, statements: list[batch.Sql], path: str = "/db/execute") -> None:
     async with run.client() as client:
         await client.request("POST", f"{path}?transaction&noparse", 10, batch.encoded(statements))
@@ -60,9 +65,13 @@ async def test_log_leads_to_the_row_that_SQLite_computes(tmp_path: Path) -> None
             statements = written.statements(Position(epoch, batches))
             match chance.randrange(6):
                 case 0:
-                    await send(run, batch.takeover(chance.getrandbits(62) + 1), "/db/request")
+                    await send(
+                        run,
+                        maybe_dated(chance, batch.takeover(chance.getrandbits(62) + 1)),
+                        "/db/request",
+                    )
                 case 1:
-                    await send(run, batch.end_of(epoch), "/db/request")
+                    await send(run, maybe_dated(chance, batch.end_of(epoch)), "/db/request")
                 case 2:  # rqlited compresses a request with this many statements.
                     await send(run, statements + [["DELETE FROM staged"]] * 600)
                 case _:

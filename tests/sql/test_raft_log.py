@@ -33,7 +33,7 @@ def shape(sql: str) -> str:
 
 
 def shapes(*batches: list[batch.Sql]) -> set[str]:
-    return {shape(sql) for statements in batches for sql, *_ in statements}
+    return {shape(sql) for statements in batches for sql, *_ in batch.dated(statements, 0)}
 
 
 def run_workload(db: Database) -> None:

@@ -29,6 +29,7 @@ GAUGES: Final = {
     "databases_underreplicated": "Databases with fewer replicas on live nodes than they want.",
     "databases_without_quorum": "Databases of which no majority of the replicas is on live nodes.",
     "databases_in_conflict": "Databases whose name exists twice, or whose replicas differ.",
+    "clock_offset_seconds": "How far this machine's clock is ahead of the cluster's time.",
     "database_hourly_wakes_max": "The most wakes of one replica here, in this hour or in the last.",
     "repairs_in_progress": "Databases for whose missing replica this node works now.",
     "replicas_replacing": "Replicas on this node whose database is replacing a member.",
@@ -81,6 +82,8 @@ class _Figures(Collector):
         if figures["bucket_requests"] is not None and figures["bucket_lag_seconds"] is None:
             # An unknown lag arrives as None, because JSON has no NaN.
             figures["bucket_lag_seconds"] = math.nan
+        if figures["clock_offset_seconds"] is None:
+            figures["clock_offset_seconds"] = math.nan
         about = {"version": __version__, "node": figures["name"]}
         yield InfoMetricFamily("torpor_node", "The name and the version of this node.", about)
         for family, table in ((GaugeMetricFamily, GAUGES), (CounterMetricFamily, COUNTERS)):

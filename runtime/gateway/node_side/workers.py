@@ -44,6 +44,7 @@ from runtime.channel.frames import (
     SnapshotPending,
     Submit,
     Submitted,
+    Time,
     TokenKeys,
     ToWorker,
     Unpinned,
@@ -65,6 +66,7 @@ from runtime.gateway.node_side.process import (
     start,
 )
 from runtime.gateway.node_side.public_tls import PublicTls
+from runtime.machine.clock import Estimate
 from runtime.machine.quota import AppLimits, Full
 from runtime.network.cluster_ca import IssuedTls
 from runtime.problems import ApiError
@@ -323,6 +325,10 @@ class GatewayHost:
                 receiver.expect_closed(frame)
             receiver.send(data)
         return [receiver.number for receiver in receivers]
+
+    def set_time(self, estimate: Estimate) -> None:
+        """Give the workers the node's estimate of the cluster's time."""
+        self._reconfigure(Time(estimate), time=estimate)
 
     def take_writes(self, taken: bool) -> None:
         """Notify the workers whether this node accepts writes from now on."""

@@ -142,7 +142,8 @@ class Journal:
     async def _send(self) -> bool:
         node = self.node
         if not self._entry.serials:
-            number = max(clock.now_ns(), self._number + 1)
+            # A number from the future would make all later objects count as compacted.
+            number = max(clock.earliest_ns(), self._number + 1)
             self._entry.serials, self._number = [Serial(node, number, self._number)], number
         count = await self._count()
         if not await self._attempt(partial(self._prefix.append, node, self._entry, count)):
@@ -194,7 +195,8 @@ class Journal:
         async with trio.open_nursery() as nursery:
             for _ in range(min(_READERS, len(applying))):
                 nursery.start_soon(read)
-        entry.catalog.merge(self.changes.take(now := clock.now()))
+        now = clock.now()
+        entry.catalog.merge(self.changes.take(clock.latest()))
         if entry.ranges or entry.catalog or self.uncounted:
             self.uncounted = False
             self.waiting_since = now

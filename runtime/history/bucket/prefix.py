@@ -54,7 +54,8 @@ class Range(NamedTuple):
 
 class Serial(NamedTuple):
     """Chains the journal objects of one node, so that a missing one is noticed. ``number``
-    rises, and is about the time in Unix ns. ``previous`` is 0 for the first one of a process."""
+    rises, and is about the time in Unix ns once the node knows that. ``previous`` is 0 for
+    the first one of a process."""
 
     node: str
     number: int

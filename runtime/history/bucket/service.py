@@ -648,7 +648,7 @@ class Bucket(Service):
         incarnation = erased.incarnation
         if self._erased.setdefault(incarnation, False):
             return ""
-        drop = Catalog(dropped={incarnation: clock.now()})
+        drop = Catalog(dropped={incarnation: clock.latest()})
 
         def erase() -> None:
             self._prefix.update(drop)
@@ -709,7 +709,7 @@ class Bucket(Service):
     async def _expire_dropped(self) -> None:
         # Expire a database only when the journal has none of its writes, because a compaction would
         # put them back.
-        before = clock.now() - self._schedule.keep - 3 * self._age
+        before = clock.earliest() - self._schedule.keep - 3 * self._age
         dropped = self._journal.changes.known.dropped
         expired = [key for key, at in dropped.items() if at < before]
 

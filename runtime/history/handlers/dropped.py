@@ -63,7 +63,7 @@ class Note(msgspec.Struct, frozen=True):
     internal: str
     incarnation: str
     time: float
-    """The time of the drop, in Unix seconds by this member's clock."""
+    """The time of the drop, in Unix seconds."""
     size: int
     stamp: Stamp = Stamp(0, 0, 0)
     members: tuple[str, ...] = ()
@@ -141,7 +141,7 @@ class Dropped(Service):
             return
         if key in self.notes or (key in self._deleted and not files.path.exists()):
             return
-        note = Note(name.app, name.name, action.internal, key, clock.now(), 0)
+        note = Note(name.app, name.name, action.internal, key, clock.latest(), 0)
         with suppress(OSError):
             note = replace(note, size=wal.size(files))
         if record is not None:

@@ -188,8 +188,10 @@ class Erasures(Service):
             incarnation for incarnation, at in since.items() if at < order.before
         } - state.records.keys()
         erased = earlier.union(order.incarnations)
+        # The kernel has dated the files by this machine's own clock.
+        before = order.before and order.before + clock.wall() - clock.now()
         for file in [*directories.histories.glob(f"staged-*/{STAGED_FOR}")]:
-            if file.read_text() == order.internal and file.stat().st_mtime < order.before:
+            if file.read_text() == order.internal and file.stat().st_mtime < before:
                 await self._histories.delete(file.parent.name)
         await trio.to_thread.run_sync(uploads.sweep, directories.data_dir / uploads.DIRECTORY)
         app, name = order.database.split("/")

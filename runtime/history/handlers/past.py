@@ -107,6 +107,9 @@ class Past(Service):
                 return await resolve(incarnation, at=Position.parse(at))
             if _BOOKMARK.fullmatch(at):
                 return await resolve(incarnation, at=_bookmarked(record, at))
+            if durations.seconds(at) is not None and not clock.estimate().agreed:
+                detail = f"no majority of the nodes' clocks confirms when {at} ago was"
+                raise Rejected(f"{detail}: try again, or give a time or a position", "unavailable")
             return await resolve(incarnation, time=moment(at, clock.now_ns()))
 
     @handles(operations.RESOLVE)
@@ -243,7 +246,7 @@ class Past(Service):
         if not all(room.values()):
             detail = f"the size limit of {app} has no room for a copy of this database"
             raise Rejected(f"{detail}: drop one, or have the limit raised", "quota-reached")
-        expires = math.ceil(clock.now() + ttl_s) if ttl_s else 0
+        expires = math.ceil(clock.latest() + ttl_s) if ttl_s else 0
         incarnation = await self._node.command(
             lambda number: CreateFrom(0, number, app, given.name, origin, sources, expires=expires)
         )
@@ -299,7 +302,7 @@ class Past(Service):
             self._expiries = []
             for incarnation in records:
                 self._note_expiry(incarnation)
-        while self._expiries and self._expiries[0][0] <= clock.now():
+        while self._expiries and self._expiries[0][0] <= clock.earliest():
             self._due.add(heapq.heappop(self._expiries)[1])
         self._due = {incarnation for incarnation in self._due if incarnation in records}
         due = [

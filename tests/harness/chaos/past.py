@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import random
 import sqlite3
+import time
 from collections.abc import Sequence
 from contextlib import closing
 from itertools import pairwise
@@ -66,6 +67,7 @@ class Past:
     chance: random.Random
     journal: Journal
     _noted: dict[str, list[Noted]] = field(factory=dict[str, list[Noted]])
+    _began: float = field(factory=time.time)
 
     async def note_positions(self, over: trio.Event) -> None:
         """Ask a random gateway about a random database, until ``over`` is set."""
@@ -115,12 +117,15 @@ class Past:
 
     async def _positions(self, database: Database) -> list[str]:
         """Return the positions of all writes, newest first. A gap fails the run, because no fault
-        of a schedule may leave one."""
+        of a schedule may leave one. So does a write that a wrong clock has dated."""
         client, found, cursor = database.gateways.all().database(database.name), list[str](), None
         while True:
             page = await client.history(cursor=cursor, limit=250, timeout=TIMEOUT)
             for gap in page.gaps:
                 self.journal.fail(f"{database.name}: its history has a gap: {gap}")
+            for entry in page.entries:
+                if not self._began <= entry.time <= time.time():
+                    self.journal.fail(f"{database.name}: {entry.position} is dated {entry.time}")
             found += (entry.position for entry in page.entries)
             if (cursor := page.next_cursor) is None:
                 return found

@@ -27,6 +27,7 @@ Kind: TypeAlias = Literal[
     "restart",
     "freeze",
     "power",
+    "clock",
     "one-way",
     "partition",
     "disk",
@@ -42,6 +43,7 @@ WEIGHTS: Final[dict[Kind, int]] = {
     "restart": 2,
     "freeze": 3,
     "power": 3,
+    "clock": 3,
     "one-way": 3,
     "partition": 2,
     "disk": 2,
@@ -52,6 +54,8 @@ WEIGHTS: Final[dict[Kind, int]] = {
 TARGETS: Final[dict[Target, int]] = {"machine": 1, "node": 2, "worker": 1, "relay": 2, "rqlited": 4}
 SHORT_OR_LONG: Final = (3.0, 15.0)
 """The most seconds of a transient fault."""
+CLOCK_OFFSETS: Final = (3600, 30 * 86400, 3650 * 86400)
+"""Seconds by which a wrong clock is ahead or behind."""
 FIRST_LOSS: Final = 0.25
 """One machine is lost after this fraction of a short run."""
 LOSSES: Final = 300.0
@@ -174,6 +178,13 @@ class Injector:
                 await faults.freeze(machine, fault.target, seconds)
             case "power":
                 await faults.cut_power(machine, seconds)
+            case "clock":
+                chance = random.Random(fault.at)
+                offset = chance.choice((-1, 1)) * chance.choice(CLOCK_OFFSETS)
+                if fault.target in ("machine", "node"):
+                    # The node then starts with the wrong clock.
+                    faults.kill(machine, fault.target, restart_delay=0)
+                await faults.shift_clock(machine, offset, seconds)
             case "one-way":
                 await faults.one_way_partition(machine, self._resolve(fault.others), seconds)
             case "partition":
