@@ -528,6 +528,15 @@ class Uploaded:
     files to verify."""
 
 
+@frozen
+class UnusedBeforeBoot:
+    """Pairs of an incarnation and the microseconds since the last use that an earlier process of
+    this node saw. The runtime measures them, because the engine's time ends with its process."""
+
+    now: int
+    durations: tuple[tuple[str, int], ...]
+
+
 Input = (
     Boot
     | Tick
@@ -576,6 +585,7 @@ Input = (
     | ContentsRead
     | Archived
     | Uploaded
+    | UnusedBeforeBoot
     | VotersRemoved
     | DiskChanged
     | RqlitedChecked

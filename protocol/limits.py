@@ -34,9 +34,6 @@ KNOWN_NODES: Final = 250
 RETIRED: Final = 250
 """How many nodes operators may retire in a cluster's life. The number is limited because every
 heartbeat names them all."""
-KEYS: Final = 10_000
-"""How many API keys may be created in a cluster's life. Revoked and expired keys are kept, so that
-none comes back. Partitioned nodes may together create a few more."""
 QUOTAS: Final = 30_000
 """How many limits of applications a cluster may ever have. Like keys, they are never forgotten."""
 KEY_NAME: Final = 63

@@ -5,8 +5,8 @@ one cannot come back (P23, R36). Such values merge in any order, so even a parti
 node can create and revoke keys, without a coordinator. Changes are broadcast, and anti-entropy
 repairs a lost broadcast (:mod:`protocol.cluster.directory_sync`).
 
-The engine knows only a key's digest; the runtime generates its text. Gateways check expiry.
-Expired keys are kept too: to delete one safely, all nodes would have to agree on the time.
+The engine knows only a key's digest; the runtime generates its text. The engine has no wall clock,
+so gateways check expiry, and :mod:`runtime.admin.applications` limits the number of valid keys.
 """
 
 from __future__ import annotations
@@ -32,8 +32,8 @@ T = TypeVar("T")
 
 
 def on_create(turn: Turn, order: CreateKey) -> None:
-    """Create a key. The order is rejected if the key is invalid, if there are too many keys, or if
-    its id is taken. In the last case, a retry generates another id."""
+    """Create a key. The order is rejected if the key is invalid, or if its id is taken. In the
+    latter case, a retry generates another id."""
     state = turn.state
     try:
         key = ApiKey(
@@ -51,12 +51,6 @@ def on_create(turn: Turn, order: CreateKey) -> None:
         return
     if any(known.id == key.id for known in state.keys.values()):
         turn.answer(order.request, "key-refused", f"there is a key {key.id} already: try again")
-    elif len(state.keys) >= limits.KEYS:
-        turn.answer(
-            order.request,
-            "key-refused",
-            f"{limits.KEYS} keys are known, revoked and expired ones too: no more can be created",
-        )
     else:
         turn.broadcast(KeyUpdate(key))
         detail = f"key {key.id} of {_owner(key)} is created, scope {key.scope}"

@@ -15,7 +15,7 @@ from __future__ import annotations
 from protocol import limits
 from protocol.cluster import epochs
 from protocol.effects import Evict
-from protocol.inputs import Uploaded
+from protocol.inputs import UnusedBeforeBoot, Uploaded
 from protocol.local import bootstrap
 from protocol.reconfigure import coordinator
 from protocol.replica import archive
@@ -24,9 +24,22 @@ from protocol.turn import Turn
 from protocol.wire.messages import Goal
 
 
+def on_unused(turn: Turn, unused: UnusedBeforeBoot) -> None:
+    """Count the time before the boot too, for the replicas that nobody has used since. Otherwise a
+    node that restarts more often than ``evict_after`` would never evict."""
+    state = turn.state
+    for incarnation, duration in unused.durations:
+        if state.evict_at.get(incarnation) == state.evict_at_boot:
+            due = turn.now - duration + state.config.evict_after
+            state.evict_at[incarnation] = min(due, state.evict_at_boot)
+    state.evict_at = dict(sorted(state.evict_at.items(), key=lambda item: item[1]))
+    if state.evict_at:
+        turn.after("evict", "", limits.EVICT_PAUSE)
+
+
 def on_timer(turn: Turn, _key: str) -> None:
     """Consider the next replica that is due for eviction. Only one is taken from the queue at a
-    time, because after a boot all are due at once."""
+    time, because after a boot many may be due at once."""
     queue = turn.state.evict_at
     first = next(iter(queue), None)
     if first is not None and queue[first] <= turn.now:

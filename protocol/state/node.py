@@ -295,6 +295,8 @@ class NodeState:
     uploads: dict[str, UploadRound] = Factory(dict[str, UploadRound])
     receipts: dict[str, UploadReceipt] = Factory(dict[str, UploadReceipt])
     """The uploads and their receipts are both kept by incarnation. The receipts are durable."""
+    evict_at_boot: int = 0
+    """The value in ``evict_at`` of the replicas that nobody has used since the boot."""
     evict_at: dict[str, int] = Factory(dict[str, int])
     """For each incarnation, when it will have been unused for ``evict_after``. The earliest comes
     first."""

@@ -6,26 +6,35 @@ from typing import Any, Final
 
 import msgspec
 
-from protocol import limits
 from protocol.cluster import quotas
 from protocol.inputs import CreateKey, RevokeKey, SetLimits
 from protocol.report import views
-from protocol.wire.records import UNSET, LimitKind
+from protocol.wire.records import UNSET, ApiKey, LimitKind
 from runtime.admin import operations, status
 from runtime.gateway.callers.key_ring import id_of, new_key
 from runtime.local_node import LocalNode
+from runtime.machine import clock
 from runtime.operations import Changed, Identity, OfApp, Rejected
-from runtime.service import Request, Service, handles
+from runtime.rates import Rates
+from runtime.service import Page, Request, Service, handles
 
-KEYS_OF_APP: Final = limits.KEYS // 10
-"""Keys are never deleted, and a cluster has room for only so many. An application's own keys may
-create this many, and must leave as many for operators."""
+KEYS: Final = 10_000
+"""How many valid API keys a cluster may have. Revoked and expired ones do not count. Concurrent
+requests may together create a few more."""
+KEYS_OF_APP: Final = KEYS // 10
+"""An application's own keys may create this many valid keys, and must leave as many for
+operators."""
+KEYS_A_DAY: Final = 2 * KEYS_OF_APP
+"""How many keys an application may create on one node in a day. Every key leaves a row for ever, so
+a loop that creates and revokes keys would otherwise fill the memory of all nodes."""
+_KEYS_PAGE: Final = 5_000
 _LIMITS: Final[tuple[LimitKind, ...]] = ("size", "databases", "rate")
 
 
 class Applications(Service):
     def __init__(self, node: LocalNode) -> None:
         self._node = node
+        self._creations = Rates[str](KEYS_A_DAY / 86400, KEYS_A_DAY, KEYS)
 
     @handles(operations.LIST_APPS)
     def applications(self, given: OfApp) -> list[dict[str, Any]]:
@@ -56,17 +65,28 @@ class Applications(Service):
         )
 
     @handles(operations.LIST_KEYS)
-    def keys(self, given: OfApp) -> list[dict[str, Any]]:
-        found = views.keys(self._node.state)
-        return [status.of(view) for view in found if given.app in ("", view.app)]
+    def keys(self, given: operations.ListKeys) -> Page:
+        """Return a page of keys. The cursor is the id of the previous page's last key."""
+        listed = [view for view in views.keys(self._node.state) if given.app in ("", view.app)]
+        if given.cursor:
+            ids = [view.id for view in listed]
+            if given.cursor not in ids:
+                raise Rejected("this node does not know the cursor: list again", "bad-request")
+            del listed[: ids.index(given.cursor) + 1]
+        page = listed[:_KEYS_PAGE]
+        cursor = page[-1].id if len(page) < len(listed) else ""
+        return Page([status.of(view) for view in page], cursor)
 
     @handles(operations.CREATE_KEY)
     async def create_key(self, given: operations.CreateKey, request: Request) -> operations.NewKey:
         """Create an API key. The engine gets only the key's digest, so no recording contains its
         text. A caller never chooses the digest, because with the digest of another key it could
         change what that key may do."""
+        valid = self._valid_keys()
         if request.caller.scope != "operator":
-            self._check_own_key(request.caller, given.expires)
+            self._check_own_key(request.caller, given.expires, valid)
+        elif len(valid) >= KEYS:
+            raise Rejected(f"the cluster has {KEYS} valid keys: revoke some first", "key-refused")
         text, digest = new_key()
         key_id = id_of(text) or ""
         facts = (given.app, given.scope, given.expires, given.name, given.databases)
@@ -77,24 +97,34 @@ class Applications(Service):
         shown = msgspec.structs.asdict(given)
         return operations.NewKey(id=key_id, revoked=False, key=text, detail=detail, **shown)
 
-    def _check_own_key(self, caller: Identity, expires: int) -> None:
+    def _valid_keys(self) -> list[ApiKey]:
+        now = clock.now()
+        keys = self._node.state.keys.values()
+        return [key for key in keys if not key.revoked and not 0 < key.expires <= now]
+
+    def _check_own_key(self, caller: Identity, expires: int, valid: list[ApiKey]) -> None:
         """Check the limits on a key that an application creates itself: it must not have too many
         keys, and the new key must not outlive the caller's. Raises :class:`Rejected`."""
-        keys = self._node.state.keys
-        own = [key for key in keys.values() if key.app == caller.app]
-        if len(own) >= KEYS_OF_APP or len(keys) >= limits.KEYS - KEYS_OF_APP:
+        own = [key for key in valid if key.app == caller.app]
+        if len(own) >= KEYS_OF_APP or len(valid) >= KEYS - KEYS_OF_APP:
             raise Rejected(
-                f"{caller.app} has {len(own)} keys, counting revoked ones, and only an operator "
-                "can create more: give tokens to tenants instead",
+                f"{caller.app} has {len(own)} valid keys, and only an operator can create more: "
+                "revoke some, or give tokens to tenants instead",
                 "key-refused",
             )
-        for key in own:
+        for key in self._node.state.keys.values():
             if key.id == caller.key and key.expires and not 0 < expires <= key.expires:
                 raise Rejected(
                     f"a key cannot create one that outlives it: set expires to {key.expires} "
                     "(Unix seconds) or earlier",
                     "forbidden",
                 )
+        if not self._creations.take(caller.app, self._node.clock() / 1e6):
+            raise Rejected(
+                f"{caller.app} may create {KEYS_A_DAY} keys a day: retry in a minute, or give "
+                "tokens to tenants instead",
+                "key-refused",
+            )
 
     @handles(operations.REVOKE_KEY)
     async def revoke_key(self, given: operations.RevokeKey, request: Request) -> Changed:

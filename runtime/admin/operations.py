@@ -241,10 +241,16 @@ CREATE_KEY: Final = Operation(
 )
 
 
+class ListKeys(OfApp, frozen=True, kw_only=True):
+    """`cursor`: the `next_cursor` of the previous page."""
+
+    cursor: Text = ""
+
+
 LIST_KEYS: Final = Operation(
     name="keys",
     access="admin",
-    takes=OfApp,
+    takes=ListKeys,
     gives=KeyInfo,
     many=True,
     path="key/list",

@@ -35,6 +35,8 @@ def _cells(node: Mapping[str, Any]) -> tuple[str, str, str]:
     if not node["url"]:
         return "none", "", ""
     lag = "unknown" if node["lag_seconds"] is None else f"{node['lag_seconds']:.0f} s"
+    if node["skipped"]:
+        return node["url"], lag, "skipped: see torpor status"
     if node["tested_at"] is None:
         return node["url"], lag, "none since the node's start"
     at = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(node["tested_at"]))

@@ -97,9 +97,14 @@ export async function allDatabases(signal, progress) {
     const { databases } = await request("database/list", { signal });
     return databases.map((name) => ({ app: viewer.app, name }));
   }
+  return allPages("database/list", signal, progress);
+}
+
+/** The items of all pages of a listing of the management API. */
+export async function allPages(path, signal, progress) {
   let [found, cursor] = [[], ""];
   do {
-    const page = await admin.get("database/list", { cursor }, signal);
+    const page = await admin.get(path, { cursor }, signal);
     found = found.concat(page.items);
     if ((cursor = page.next_cursor)) progress?.(found);
   } while (cursor);

@@ -1,5 +1,5 @@
 // API keys, and how to connect to one database with a token.
-import { admin, useLoad, viewer } from "./api.js";
+import { admin, allPages, useLoad, viewer } from "./api.js";
 import { visible } from "./grid.js";
 import { Badge, Button, Code, Empty, Field, List, moment, Page, Pending, prompt, reveal, Search, toast, usePage } from "./ui.js";
 import { html, useState } from "./vendor/core.js";
@@ -23,9 +23,9 @@ function KeyFields() {
 }
 
 export function Keys() {
-  const keys = useLoad((signal) => admin.get("key/list", {}, signal), []);
+  const keys = useLoad((signal) => allPages("key/list", signal), []);
   const [search, setSearch] = useState("");
-  const found = (keys.data?.items ?? [])
+  const found = (keys.data ?? [])
     .filter((one) => `${one.name} ${one.id} ${one.app} ${one.scope}`.toLowerCase().includes(search.toLowerCase()))
     .sort((a, b) => stateOf(a).localeCompare(stateOf(b)));
   const [rows, pager] = usePage(found, 50, search);

@@ -59,13 +59,15 @@ function Backup({ cluster }) {
   const unknown = nodes.filter((node) => node.lag_seconds === null).map((node) => node.name);
   const lag = Math.max(...nodes.map((node) => node.lag_seconds));
   const tested = nodes.filter((node) => node.tested_at);
+  const failed = tested.some((node) => !node.passed && !node.skipped);
+  const skipped = nodes.some((node) => node.skipped);
   return html`<${Stats} of=${[
     ["Backup", "On", urls.join(", ")],
     ["Nodes with a bucket", `${nodes.filter((node) => node.url).length} of ${nodes.length}`],
     unknown.length ? ["Backup lag", "Unknown", `on ${unknown.join(", ")}`] : ["Backup lag", lag < 1 ? "Under 1 s" : span(lag)],
     tested.length
-      ? ["Last restore test", tested.every((node) => node.passed) ? "Passed" : "Failed", since(Math.max(...tested.map((node) => node.tested_at)))]
-      : ["Last restore test", "None", "since the nodes started"],
+      ? ["Last restore test", failed ? "Failed" : skipped ? "Skipped" : "Passed", since(Math.max(...tested.map((node) => node.tested_at)))]
+      : ["Last restore test", skipped ? "Skipped" : "None", "since the nodes started"],
   ]} />`;
 }
 

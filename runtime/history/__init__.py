@@ -15,6 +15,8 @@ To follow a restore or a fork, start with ``handlers/past.py``. The request gets
 - ``service`` is the node's interface to all of these. ``errors`` lists its failures, and ``locks``
   has a lock for each history.
 - ``leftovers`` deletes dropped databases, and replicas that were set aside, after the retention.
+  ``remnants`` removes old rows from the logs and the idempotency keys of idle replicas.
+- ``last_use`` lets ``history.evict_after`` count across restarts.
 - ``bucket/`` keeps an encrypted copy outside the cluster.
 - ``handlers/`` has what users do with history: restore, fork, import, undrop, erase and recover.
 """

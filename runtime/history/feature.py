@@ -25,7 +25,9 @@ from runtime.history.handlers.origins import Origins
 from runtime.history.handlers.past import Past
 from runtime.history.handlers.rebuild import Placement, Successors
 from runtime.history.handlers.recovery import Recovery
+from runtime.history.last_use import LastUse
 from runtime.history.leftovers import Leftovers
+from runtime.history.remnants import Remnants, Submit
 from runtime.history.segment import Segment
 from runtime.history.service import Histories
 from runtime.local_node import LocalNode
@@ -58,6 +60,7 @@ def add_history(
     store: str,
     rolled_back: Callable[[str], None],
     profile: Callable[[], Profile],
+    submit: Submit,
     tasks: trio.Nursery,
 ) -> HistoryParts:
     """Add the services to the node.
@@ -67,6 +70,7 @@ def add_history(
         store: The id of the node's store at this start, or an empty string if it is new.
         rolled_back: Ends the node, with the evidence that its store has gone back in time.
         profile: Returns the cluster's present credentials and this node's settings, for the bucket.
+        submit: Has a gateway worker run a request of the node.
         tasks: A nursery that outlives all services.
     """
     state, history = node.state, settings.history
@@ -112,6 +116,8 @@ def add_history(
         )
         histories.sources.append(bucket.source)
         node.add(bucket, Successors(objects()))
+        if history.evict_after:
+            node.add(LastUse(node))
 
     origins = Origins(node, sizes.room)
     dropped = Dropped(node, directories, histories, origins)
@@ -124,6 +130,15 @@ def add_history(
         Imports(node, histories, origins),
         Erasures(node, directories, histories, dropped),
         Leftovers(node, directories, histories, dropped, history.keep, limit, reserve),
+        Remnants(
+            node,
+            directories,
+            supervisor,
+            histories.archiver,
+            submit,
+            keep_s=history.keep,
+            key_ttl_s=settings.gateway.idempotency_ttl,
+        ),
         Backups(node, bucket),
         Recovery(node, bucket),
         Placement(node),

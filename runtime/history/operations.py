@@ -415,7 +415,7 @@ RECOVER: Final = Operation(
 class NodeBackup(Struct, frozen=True):
     """One node's part in the backup; nothing is known of it unless it `responds`. `url` is empty if
     it has no bucket. `lag_seconds`: null if unknown. `tested_at`: Unix seconds of its last restore
-    test since it started, or null."""
+    test since it started, or null. `skipped`: no test has failed, but one could not be made."""
 
     name: str = ""
     responds: bool = False
@@ -423,6 +423,7 @@ class NodeBackup(Struct, frozen=True):
     lag_seconds: float | None = None
     tested_at: float | None = None
     passed: bool = False
+    skipped: bool = False
 
 
 class Backup(Struct, frozen=True):

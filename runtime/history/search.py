@@ -12,6 +12,7 @@ from typing import Any, Final, Protocol, TypeVar
 import trio
 from attrs import frozen
 
+from protocol import limits
 from protocol.wire.records import Origin, Position
 from runtime.history import commands
 from runtime.history.directory import History
@@ -247,9 +248,24 @@ async def writes_after(
             if _changes_rows(link) or after.index > link.end.index:
                 raise Gap("the database was restored, recovered or replaced by an import")
             return [], link.position
+        if _repeats(link, after, timeline):
+            return [], link.position
     if transfer.errors:
         raise Unavailable(f"a member has not responded: {transfer.errors[0]}")
     return [], after
+
+
+def _repeats(link: Segment, start: Position, timeline: Timeline) -> bool:
+    """Whether a link has replaced the generation that begins at ``start`` before that ever ran. An
+    eviction does so, and copies its origin, its index and the end of the generation before it
+    (:func:`protocol.reconfigure.successor.choose`)."""
+    before = 0 if link.end is None else link.end.generation
+    if not before < start.generation < link.generation or start.index != link.through:
+        return False
+    if (replaced := timeline.link(start.generation)) is not None:
+        return (replaced.origin, replaced.end) == (link.origin, link.end)
+    # That link has expired. Only a recovery also skips generations, which may have other rows.
+    return link.generation - before < limits.RECOVERY_GAP
 
 
 def _first_writes(history: History, step: Step) -> tuple[list[Write], int]:

@@ -77,6 +77,12 @@ class ReplicaFiles:
         return self.path / "anchor.json"
 
     @property
+    def compacted(self) -> Path:
+        """An empty file with the time of the log's last compaction; see
+        :mod:`runtime.history.remnants`."""
+        return self.path / "compacted"
+
+    @property
     def tls(self) -> Path:
         """The database's TLS identity; see :mod:`runtime.rqlited.tls`."""
         return self.path / "tls.pem"
@@ -128,7 +134,7 @@ class ReplicaFiles:
 
     @property
     def raft_log_bytes(self) -> int:
-        """The size of Raft's log; 0 if there is none. It never becomes smaller."""
+        """The size of Raft's log; 0 if there is none. rqlited never makes it smaller."""
         return _size(self.raft_log)
 
     @cached_property

@@ -374,6 +374,7 @@ async def assemble(
         store=_store_id(rows),
         rolled_back=lambda because: halt(RolledBack(because)),
         profile=profile,
+        submit=gateway.submit,
         tasks=processes,
     )
     store, scans = add_migrations(

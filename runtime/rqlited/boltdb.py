@@ -1,13 +1,15 @@
 """Reads Raft log entries from rqlited's BoltDB file, without locking it or needing a process.
 
-The file is a B+tree whose bucket ``logs`` maps each index to its entry. Pages are read lazily."""
+The file is a B+tree whose bucket ``logs`` maps each index to its entry. Pages are read lazily.
+This module also makes small files of that format, for replicas that do not run."""
 
 from __future__ import annotations
 
 import struct
 from bisect import bisect_right
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
+from functools import partial
 from itertools import takewhile
 from pathlib import Path
 from typing import Any, BinaryIO, Final
@@ -23,6 +25,12 @@ _LEAF: Final = struct.Struct("<IIII")
 _BUCKET: Final = struct.Struct("<QQ")
 _MAGIC: Final = 0xED0CDAED
 _IS_BRANCH: Final = 1
+_IS_LEAF: Final = 0x02
+_IS_META: Final = 0x04
+_IS_FREELIST: Final = 0x10
+_PAGE: Final = 4096
+"""The page size of the files that are made here."""
+_NO_OP: Final = 1
 _DEEPEST: Final = 16
 _LARGEST: Final = 1 << 30
 """An upper bound on the bytes of a page. A page that rqlited is writing at this moment may appear
@@ -145,18 +153,8 @@ def _chunk(file: BinaryIO, first: int, last: int) -> tuple[list[bytes], bool]:
 def _values(file: BinaryIO, since: bytes | None = None) -> Iterator[tuple[bytes, bytes]]:
     """Yield the keys and values of the bucket ``logs``, in ascending order from the key ``since``.
     Without ``since``, yield all of them in descending order."""
-
-    def meta(at: int) -> tuple[int, ...]:
-        file.seek(at + _HEAD.size)
-        return _META.unpack(file.read(_META.size))
-
-    def page(number: int) -> bytes:
-        file.seek(number * size)
-        first = file.read(size)
-        own, _, _, more = _HEAD.unpack_from(first)
-        if own != number or more * size > _LARGEST:
-            raise ValueError(f"page {number} is none")
-        return first + file.read(more * size)
+    size, buckets = _root(file)
+    page = partial(_page, file, size)
 
     def below(node: bytes, depth: int) -> Iterator[tuple[bytes, bytes]]:
         _, kind, count, _ = _HEAD.unpack_from(node)
@@ -174,15 +172,34 @@ def _values(file: BinaryIO, since: bytes | None = None) -> Iterator[tuple[bytes,
             child = _BRANCH.unpack_from(node, _HEAD.size + number * _BRANCH.size)[2]
             yield from below(page(child), depth + 1)
 
+    if (bucket := buckets.get(b"logs")) is not None:
+        number, _ = _BUCKET.unpack_from(bucket)
+        # BoltDB stores a small bucket inline in its parent, and gives it the page number 0.
+        yield from below(page(number) if number else bucket[_BUCKET.size :], 0)
+
+
+def _root(file: BinaryIO) -> tuple[int, dict[bytes, bytes]]:
+    """Return the file's page size, and its buckets by name."""
+
+    def meta(at: int) -> tuple[int, ...]:
+        file.seek(at + _HEAD.size)
+        return _META.unpack(file.read(_META.size))
+
     magic, _, size, *_ = meta(0)
     if magic != _MAGIC:
         raise ValueError("no file of BoltDB")
     # The current root is in the meta page with the later transaction.
     root = max(meta(0), meta(size), key=lambda fields: fields[-1])[4]
-    if (bucket := _items(page(root)).get(b"logs")) is not None:
-        number, _ = _BUCKET.unpack_from(bucket)
-        # BoltDB stores a small bucket inline in its parent, and gives it the page number 0.
-        yield from below(page(number) if number else bucket[_BUCKET.size :], 0)
+    return size, _items(_page(file, size, root))
+
+
+def _page(file: BinaryIO, size: int, number: int) -> bytes:
+    file.seek(number * size)
+    first = file.read(size)
+    own, _, _, more = _HEAD.unpack_from(first)
+    if own != number or more * size > _LARGEST:
+        raise ValueError(f"page {number} is none")
+    return first + file.read(more * size)
 
 
 def _branch_key(branch: bytes, number: int) -> bytes:
@@ -199,3 +216,73 @@ def _items(leaf: bytes) -> dict[bytes, bytes]:
         key = at + offset
         items[leaf[key : key + key_size]] = leaf[key + key_size : key + key_size + value_size]
     return items
+
+
+# Making a file.
+
+
+def new_file(term: int, index: int) -> bytes:
+    """Return a file whose log has only a no-op with this term and index."""
+    return _file({b"logs": _log(term, index, [])})
+
+
+def compacted(path: Path, term: int, index: int) -> bytes | None:
+    """Return a copy of a stopped replica's file without the entries that its snapshot includes, and
+    without free pages, which still have deleted entries. Raft's term and vote stay.
+
+    ``term`` and ``index`` are those of the snapshot's last entry, which becomes a no-op. No leader
+    sends that to anybody, because it would need the term of the entry before it.
+
+    Returns None if the log lacks that entry, or more than a MiB follows it. Raises OSError and
+    :class:`Unreadable`."""
+    with path.open("rb") as file:
+        try:
+            values, complete = _chunk(file, index, 1 << 62)
+            first = _decode(values[0]) if values else None
+            if not complete or first is None or (first.term, first.index) != (term, index):
+                return None
+            buckets = _root(file)[1] | {b"logs": _log(term, index, values[1:])}
+            if any(_BUCKET.unpack_from(bucket)[0] for bucket in buckets.values()):
+                raise Unreadable("a bucket beside the log has pages of its own")
+            return _file(buckets)
+        except _MALFORMED as error:
+            raise Unreadable(str(error)) from None
+
+
+def _log(term: int, index: int, later: list[bytes]) -> bytes:
+    """Return an inline bucket with a no-op at ``index``, and then these encoded entries."""
+    no_op = {"Index": index, "Term": term, "Type": _NO_OP, "Data": None, "Extensions": None}
+    values = [msgspec.msgpack.encode(no_op), *later]
+    items = {number.to_bytes(8): value for number, value in enumerate(values, index)}
+    head = _BUCKET.pack(0, 0) + _HEAD.pack(0, _IS_LEAF, len(items), 0)
+    return head + _elements(items, are_buckets=False)
+
+
+def _elements(items: Mapping[bytes, bytes], *, are_buckets: bool) -> bytes:
+    """Return what follows the header of a leaf with these items."""
+    elements = bytearray()
+    contents = bytearray()
+    for key, value in sorted(items.items()):
+        offset = len(items) * _LEAF.size - len(elements) + len(contents)
+        elements += _LEAF.pack(are_buckets, offset, len(key), len(value))
+        contents += key + value
+    return bytes(elements + contents)
+
+
+def _file(buckets: Mapping[bytes, bytes]) -> bytes:
+    """Return a file of two meta pages, an empty list of free pages, and the root with these inline
+    buckets."""
+
+    def page(number: int, kind: int, body: bytes = b"", count: int = 0) -> bytes:
+        more = (_HEAD.size + len(body) - 1) // _PAGE
+        return (_HEAD.pack(number, kind, count, more) + body).ljust((1 + more) * _PAGE, b"\0")
+
+    def meta(transaction: int) -> bytes:
+        fields = _META.pack(_MAGIC, 2, _PAGE, 0, 3, 0, 2, 3 + len(root) // _PAGE, transaction)
+        checksum = 0xCBF29CE484222325  # The checksum is FNV-1a.
+        for byte in fields:
+            checksum = (checksum ^ byte) * 0x100000001B3 % 2**64
+        return page(transaction, _IS_META, fields + struct.pack("<Q", checksum))
+
+    root = page(3, _IS_LEAF, _elements(buckets, are_buckets=True), len(buckets))
+    return meta(0) + meta(1) + page(2, _IS_FREELIST) + root

@@ -18,17 +18,16 @@ from __future__ import annotations
 import json
 import os
 import shutil
-import struct
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-import msgspec
 import trio
 
 from runtime.machine.directories import Directories, ReplicaFiles, make_durable
 from runtime.pages.layout import empty_file
+from runtime.rqlited import boltdb
 from runtime.rqlited.preparation import StartSpec
 
 Materialize = Callable[[Path], Awaitable[None]]
@@ -36,7 +35,6 @@ Materialize = Callable[[Path], Awaitable[None]]
 OSError."""
 
 _TERM: Final = 1
-_PAGE: Final = 4096
 
 
 class OriginMissing(Exception):
@@ -101,7 +99,7 @@ def _finish(directories: Directories, spec: StartSpec, database: Path, empty: bo
         "Size": database.stat().st_size,
     }
     (snapshot / "meta.json").write_text(json.dumps(meta))
-    files.raft_log.write_bytes(_log(_index(spec)))
+    files.raft_log.write_bytes(boltdb.new_file(_TERM, _index(spec)))
     written = database, snapshot / "meta.json", files.raft_log
     for path in (*written, snapshot, snapshot.parent, files.rqlite):
         descriptor = os.open(path, os.O_RDONLY)
@@ -111,26 +109,3 @@ def _finish(directories: Directories, spec: StartSpec, database: Path, empty: bo
             os.close(descriptor)
     directories.create(spec.name, spec.incarnation, spec.node_id, spec.generation)
     make_durable(files)
-
-
-def _log(index: int) -> bytes:
-    """A BoltDB file of four pages: two meta pages, the list of free pages, and the root. That has
-    the inline bucket ``logs``, with a no-op at ``index``."""
-
-    def leaf(number: int, flags: int, key: bytes, value: bytes) -> bytes:
-        element = struct.pack("<IIII", flags, 16, len(key), len(value))
-        return struct.pack("<QHHI", number, 0x02, 1, 0) + element + key + value
-
-    def page(number: int, kind: int, body: bytes = b"") -> bytes:
-        return (struct.pack("<QHHI", number, kind, 0, 0) + body).ljust(_PAGE, b"\0")
-
-    def meta(transaction: int) -> bytes:
-        fields = struct.pack("<IIIIQQQQQ", 0xED0CDAED, 2, _PAGE, 0, 3, 0, 2, 4, transaction)
-        checksum = 0xCBF29CE484222325  # The checksum is FNV-1a.
-        for byte in fields:
-            checksum = (checksum ^ byte) * 0x100000001B3 % 2**64
-        return page(transaction, 0x04, fields + struct.pack("<Q", checksum))
-
-    entry = {"Index": index, "Term": _TERM, "Type": 1, "Data": None, "Extensions": None}
-    logs = bytes(16) + leaf(0, 0, index.to_bytes(8), msgspec.msgpack.encode(entry))
-    return meta(0) + meta(1) + page(2, 0x10) + leaf(3, 1, b"logs", logs).ljust(_PAGE, b"\0")

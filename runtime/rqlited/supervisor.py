@@ -87,6 +87,8 @@ class Supervisor:
         self._differences: dict[str, list[Difference]] = {}
         """For each incarnation whose last run has differed from its log, that difference and the
         one of the run before."""
+        self._maintained: dict[str, trio.Event] = {}
+        """The incarnations in :meth:`while_stopped`, each with an event for the end of that."""
         self.archiver: Archiver | None = None
         self.failed_starts = 0
         """How many processes could not be spawned, or crashed before they were ready."""
@@ -130,6 +132,8 @@ class Supervisor:
                 pass
         try:
             await trio.lowlevel.checkpoint_if_cancelled()
+            if (maintained := self._maintained.get(spec.incarnation)) is not None:
+                await maintained.wait()
             if spec.mode == "bootstrap":
                 return await lifecycle.write_directory(run, self._config, materialize, on_progress)
             ended = await lifecycle.supervise(
@@ -143,6 +147,17 @@ class Supervisor:
             differences = self._differences.pop(spec.incarnation, [])
             if run.difference is not None:
                 self._differences[spec.incarnation] = [*differences[-1:], run.difference]
+
+    async def while_stopped(self, incarnation: str, work: Callable[[], None]) -> None:
+        """Run ``work`` on a replica's files in a thread, unless they are in use. A start waits
+        until it has ended. Raises what ``work`` raises."""
+        if incarnation in self._runs or incarnation in self._maintained:
+            return
+        self._maintained[incarnation] = trio.Event()
+        try:
+            await trio.to_thread.run_sync(work)
+        finally:
+            self._maintained.pop(incarnation).set()
 
     def terminate(self, incarnation: str, run: int, kill_after: float) -> None:
         """Send SIGTERM now, and SIGKILL ``kill_after`` seconds later. Does nothing if ``run`` is

@@ -54,6 +54,12 @@ _STAGE_ROWS: Final = 2 * STAGE_BYTES
 """The keys of the table ``staged`` that are set aside for each stage."""
 _KEYS_SWEPT: Final = 16
 """How many expired keys a batch may delete for each key that it stores."""
+_KEYS_EXPIRED: Final = 20_000
+"""How many keys :func:`expiry` deletes at a time."""
+_ERASE: Final = "PRAGMA secure_delete = 1"
+_END_ERASE: Final = "PRAGMA secure_delete = 0"
+"""An outcome may have a tenant's rows, so SQLite has to overwrite a deleted one. The setting must
+not outlast its entry, or the bytes of a replica would depend on when its rqlited has started."""
 _decode_edits: Final = msgspec.msgpack.Decoder(Edits).decode
 
 
@@ -137,6 +143,13 @@ def takeover(writer: int) -> list[Sql]:
     """Return the statements that begin the next epoch. After them, no earlier batch can take effect
     any more. The last result is the row of :data:`POSITION`."""
     return [[f"{_NEXT_EPOCH}?", writer], ["DELETE FROM staged"], [POSITION]]
+
+
+def expiry(before: int) -> list[Sql]:
+    """Return the statements that delete the idempotency keys from before this time, in Unix
+    seconds. They need no fence, because they are right whichever writer sends them."""
+    expired = f"SELECT key FROM keys WHERE at < ? LIMIT {_KEYS_EXPIRED}"
+    return [[_ERASE], [f"DELETE FROM keys WHERE key IN ({expired})", before], [_END_ERASE]]
 
 
 def end_of(epoch: int) -> list[Sql]:
@@ -223,12 +236,12 @@ def _store(keys: Sequence[Key], accepted: str) -> Iterator[Sql]:
     columns = f"value ->> 0, {at}, value ->> 2, unhex(value ->> 3)"
     rows = [(key.key, key.now, key.digest, key.outcome.hex()) for key in keys]
     yield [
-        f"REPLACE INTO keys SELECT {columns} FROM json_each(?) WHERE {accepted}",
+        f"{_ERASE}; REPLACE INTO keys SELECT {columns} FROM json_each(?) WHERE {accepted}",
         orjson.dumps(rows).decode(),
     ]
     expired = "SELECT key FROM keys WHERE at < ? LIMIT ?"
     yield [
-        f"DELETE FROM keys WHERE {accepted} AND key IN ({expired})",
+        f"DELETE FROM keys WHERE {accepted} AND key IN ({expired}); {_END_ERASE}",
         min(key.expired for key in keys),
         _KEYS_SWEPT * len(keys),
     ]

@@ -211,6 +211,16 @@ class Request(Struct, array_like=True, tag=True):
                 statements[n] = replace(statements[n], args=args, args_of=-1)
 
 
+class ExpireKeys(Struct, frozen=True, array_like=True, tag=True):
+    """Deletes a database's expired idempotency keys. The result is None."""
+
+    database: str
+
+
+EXPIRE_KEYS: Final = "expire-keys"
+"""The endpoint at which the node submits an :class:`ExpireKeys` to its own workers."""
+
+
 class Position(Struct, frozen=True, array_like=True):
     """How far a replica is: the epoch of the newest writer, and how many batches it has applied."""
 

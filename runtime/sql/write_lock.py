@@ -439,6 +439,21 @@ class Writer:
         finally:
             self.release()
 
+    async def expire_keys(self, call: Call, permit: Permit) -> None:
+        """Delete expired idempotency keys. That is part of a takeover, because a batch would count
+        as a write that the cursors of the change feed must not miss. Raises :class:`Retry` and
+        :class:`ApiError`."""
+        await self.acquire(call.deadline)
+        try:
+            await self._ready(call, permit)
+            self._position = None
+            *takeover, position = batch.takeover(secrets.randbits(62) + 1)
+            expiry = batch.expiry(int(clock.earliest()) - self._services.key_ttl_s)
+            self._services.gates.note_write(permit)
+            await self._state(permit, [*takeover, *expiry, position], call.deadline)
+        finally:
+            self.release()
+
     def _check_quota(self, changes: ChangeSet | None, *, keyed: bool) -> None:
         gate, growth = self._replica.gate, growth_of(changes, keyed=keyed)
         if failure := self._services.storage.over_quota(gate.app, gate.incarnation, growth):

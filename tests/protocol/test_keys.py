@@ -6,7 +6,6 @@ from __future__ import annotations
 import hashlib
 from typing import Any
 
-import pytest
 from attrs import define, evolve
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
@@ -177,16 +176,6 @@ def test_R36_rejected_key_command_states_its_reason() -> None:
     assert (answer.problem, answer.detail) == ("key-refused", "no key '12345678' is known here")
     answer_to(solo, ip.RevokeKey, id=ID)
     assert answer_to(solo, ip.RevokeKey, id=ID).detail == f"key {ID} of myapp was revoked before"
-
-
-def test_R36_key_limit_includes_revoked_keys(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "KEYS", 1)
-    solo = Solo()
-    answer_to(solo, ip.CreateKey, **fields())
-    answer_to(solo, ip.RevokeKey, id=ID)
-    answer = answer_to(solo, ip.CreateKey, **fields("00000002"))
-    assert answer.problem == "key-refused"
-    assert "1 keys are known, revoked and expired ones too" in answer.detail
 
 
 def test_new_worker_receives_every_key() -> None:

@@ -472,7 +472,15 @@ class AsyncAdmin:
         Args:
             app: Only this application's. An application's key sees only its own.
         """
-        return (await self._client.request(managed.page("key/list", KeyInfo, app=app))).items
+        keys: list[KeyInfo] = []
+        cursor = None
+        while True:
+            call = managed.page("key/list", KeyInfo, app=app, cursor=cursor)
+            page = await self._client.request(call)
+            keys += page.items
+            cursor = page.next_cursor
+            if cursor is None:
+                return tuple(keys)
 
     async def revoke_key(self, key_id: str) -> str:
         """Revoke an API key, on all nodes and for good.

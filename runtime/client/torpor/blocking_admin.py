@@ -463,7 +463,15 @@ class Admin:
         Args:
             app: Only this application's. An application's key sees only its own.
         """
-        return (self._client.request(managed.page("key/list", KeyInfo, app=app))).items
+        keys: list[KeyInfo] = []
+        cursor = None
+        while True:
+            call = managed.page("key/list", KeyInfo, app=app, cursor=cursor)
+            page = self._client.request(call)
+            keys += page.items
+            cursor = page.next_cursor
+            if cursor is None:
+                return tuple(keys)
 
     def revoke_key(self, key_id: str) -> str:
         """Revoke an API key, on all nodes and for good.

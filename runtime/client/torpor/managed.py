@@ -272,7 +272,8 @@ class Erased:
 class NodeBackup:
     """One node's part in the backup; nothing is known of it unless it ``responds``. ``url`` is
     empty if it has no bucket. ``lag_seconds``: None if unknown. ``tested_at``: Unix seconds of its
-    last restore test since it started, or None."""
+    last restore test since it started, or None. ``skipped``: no test has failed, but one could not
+    be made."""
 
     name: str
     responds: bool
@@ -280,6 +281,7 @@ class NodeBackup:
     lag_seconds: float | None
     tested_at: float | None
     passed: bool
+    skipped: bool
 
 
 @frozen

@@ -48,7 +48,7 @@ from runtime.gateway.routing import schema_gate
 from runtime.gateway.routing.messages import Export, Migrate, Work
 from runtime.problems import LOST_NODE, PROBLEM, ApiError
 from runtime.sql.gates import Gates
-from runtime.sql.messages import Request
+from runtime.sql.messages import EXPIRE_KEYS, ExpireKeys, Request
 from runtime.sql.sandboxes import Slots
 
 _ANONYMOUS_CALLER: Final = Caller(ANONYMOUS)
@@ -104,8 +104,10 @@ class Gateway:
         pages = [healthz, readyz, *Description((*public, healthz, readyz)).pages(bounds)]
         self._open = {page.path: _router([page], str) for page in pages} | console.pages()
         by_path = {endpoint.path: endpoint for endpoint in public}
-        migrate = Endpoint(schema_gate.ENDPOINT, (), "admin", self._migrate, bounds)
-        self._submittable = by_path | {migrate.path: migrate}
+        self._submittable = by_path | {
+            path: Endpoint(path, (), "admin", self._own_work, bounds)
+            for path in (schema_gate.ENDPOINT, EXPIRE_KEYS)
+        }
         self._platform = platform.Platform(config, callers, sql.queues, by_path)
         self._keyed = _router(public, public_path)
         self._at = {
@@ -252,8 +254,8 @@ class Gateway:
             return path
         return f"{platform.PREFIX}*" if path.startswith(platform.PREFIX) else ""
 
-    async def _migrate(self, call: Call) -> bytes:
-        wanted = msgspec.json.decode(call.body, type=Migrate)
+    async def _own_work(self, call: Call) -> bytes:
+        wanted = msgspec.json.decode(call.body, type=Migrate | ExpireKeys)
         return msgspec.json.encode(await self._sql.executor.serve(call, wanted))
 
     def _bug(self, request_id: str, call: Call | None, error: Exception) -> ApiError:

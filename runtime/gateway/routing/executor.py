@@ -30,7 +30,7 @@ from runtime.gateway.routing.sealed import SealedReader
 from runtime.gateway.routing.sessions import Sessions
 from runtime.problems import ApiError, Retry
 from runtime.sql.gates import Permit
-from runtime.sql.messages import Outcome, Request, Statement, writes
+from runtime.sql.messages import ExpireKeys, Outcome, Request, Statement, writes
 from runtime.sql.sandboxes import Sandboxes, Source
 
 
@@ -80,7 +80,9 @@ class Executor:
         finally:
             self.record(call, request.database, request.statements, time.monotonic() - began, error)
 
-    async def serve(self, call: Call, work: Request | SetForeignKeys | Ping | Migrate) -> object:
+    async def serve(
+        self, call: Call, work: Request | SetForeignKeys | Ping | ExpireKeys | Migrate
+    ) -> object:
         """Run work wherever it belongs, and return the result that its type describes."""
         match work:
             case Request():
@@ -89,6 +91,8 @@ class Executor:
                 return await self.router.run(call, work, "writer", _set_foreign_keys)
             case Ping():
                 return await self.router.run(call, work, "any replica", _ping)
+            case ExpireKeys():
+                return await self.router.run(call, work, "writer", _expire_keys)
             case Migrate():
                 return await self.schema_gate.migrate(call, work)
 
@@ -173,6 +177,10 @@ async def _read(call: Call, request: Request, local: Local, permit: Permit) -> O
     if request.consistency == "none" and outcome.behind:  # this replica may only lag its leader
         outcome = await local.replica.read(replace(call, stand_in=True), permit, request, "weak")
     return _unless_behind(outcome)
+
+
+async def _expire_keys(call: Call, _work: ExpireKeys, local: Local, permit: Permit) -> None:
+    await local.writer.expire_keys(call, permit)
 
 
 async def _set_foreign_keys(call: Call, work: SetForeignKeys, local: Local, permit: Permit) -> None:

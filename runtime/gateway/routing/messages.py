@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from runtime.calls import Call, Caller, Validity
 from runtime.migrations.operations import Fault
-from runtime.sql.messages import Outcome, Request, encode
+from runtime.sql.messages import ExpireKeys, Outcome, Request, encode
 
 
 class SetForeignKeys(Struct, frozen=True, array_like=True, tag=True):
@@ -51,7 +51,7 @@ class Export(Struct, frozen=True, array_like=True, tag=True):
     as_sql: bool = False
 
 
-Work = Request | SetForeignKeys | Ping | Migrate | Export
+Work = Request | SetForeignKeys | Ping | ExpireKeys | Migrate | Export
 
 
 class Forwarded(Struct, array_like=True):
@@ -94,6 +94,7 @@ RESULTS: Final[dict[type, msgspec.msgpack.Decoder[Any]]] = {
     Request: msgspec.msgpack.Decoder(Outcome),
     SetForeignKeys: msgspec.msgpack.Decoder(None),
     Ping: msgspec.msgpack.Decoder(None),
+    ExpireKeys: msgspec.msgpack.Decoder(None),
     Migrate: msgspec.msgpack.Decoder(Migrated),
     Export: msgspec.msgpack.Decoder(None),
 }

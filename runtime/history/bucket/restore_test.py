@@ -74,8 +74,9 @@ def _rows(
     prefix: Prefix, found: Listing, timeline: Timeline, origin: Origin, scratch: Path, spare: int
 ) -> bytes:
     needed = timeline.plan(origin).segments
-    if _ROOM * sum(found[segment][0].size for segment in needed) > spare:
-        raise Inconclusive("the disk is short")
+    room = _ROOM * sum(found[segment][0].size for segment in needed)
+    if room > spare:
+        raise Inconclusive(f"the disk is short of the {(room >> 20) + 1} MiB that it may need")
     history = History(scratch / origin.history)
     try:
         history.create()

@@ -169,6 +169,8 @@ class Bucket(Service):
         self._verified: set[str] = set()
         self._erased: dict[str, bool] = {}
         """Incarnation → whether this node has finished its erasure."""
+        self._skipped_tests: dict[str, str] = {}
+        """Why the last restore test of a database could not be made, by its incarnation."""
         self._failed_tests: dict[str, str] = {}
         self._losses: list[str] = []
         """What a restore of the whole cluster would report."""
@@ -281,6 +283,7 @@ class Bucket(Service):
 
     def about(self) -> dict[str, Any]:
         objects, behind = self._prefix.objects, self.behind
+        has_failed = bool(self._failed_tests or self._losses)
         return {
             "url": f"{objects.url}/{objects.cluster}",
             "lag_seconds": None if behind is None else round(behind, 3),
@@ -288,7 +291,8 @@ class Bucket(Service):
             "requests": objects.requests.total(),
             "restore_tests": self._tests,
             "tested_at": self._tested_at,
-            "passed": self._tested_at is not None and not (self._failed_tests or self._losses),
+            "passed": self._tested_at is not None and not (has_failed or self._skipped_tests),
+            "skipped": bool(self._skipped_tests) and not has_failed,
             "faults": len(self._failed_tests) + len(self._losses) + len(self._prefix.unreadable),
         }
 
@@ -305,6 +309,11 @@ class Bucket(Service):
                 summary = f"{record.creation.app}/{record.creation.name} cannot be restored"
                 summary += f" from the bucket: {because}"
                 found.append(Finding("critical", "restore-test", summary, databases=1))
+        for incarnation, because in [*self._skipped_tests.items()][:_SHOWN]:
+            if (record := self._state.records.get(incarnation)) is not None:
+                summary = f"The restore test of {record.creation.label} was skipped: {because}"
+                then = "It is unknown whether the bucket can restore it. This node tries again."
+                found.append(Finding("warning", "restore-test-skipped", summary, then, databases=1))
         for because in [*self._prefix.unreadable.values()][:_SHOWN]:
             then = "A segment is uploaded again if a member has it. Otherwise delete the object."
             found.append(Finding("warning", "bucket-damaged", f"In the bucket, {because}", then))
@@ -754,10 +763,11 @@ class Bucket(Service):
                 while self._state.syncing:  # noqa: ASYNC110 (the engine has no callback)
                     await trio.sleep(_POLL_S)
                 own = [incarnation for incarnation in self._own() if incarnation in self._uploaded]
-                self._failed_tests = {
-                    k: failure for k, failure in self._failed_tests.items() if k in own
-                }
-                for history in {*self._failed_tests, *random.sample(own, min(1, len(own)))}:
+                for results in (self._failed_tests, self._skipped_tests):
+                    for history in results.keys() - own:
+                        del results[history]
+                sample = random.sample(own, min(1, len(own)))
+                for history in {*self._failed_tests, *self._skipped_tests, *sample}:
                     await self._test_restore(history)
                 due = trio.current_time() + (min(every, JOURNAL_S) if self._failed_tests else every)
             again = trio.current_time() + pause if self._suspected else math.inf
@@ -813,6 +823,7 @@ class Bucket(Service):
                 position = await thread(test, self._spare())
         except restore_test.Inconclusive as error:
             log.warning("restore not tested", incarnation=history, because=str(error))
+            self._skipped_tests[history] = str(error)
             return
         except HistoryError as error:
             log.warning("restore test failed", incarnation=history, because=str(error))
@@ -821,6 +832,7 @@ class Bucket(Service):
         else:
             log.info("restore tested", incarnation=history, position=str(position))
             self._failed_tests.pop(history, None)
+        self._skipped_tests.pop(history, None)
         self._tests += 1
         self._tested_at = clock.now()
 

@@ -1,0 +1,171 @@
+"""Removes the copies of old rows that a replica has beside its pages (decision 0059).
+
+Later writes displace both kinds of copies, but an idle database would keep them for ever.
+
+- The Raft log keeps some entries that its snapshot includes, and its free pages have older ones.
+  Each member rewrites the log of a hibernating replica, at most once in ``history.keep``.
+- The outcome of an idempotency key has the rows that its request returned. It is replicated, so one
+  member has the writer delete it. That wakes the database once.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Final
+
+import msgspec
+import structlog
+import trio
+
+from protocol.inputs import PutToSleep
+from protocol.state.replica import Replica
+from protocol.wire.records import Version
+from runtime.history.archiver import Archiver
+from runtime.history.errors import HistoryError
+from runtime.local_node import LocalNode
+from runtime.machine import clock
+from runtime.machine.directories import Directories, ReplicaFiles, write_atomic
+from runtime.pages import outer
+from runtime.pages.snapshot import FilesReplaced, SnapshotLost
+from runtime.problems import ApiError
+from runtime.rqlited import boltdb, log_check
+from runtime.rqlited.snapshot_files import snapshot_end, snapshot_file
+from runtime.rqlited.supervisor import Supervisor
+from runtime.service import Service
+from runtime.sql.messages import EXPIRE_KEYS, ExpireKeys
+from runtime.sql.write_lock import stored
+
+Submit = Callable[[str, str, bytes, float], Awaitable[bytes]]
+"""Has a gateway worker run a request, given its application, endpoint, body and timeout."""
+
+_POLL_S: Final = 5.0
+_SWEEP_S: Final = 3600.0
+_WITHOUT_HISTORY_S: Final = 3600.0
+"""Takes the place of a ``history.keep`` of 0."""
+_EXPIRY_S: Final = 60.0
+_KEYS_READ: Final = 1000
+_OUTCOME_BYTES: Final = 4096
+"""Outcomes beyond this number or size are not read, and are assumed to have rows."""
+_UNREADABLE: Final = (OSError, FilesReplaced, SnapshotLost, outer.Damaged, boltdb.Unreadable)
+
+log = structlog.stdlib.get_logger("history")
+
+
+class Remnants(Service):
+    """Sweeps this node's replicas. ``keep_s`` is the retention of history, and ``key_ttl_s`` that
+    of idempotency keys."""
+
+    def __init__(
+        self,
+        node: LocalNode,
+        directories: Directories,
+        supervisor: Supervisor,
+        archiver: Archiver,
+        submit: Submit,
+        *,
+        keep_s: float,
+        key_ttl_s: float,
+    ) -> None:
+        self._node = node
+        self._directories = directories
+        self._supervisor = supervisor
+        self._archiver = archiver
+        self._submit = submit
+        self._keep_s = keep_s or _WITHOUT_HISTORY_S
+        self._key_ttl_s = key_ttl_s
+        self._oldest: dict[str, tuple[Version, float]] = {}
+        """The last result of :func:`_oldest_rows` for each database, with its record's version."""
+
+    async def run(self) -> None:
+        state = self._node.state
+        while True:
+            await trio.sleep(_POLL_S)
+            if state.syncing or not clock.earliest():
+                continue
+            await self._sweep(self._compact_log)
+            await self._sweep(self._expire_keys)
+            for incarnation in self._oldest.keys() - state.replicas.keys():
+                del self._oldest[incarnation]
+            await trio.sleep(min(_SWEEP_S, self._keep_s / 10))
+
+    async def _sweep(self, clean: Callable[[Replica, ReplicaFiles], Awaitable[None]]) -> None:
+        replicas = self._node.state.replicas
+        for incarnation in [*replicas]:
+            await trio.lowlevel.checkpoint()
+            replica = replicas.get(incarnation)
+            if replica is None or replica.membership.lost:
+                continue
+            try:
+                await clean(replica, self._directories.replica(replica.internal, incarnation))
+            except (*_UNREADABLE, HistoryError, ApiError) as error:
+                log.warning("old rows not removed", incarnation=incarnation, because=repr(error))
+
+    # The Raft log.
+
+    async def _compact_log(self, replica: Replica, files: ReplicaFiles) -> None:
+        if replica.state == replica.record.phase == "hibernating":
+            compact = partial(self._rewrite, files, replica.record.generation.number)
+            async with self._archiver.log_lock(files.incarnation):
+                await self._supervisor.while_stopped(files.incarnation, compact)
+
+    def _rewrite(self, files: ReplicaFiles, generation: int) -> None:
+        if self._directories.generation(files) != generation:
+            return
+        last = (files.compacted if files.compacted.exists() else files.marker).stat().st_mtime
+        if files.raft_log.stat().st_mtime <= last or clock.file_age(last) < self._keep_s:
+            return
+        # The entries may go only if both the snapshot and history have them (H2).
+        if snapshot_file(files) is None or files.suspect.exists():
+            return
+        term, index = snapshot_end(files)
+        history = self._archiver.history(files.incarnation)
+        if history.timeline().archived(generation) < index:
+            return
+        log_check.verify_snapshot(files)  # Afterwards nothing would show that it lacks an entry.
+        if (contents := boltdb.compacted(files.raft_log, term, index)) is not None:
+            write_atomic(files.raft_log, contents, durable=True, private=True)
+            files.compacted.touch()
+            log.info("log compacted", incarnation=files.incarnation)
+
+    # Idempotency keys.
+
+    async def _expire_keys(self, replica: Replica, files: ReplicaFiles) -> None:
+        record = replica.record
+        if record.phase == "quarantined" or not self._node.coordinates(record.peers):
+            return
+        hibernates = record.phase == "hibernating"
+        version, oldest = self._oldest.get(record.incarnation, (None, math.inf))
+        if version != record.version or not hibernates:
+            oldest = await self._archiver.thread(_oldest_rows, files)
+            self._oldest[record.incarnation] = record.version, oldest
+        # Wait for a second period, in which a database that is in use deletes the key by itself.
+        if oldest + 2 * self._key_ttl_s > clock.earliest():
+            return
+        work = msgspec.json.encode(ExpireKeys(record.creation.name))
+        await self._submit(record.creation.app, EXPIRE_KEYS, work, _EXPIRY_S)
+        log.info("idempotency keys expired", incarnation=record.incarnation)
+        if hibernates:  # Otherwise a sweep would keep many databases awake at once.
+            await self._node.operate(lambda number: PutToSleep(0, number, record.incarnation))
+
+
+def _oldest_rows(files: ReplicaFiles) -> float:
+    """Return when the oldest outcome with rows was stored, in Unix seconds, or infinity if there is
+    none. An error counts too, because its message can quote a value. This blocks."""
+    if not files.database.exists():
+        return math.inf
+    logs = (files.wal, files.wal_index) if files.wal_bytes else ()
+    with outer.opened(files.database, *logs) as file:
+        keys = file.query(
+            "SELECT at, iif(length(outcome) <= ?, outcome, NULL) FROM keys ORDER BY at LIMIT ?",
+            _OUTCOME_BYTES,
+            _KEYS_READ,
+        )
+    for number, (at, encoded) in enumerate(keys, 1):
+        if encoded is None or number == _KEYS_READ:
+            return at
+        outcome = stored(("", encoded), "")
+        if outcome.error is not None or any(result.rows for result in outcome.results):
+            return at
+    return math.inf
