@@ -179,12 +179,13 @@ def _finish(turn: Turn, replica: Replica) -> None:
 
 def on_request(turn: Turn, sender: Peer, request: PauseRequest) -> None:
     """Confirm a pause, begin it, or refuse it. A member that has no data does not respond, since
-    it needs no leader until it requests a copy. Nor does one whose start is queued. A node that
-    returns has many of those, and rejections would keep them all running on the other members."""
+    it needs no leader until it requests a copy. Nor does one whose start is queued, or that has yet
+    to learn that the database is awake. A node that returns has many of those, and its rejections
+    would resume them all at once on the other members."""
     replica = turn.state.replicas.get(request.incarnation)
     if replica is None or (replica.membership.lost and not replica.process.runs):
         return
-    if replica.process.queued is not None:
+    if replica.process.queued is not None or replica.sleep.resting:
         return
     pause = replica.process.pause
     if pause is not None and (pause.leader, pause.end) == (sender, request.end):
