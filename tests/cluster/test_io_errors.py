@@ -276,6 +276,9 @@ async def test_snapshot_that_lacks_a_write_is_replaced_from_history(
 async def test_answers_stay_true_whichever_call_fails(
     nodes: list[Node], role: str, program: Program, operation: str
 ) -> None:
+    # Consecutive writes to one file belong to one transaction. Failing each of them takes long, so
+    # it is done only where no other member could hide a loss.
+    unit = "call" if (role, program) == ("only", "rqlited") else "series"
     # The databases take turns, because one hibernates only a second after its last query, and an
     # rqlited that keeps dying is restarted with a backoff.
     async with new_ledgers(nodes, 3) as ledgers:
@@ -288,10 +291,10 @@ async def test_answers_stay_true_whichever_call_fails(
             internal = f"{APP}_{ledger.name}"
             pids = [victim.pid, *(process.pid for process in victim.rqliteds(internal))]
             error = errno.EIO if nth % 2 else errno.ENOSPC
-            calls, unit = below(victim.data / internal), "call"
+            calls = below(victim.data / internal)
             if program == "python":
-                # The node exits whichever write of a transaction of its store fails.
-                calls, unit = re.escape(f" {victim.data}/"), "series"
+                # The audit log is left out, because each repeated command would shift the count.
+                calls = re.escape(f" {victim.data}/") + "(?!audit)"
             with failing(pids, calls, nth=nth, error=error, program=program, unit=unit) as trace:
                 if operation == "hibernation":
                     await ledger.hibernate()
