@@ -12,7 +12,7 @@ import pytest
 import trio
 
 from runtime.machine.directories import Directories
-from runtime.rqlited import preparation, snapshot_files
+from runtime.rqlited import lifecycle, preparation, snapshot_files
 from runtime.rqlited import running as rqlited_live
 from runtime.rqlited.http import RqliteError, RqliteHttp
 from runtime.rqlited.supervisor import Snapshot
@@ -94,6 +94,9 @@ async def test_P36_snapshot_after_a_failed_one_contains_all_rows(
 ) -> None:
     """The test also runs without the mark that forces a full snapshot. Rows are then lost, which
     shows that this version of rqlited has the hazard."""
+    # The snapshot that lacks rows also fails its checkpoint, which another rule would notice.
+    for module in () if marked else (rqlited_live, lifecycle):
+        monkeypatch.setattr(module, "is_unfinished", lambda _: False)
     async with world(tmp_path) as w:
         run = await w.start("bootstrap")
         async with run.client() as client:
