@@ -43,7 +43,7 @@ WEIGHTS: Final[dict[Kind, int]] = {
     "restart": 2,
     "freeze": 3,
     "power": 3,
-    "clock": 3,
+    "clock": 2,
     "one-way": 3,
     "partition": 2,
     "disk": 2,
