@@ -28,11 +28,19 @@ Idle = Annotated[float, Meta(ge=0.1, le=30 * 86400)] | Literal["never", "default
 _DATABASE: Final = {"name": "docs-example-copy"}
 _NODE: Final = {"peer": "name-of-a-node"}
 
+
+class Whoami(Identity, frozen=True):
+    """The caller, and the cluster's `time` in Unix seconds, which is null while no majority of the
+    nodes' clocks confirms it. `key` is the key's id, and `app` is empty for an operator."""
+
+    time: float | None = None
+
+
 WHOAMI: Final = Operation(
     name="whoami",
     access="any",
     takes=Arguments,
-    gives=Identity,
+    gives=Whoami,
     path="whoami",
     summary="The application and scope of this key",
 )

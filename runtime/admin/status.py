@@ -20,7 +20,7 @@ from runtime.admin.monitor import Monitor
 from runtime.local_node import LocalNode
 from runtime.machine import clock
 from runtime.node_names import with_names
-from runtime.operations import Arguments, Identity
+from runtime.operations import Arguments
 from runtime.service import Request, Service, handles
 
 
@@ -29,8 +29,10 @@ class Status(Service):
         self._node, self._monitor = node, monitor
 
     @handles(operations.WHOAMI)
-    def whoami(self, _given: Arguments, request: Request) -> Identity:
-        return request.caller
+    def whoami(self, _given: Arguments, request: Request) -> operations.Whoami:
+        caller = request.caller
+        now = clock.now() if clock.estimate().agreed else None
+        return operations.Whoami(caller.key, caller.app, caller.scope, caller.databases, now)
 
     @handles(operations.NODE_STATUS)
     def of_node(self, _given: Arguments) -> dict[str, Any]:

@@ -193,7 +193,9 @@ def export_(
     if match is None:
         click.echo(f"{file}: {export(target(arguments[0], context.obj, **way), file, at)} bytes")
         return
-    where, failures, at = pattern_target(match, context.obj, **way), Failures(), same_for_all(at)
+    where = pattern_target(match, context.obj, **way)
+    at = same_for_all(where, at)
+    failures = Failures()
     with where.connected() as client:
         names = where.matching(client)
     try:

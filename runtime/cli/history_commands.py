@@ -231,9 +231,10 @@ def restore(
     if bool(before) == bool(at):
         raise click.UsageError("give either --before or --at")
     if database is None:
-        if (at := same_for_all(at)) is None or idempotency_key:
+        where = pattern_target(match or "", admin, **way)
+        if (at := same_for_all(where, at)) is None or idempotency_key:
             raise click.UsageError("--match takes --at, and neither --before nor --idempotency-key")
-        _restore_many(admin, pattern_target(match or "", admin, **way), at, yes=yes)
+        _restore_many(admin, where, at, yes=yes)
         return
     with target(database, admin, **way).opened() as handle, progress(f"Restoring {database}"):
         try:

@@ -8,15 +8,16 @@ from typing import get_args
 import click
 
 from runtime.cli.admin import Admin, json_too, new_table, pass_admin, seconds_of
+from runtime.cli.target import cluster_time
 from runtime.machine import clock
 from runtime.operations import KeyScope
 
 
-def _ends(_context: click.Context, _parameter: click.Parameter, text: str | None) -> int:
-    """The Unix time after this duration from now; 0 means never."""
+def _lifetime(_context: click.Context, _parameter: click.Parameter, text: str | None) -> float:
+    """Return this duration in seconds, or 0 for a key that never expires."""
     if text is None:
         return 0
-    return round(clock.wall() + seconds_of("--expires", text, 1.0, 100 * 365 * 86400.0))
+    return seconds_of("--expires", text, 1.0, 100 * 365 * 86400.0)
 
 
 @click.group()
@@ -44,19 +45,21 @@ def key() -> None:
 )
 @click.option(
     "--expires",
+    "lifetime",
     metavar="30d",
-    callback=_ends,
+    callback=_lifetime,
     help="The key expires after this time. Default: never.",
 )
 @click.option("--name", default="", help="A name for the key, which torpor key list shows.")
 @json_too
 @pass_admin
 def create(
-    admin: Admin, app: str | None, databases: str, scope: str, expires: int, name: str
+    admin: Admin, app: str | None, databases: str, scope: str, lifetime: float, name: str
 ) -> None:
     """Create a key and show it. It is shown only once, since the nodes store only its SHA-256."""
     if app is None and scope != "operator" and not admin.request("whoami")["app"]:
         raise click.UsageError("Missing option '--app'.")
+    expires = round(cluster_time(admin.request("whoami")["time"]) + lifetime) if lifetime else 0
     answer = admin.request(
         "key create", app=app, databases=databases, scope=scope, expires=expires, name=name
     )

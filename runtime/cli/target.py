@@ -26,7 +26,6 @@ from runtime.admin import rpc
 from runtime.cli import profiles
 from runtime.cli.admin import Admin
 from runtime.cli.remote import trusting
-from runtime.machine import clock
 from torpor import (
     Client,
     Database,
@@ -35,6 +34,7 @@ from torpor import (
     TorporError,
     Unauthorized,
     Unreachable,
+    managed,
 )
 
 F = TypeVar("F")
@@ -207,7 +207,15 @@ def pattern_target(
     return evolve(checked, database=pattern.partition("/")[2])
 
 
-def same_for_all(at: str | None) -> str | None:
+def cluster_time(reported: float | None) -> float:
+    """Return the time that ``whoami`` has reported. Durations count from it, because this machine's
+    clock may be wrong (decision 0093). Raises :class:`Failed` if the cluster has no time."""
+    if reported is None:
+        raise Failed("no majority of the nodes' clocks confirms the time; see torpor status")
+    return reported
+
+
+def same_for_all(where: Target, at: str | None) -> str | None:
     """Return a point that means the same in many databases, and for as long as they take. A
     duration becomes a time. Raises UsageError for a position."""
     if at is not None and _POSITION.fullmatch(at):
@@ -215,7 +223,9 @@ def same_for_all(at: str | None) -> str | None:
             "a position belongs to one database: with --match, give a time or a bookmark"
         )
     if at is not None and not at[:10].isdecimal() and (ago := durations.seconds(at)) is not None:
-        return datetime.fromtimestamp(max(0, clock.wall() - ago)).astimezone().isoformat()
+        with where.connected() as client:
+            now = cluster_time(client.request(managed.get("whoami", managed.Identity)).time)
+        return datetime.fromtimestamp(max(0, now - ago)).astimezone().isoformat()
     return at
 
 

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import json
+import sqlite3
+import sys
 import time
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -80,6 +84,28 @@ async def test_a_leader_with_a_wrong_clock_changes_no_answer_and_is_named(
     assert repeated["repeated"]
     await leader.execute("users", "DELETE FROM t")
     assert [await numbers(other, at=str(at)) for at in moments] == [[1], [1, 2], [1, 2, 3]]
+
+
+async def test_a_command_counts_durations_from_the_time_of_the_cluster(
+    three: list[Node], tmp_path: Path
+) -> None:
+    node = three[0]
+    program = (
+        f"import os, tests.clocks; tests.clocks.shift(os.getpid(), {-MONTH}); "
+        "from runtime.cli.torpor import main; main()"
+    )
+    command = [sys.executable, "-c", program, "--data-dir", node.data]
+    await node.execute("users", f"{TABLE}; INSERT INTO t VALUES (1)")
+
+    await trio.run_process(
+        [*command, "export", "--match", f"{node.app}/*", "--at", "1ms", tmp_path]
+    )
+    with closing(sqlite3.connect(tmp_path / "users.sqlite")) as exported:
+        assert exported.execute("SELECT n FROM t").fetchall() == [(1,)]
+
+    create = ["--json", "key", "create", "--app", node.app, "--expires", "1h"]
+    created = await trio.run_process([*command, *create], capture_stdout=True)
+    assert json.loads(created.stdout)["expires"] == pytest.approx(time.time() + 3600, abs=60)
 
 
 async def test_only_a_majority_of_the_clocks_lets_anything_expire(tmp_path: Path) -> None:

@@ -38,6 +38,8 @@ class Identity:
     app: str
     scope: Scope
     databases: str
+    time: float | None
+    """The cluster's time in Unix seconds, or None while no majority of its clocks confirms it."""
 
 
 @frozen
