@@ -11,7 +11,7 @@ Later writes displace both kinds of copies, but an idle database would keep them
 from __future__ import annotations
 
 import math
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from typing import Final
 
@@ -75,24 +75,35 @@ class Remnants(Service):
         self._submit = submit
         self._keep_s = keep_s or _WITHOUT_HISTORY_S
         self._key_ttl_s = key_ttl_s
+        self._postponed: set[str] = set()
+        """The replicas that were awake at the last sweep, or were still being archived. Waiting for
+        the next sweep would not do, because an hourly job may have them awake each time."""
         self._oldest: dict[str, tuple[Version, float]] = {}
         """The last result of :func:`_oldest_rows` for each database, with its record's version."""
 
     async def run(self) -> None:
         state = self._node.state
+        due = 0.0
         while True:
             await trio.sleep(_POLL_S)
             if state.syncing or not clock.earliest():
                 continue
-            await self._sweep(self._compact_log)
-            await self._sweep(self._expire_keys)
+            postponed = self._postponed
+            self._postponed = set()
+            if trio.current_time() < due:
+                await self._sweep(self._compact_log, postponed)
+                continue
+            await self._sweep(self._compact_log, state.replicas)
+            await self._sweep(self._expire_keys, state.replicas)
             for incarnation in self._oldest.keys() - state.replicas.keys():
                 del self._oldest[incarnation]
-            await trio.sleep(min(_SWEEP_S, self._keep_s / 10))
+            due = trio.current_time() + min(_SWEEP_S, self._keep_s / 10)
 
-    async def _sweep(self, clean: Callable[[Replica, ReplicaFiles], Awaitable[None]]) -> None:
+    async def _sweep(
+        self, clean: Callable[[Replica, ReplicaFiles], Awaitable[None]], incarnations: Iterable[str]
+    ) -> None:
         replicas = self._node.state.replicas
-        for incarnation in [*replicas]:
+        for incarnation in [*incarnations]:
             await trio.lowlevel.checkpoint()
             replica = replicas.get(incarnation)
             if replica is None or replica.membership.lost:
@@ -105,7 +116,9 @@ class Remnants(Service):
     # The Raft log.
 
     async def _compact_log(self, replica: Replica, files: ReplicaFiles) -> None:
-        if replica.state == replica.record.phase == "hibernating":
+        if self._supervisor.run_of(files.incarnation) is not None or replica.awake:
+            self._postponed.add(files.incarnation)
+        elif replica.state == "hibernating":
             compact = partial(self._rewrite, files, replica.record.generation.number)
             async with self._archiver.log_lock(files.incarnation):
                 await self._supervisor.while_stopped(files.incarnation, compact)
@@ -122,6 +135,7 @@ class Remnants(Service):
         term, index = snapshot_end(files)
         history = self._archiver.history(files.incarnation)
         if history.timeline().archived(generation) < index:
+            self._postponed.add(files.incarnation)
             return
         log_check.verify_snapshot(files)  # Afterwards nothing would show that it lacks an entry.
         if (contents := boltdb.compacted(files.raft_log, term, index)) is not None:
