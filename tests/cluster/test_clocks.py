@@ -100,7 +100,7 @@ async def test_a_command_counts_durations_from_the_time_of_the_cluster(
     await trio.run_process(
         [*command, "export", "--match", f"{node.app}/*", "--at", "1ms", tmp_path]
     )
-    with closing(sqlite3.connect(tmp_path / "users.sqlite")) as exported:
+    with closing(sqlite3.connect(tmp_path / "users.db")) as exported:
         assert exported.execute("SELECT n FROM t").fetchall() == [(1,)]
 
     create = ["--json", "key", "create", "--app", node.app, "--expires", "1h"]
