@@ -158,7 +158,7 @@ async def fail_call(
         pids += [process.pid for process in machine.processes("-raft-addr=")]
         # Most calls are on the Raft log, so the other files would hardly be hit by chance.
         pattern = chance.choice((pattern, syscalls.WAL, syscalls.WAL, "/rsnapshots"))
-    nth = chance.randint(1, 12)
+    nth = chance.choice((1, 1, 2, 3, 5, 8))  # A short fault may see only a few calls.
     error = chance.choice((errno.EIO, errno.ENOSPC))
     machine.restart_delay = 1.0
     try:
