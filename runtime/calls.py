@@ -58,6 +58,10 @@ class Validity(msgspec.Struct, frozen=True, array_like=True):
     """The id of the cluster secret that has signed such a token."""
 
 
+def _always_valid() -> None:
+    """The check of a caller that nothing revokes."""
+
+
 class Caller(msgspec.Struct, frozen=True):
     """The application that calls, and what it may do."""
 
@@ -84,19 +88,14 @@ class Caller(msgspec.Struct, frozen=True):
     tokens apart. Empty for the node's own calls."""
     validity: Validity | None = None
     """None for the node's own calls, which nothing revokes."""
-    checker: Callable[[Caller], None] | None = None
-    """This worker's :meth:`runtime.gateway.callers.authentication.Callers.check`."""
-
-    def check(self) -> None:
-        """Raise :class:`ApiError` (``unauthorized``) if the key or token has been revoked or has
-        expired by now. Call it after the last wait before a change is made or data is sent, and
-        never after a change, whose client must learn of it (decision 0095)."""
-        if self.checker is not None:
-            self.checker(self)
+    check: Callable[[], None] = _always_valid
+    """Raises :class:`ApiError` (``unauthorized``) if the key or token has been revoked or has
+    expired by now. Call it after the last wait before a change is made or data is sent, and never
+    after a change, whose client must learn of it (decision 0095)."""
 
     def unchecked(self) -> Caller:
         """Return this caller for cleaning up after it, which a revocation must not prevent."""
-        return msgspec.structs.replace(self, validity=None)
+        return msgspec.structs.replace(self, validity=None, check=_always_valid)
 
     @property
     def who(self) -> tuple[str, str, str, str]:

@@ -162,7 +162,8 @@ class Gateway:
                     request.scheduler = scheduler
                     if request.query:
                         await scheduler.yield_if_large(caller.app, request.query)
-                    caller.check()
+                    if admitted is not None or request.query:
+                        caller.check()  # The request may have waited since its head was checked.
                     await handler(request)
             finally:
                 scheduler.leave(caller.app, request.held)
@@ -201,7 +202,7 @@ class Gateway:
         began, app, scheduler = time.monotonic(), call.caller.app, self._scheduler
         status, problem_type = 200, ""
         resumes = isinstance(work, Request) and work.resumes
-        call = replace(call, caller=replace(call.caller, checker=self._callers.check))
+        call = replace(call, caller=self._callers.checked(call.caller))
         try:
             if (admitted := scheduler.admit(app, resumes)) is not None:
                 await admitted

@@ -7,7 +7,7 @@
 - A key or a token is rejected as soon as its revocation arrives. A worker requests the token
   generation of a database once, and the node reports every later change (P24).
 - That also holds for requests that have begun: their caller is checked again whenever it acts
-  (:meth:`runtime.calls.Caller.check`).
+  (:attr:`runtime.calls.Caller.check`).
 - In a worker that has just started, a request with an unknown key waits until the node has sent all
   keys, so that its client need not retry.
 """
@@ -19,6 +19,7 @@ import math
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 from msgspec.structs import replace
@@ -126,14 +127,18 @@ class Callers:
         if (caller := known.get(text)) is None:
             credential = digest_of(f"credential {text}")[:24]
             caller = await self._authenticated(text)
-            caller = replace(caller, credential=credential, checker=self.check)
+            caller = self.checked(replace(caller, credential=credential))
             if len(known) >= REMEMBERED:
                 known.clear()
             known[text] = caller
-        self.check(caller)
+        caller.check()
         return replace(caller, app=_acted_for(app)) if caller.operator else caller
 
-    def check(self, caller: Caller) -> None:
+    def checked(self, caller: Caller) -> Caller:
+        """Return the caller with a ``check`` that uses this worker's knowledge of revocations."""
+        return replace(caller, check=partial(self._check, caller))
+
+    def _check(self, caller: Caller) -> None:
         """Raise :class:`ApiError` if this worker knows that the caller's credential has ended.
 
         Another gateway may have accepted the credential, so one that is unknown here passes. So
@@ -143,7 +148,7 @@ class Callers:
             return
         has_expired = validity.expires < math.inf and validity.expires <= self._wall()
         if validity.sha256:
-            if self._ring.is_revoked(validity.sha256):
+            if validity.sha256 in self._ring.revoked:
                 raise unauthorized(f"the API key {caller.key_id} was revoked: use another one")
             if has_expired:
                 raise unauthorized(f"the API key {caller.key_id} has expired: use another one")

@@ -57,6 +57,8 @@ class KeyRing:
 
     def __init__(self, keys: Mapping[str, str], scopes: Mapping[str, str]) -> None:
         self._found_by: dict[bytes, dict[bytes, ApiKey]] = {}
+        self.revoked: Final[set[bytes]] = set()
+        """The digests of the revoked keys. A revocation is never undone."""
         self.put(
             local_key(digest, app, cast("Scope", scopes.get(digest, "admin")))
             for digest, app in keys.items()
@@ -65,11 +67,8 @@ class KeyRing:
     def put(self, keys: Iterable[ApiKey]) -> None:
         for key in keys:
             self._found_by.setdefault(key.sha256[:_INDEXED], {})[key.sha256] = key
-
-    def is_revoked(self, sha256: bytes) -> bool:
-        """Whether the key with this digest is known to be revoked."""
-        key = self._found_by.get(sha256[:_INDEXED], {}).get(sha256)
-        return key is not None and key.revoked
+            if key.revoked:
+                self.revoked.add(key.sha256)
 
     def find(self, text: str) -> ApiKey | None:
         """The key with this text, or None when it is unknown.
