@@ -49,6 +49,8 @@ class Unarchived:
         generation = replica.record.generation.number
         with suppress(HistoryError, OSError):
             if (files := archiver.files(replica.internal, history, generation)) is not None:
+                # A new database has no link yet, and would count as incomplete.
+                await archiver.link(history)
                 through = await archiver.applied(files)
                 listed = await archiver.thread(self._list, files, generation, through)
                 if listed is not None:
