@@ -106,7 +106,8 @@ async def test_hostile_statements_do_no_harm(tmp_path: Path) -> None:
 def footprints(data: Path) -> set[str]:
     """Return the files that should not exist: next to the databases, in the working directory, and
     in the temporary directory."""
-    strange = {path.name for path in data.iterdir()} - {"one", "one.log", "two", "two.log"}
+    own = {name + suffix for name in ("one", "two") for suffix in ("", ".log", ".replica")}
+    strange = {path.name for path in data.iterdir()} - own
     for top in (
         matching(data, "**/*"),
         Path.cwd().iterdir(),
