@@ -44,7 +44,8 @@ def resume(turn: Turn, receipts: list[UploadReceipt]) -> None:
             state.receipts[receipt.incarnation] = receipt
         else:
             turn.erase(f"uploaded/{receipt.incarnation}")
-    state.evict_at_boot = turn.now + state.config.evict_after
+    if state.config.evict_after:
+        state.evict_at_boot = turn.now + state.config.evict_after
     for incarnation, replica in state.replicas.items():
         restart_clock(turn, incarnation)
         if state.config.bucket and not _receipt(turn, replica).complete:
