@@ -81,6 +81,9 @@ def _writes(files: ReplicaFiles, after: int, through: int) -> Iterator[Write]:
         if entry.index != wanted:
             raise _Hole(entry.index)
         wanted += 1
+        if entry.is_erased():
+            # Otherwise a history that has lost this write would record that there was none.
+            raise _Hole(wanted)
         if (write := write_of(entry)) is not None:
             yield write
     if wanted <= through:

@@ -31,6 +31,8 @@ _IS_FREELIST: Final = 0x10
 _PAGE: Final = 4096
 """The page size of the files that are made here."""
 _NO_OP: Final = 1
+_ERASED: Final = "erased"
+"""The payload of a no-op that has replaced a write. Raft ignores it."""
 _DEEPEST: Final = 16
 _LARGEST: Final = 1 << 30
 """An upper bound on the bytes of a page. A page that rqlited is writing at this moment may appear
@@ -68,6 +70,10 @@ class Entry(msgspec.Struct, rename="pascal"):
         """Return the command, unless it is a strong read or a no-op."""
         command = self.command()
         return None if command is None or command[:2] in _NO_WRITES else command
+
+    def is_erased(self) -> bool:
+        """Return whether this was a write, which :func:`compacted` has replaced by a no-op."""
+        return self.type == _NO_OP and _contents(self.data) == _ERASED.encode()
 
     def time(self) -> int:
         """When the leader appended it, in Unix nanoseconds. The encoding depends on the version of
@@ -241,7 +247,8 @@ def compacted(path: Path, term: int, index: int) -> bytes | None:
             first = _decode(values[0]) if values else None
             if not complete or first is None or (first.term, first.index) != (term, index):
                 return None
-            buckets = _root(file)[1] | {b"logs": _log(term, index, values[1:])}
+            payload = _ERASED if first.write() is not None or first.is_erased() else None
+            buckets = _root(file)[1] | {b"logs": _log(term, index, values[1:], payload)}
             if any(_BUCKET.unpack_from(bucket)[0] for bucket in buckets.values()):
                 raise Unreadable("a bucket beside the log has pages of its own")
             return _file(buckets)
@@ -249,9 +256,9 @@ def compacted(path: Path, term: int, index: int) -> bytes | None:
             raise Unreadable(str(error)) from None
 
 
-def _log(term: int, index: int, later: list[bytes]) -> bytes:
+def _log(term: int, index: int, later: list[bytes], payload: str | None = None) -> bytes:
     """Return an inline bucket with a no-op at ``index``, and then these encoded entries."""
-    no_op = {"Index": index, "Term": term, "Type": _NO_OP, "Data": None, "Extensions": None}
+    no_op = {"Index": index, "Term": term, "Type": _NO_OP, "Data": payload, "Extensions": None}
     values = [msgspec.msgpack.encode(no_op), *later]
     items = {number.to_bytes(8): value for number, value in enumerate(values, index)}
     head = _BUCKET.pack(0, 0) + _HEAD.pack(0, _IS_LEAF, len(items), 0)

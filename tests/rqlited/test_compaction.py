@@ -9,6 +9,8 @@ import pytest
 import trio
 import trio.testing
 
+from runtime.history.directory import log_writes
+from runtime.history.errors import Gap
 from runtime.machine.directories import write_atomic
 from runtime.rqlited import boltdb, raft_log
 from runtime.rqlited.snapshot_files import snapshot_end
@@ -51,3 +53,23 @@ async def test_a_compaction_keeps_the_term_and_loses_writes_only_if_a_start_does
         assert (raft_log.end_of(files)[0] > term) == start_waits
         run = await w.start("restart")
         assert await run.rows() == [[n] for n in range(61 if start_waits else 60)]
+
+
+async def test_a_write_that_a_compaction_has_erased_is_a_gap_for_history(tmp_path: Path) -> None:
+    """A history reads that part of the log again if its last segment was damaged."""
+    async with world(tmp_path) as w:
+        run = await w.start()
+        await run.insert(0)
+        assert (await w.supervisor.snapshot(INCARNATION, 10)).ok
+        await run.stop()
+        files = run.files
+        term, index = snapshot_end(files)
+        assert [write.index for write in log_writes(files, index - 1, index)] == [index]
+        for _ in range(2):  # The second compaction finds the no-op of the first.
+            contents = boltdb.compacted(files.raft_log, term, index)
+            assert contents is not None
+            write_atomic(files.raft_log, contents)
+            with pytest.raises(Gap):
+                list(log_writes(files, index - 1, index))
+        run = await w.start("restart")
+        assert await run.rows() == [[0]]
