@@ -262,6 +262,8 @@ def play(seed: int) -> None:
         # A group ends neither by the clock nor by its size.
         stack.enter_context(mock.patch.multiple(runner, GROUP_S=60, SLOW_S=60, GROUP_BYTES=1 << 40))
         stack.enter_context(mock.patch.object(runner, "GROUP_EFFECT_BYTES", 1 << 40))
+        # The model keeps its connections after DROP TABLE, because it tests their caches.
+        stack.enter_context(mock.patch.object(runner.Connection, "is_reusable", new=True))
         model = Model(seed, place, stack)
         model.sandboxes[0].prepare(request("CREATE TABLE lost (a)"))
         model.commit_late("CREATE TABLE t (id INTEGER PRIMARY KEY, k, v)")
