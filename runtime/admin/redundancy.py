@@ -37,7 +37,7 @@ from runtime.service import Service, handles
 
 _NOT_REDUNDANT: Final = (
     *("node-down", "node-unhealthy", "raft-port-blocked", "no-majority", "overloaded"),
-    *("syncing", "under-replicated", "rebuilding", "restoring", "address-changed"),
+    *("syncing", "under-replicated", "rebuilding", "restoring", "address-changed", "stalled"),
 )
 """While any node has a finding of these kinds, stopping a node can make requests fail."""
 _PAGE: Final = 200
@@ -182,7 +182,9 @@ class Redundancy(Service):
 
     def _own_report(self, _subject: str) -> NodeReport:
         state = self._node.state
-        findings = advice.of_node(Turn(state, self._node.clock()))
+        findings = [*advice.of_node(Turn(state, self._node.clock()))]
+        for service in self._node.services:
+            findings += service.problems()
         problems = [str(finding) for finding in findings if finding.kind in _NOT_REDUNDANT]
         if state.stopping:
             problems.append("This node is stopping.")

@@ -34,6 +34,10 @@ from runtime.rqlited.supervisor import Supervisor
 from runtime.service import Service
 from runtime.settings.load import Settings
 
+_DAMAGE_SHOWN_S: Final = 3600.0
+"""How long the status names a damaged replica. Its repair takes only a moment, so a failing disk
+would otherwise show nowhere but in the log."""
+
 
 class Monitors(Service):
     """All monitors of one node.
@@ -59,6 +63,7 @@ class Monitors(Service):
         self._state = state = node.state
         self._clock = node.clock
         self._gateway = gateway
+        self._supervisor = supervisor
         replicas = state.replicas
 
         def size_of(app: str) -> int:
@@ -134,6 +139,11 @@ class Monitors(Service):
             summary = f"{process} is stalled for {stall.seconds:.0f} s"
             detail = "It survives SIGKILL: check the disk." if stall.killed else "Check the disk."
             found.append(Finding("warning", "stalled", summary, detail))
+        if damaged := self._recently_damaged():
+            more = f" and {len(damaged) - 1} more" if len(damaged) > 1 else ""
+            summary = f"The replica of {damaged[0]}{more} needed a repair within the last hour"
+            detail = "Check the disk, and search the node's log for `replica damaged`."
+            found.append(Finding("warning", "replica-damaged", summary, detail))
         if self._bounds.shortage:
             detail = "It is too full to wake a database." if self._state.disk_exhausted else ""
             found.append(Finding("critical", "disk-full", self._bounds.shortage, detail))
@@ -151,6 +161,13 @@ class Monitors(Service):
 
     def metrics(self) -> dict[str, Any]:
         return {"writes_refused": int(bool(self._bounds.shortage))}
+
+    def _recently_damaged(self) -> list[str]:
+        return [
+            self._name(incarnation)
+            for incarnation, at in self._supervisor.damaged_at.items()
+            if trio.current_time() - at < _DAMAGE_SHOWN_S and incarnation in self._state.records
+        ]
 
     def _full(self) -> list[str]:
         """Return a sentence for each database and application that has reached its size limit."""

@@ -100,6 +100,8 @@ class Run:
     applied: int | None = None
     """The applied index that the last probe of its status saw."""
     log_check: LogCheck = Factory(lambda self: LogCheck(self.files), takes_self=True)
+    damaged: bool = False
+    """Whether :meth:`end_damaged` has ended the run."""
     difference: Difference | None = None
     """It is set if the node has ended the run because its file differed from its log."""
     settles_through: int = 0
@@ -202,6 +204,7 @@ class Run:
         start. With the cause ``data_damaged``, the other members rebuild the replica."""
         action = "rebuild" if cause == "data_damaged" else "restart"
         log.error("replica damaged", database=self.files.name, because=because, action=action)
+        self.damaged = True
         verification.mark(self.files)
         self.abort(cause, f"its replica is damaged: {because}")
 

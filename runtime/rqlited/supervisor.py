@@ -90,6 +90,8 @@ class Supervisor:
         self._maintained: dict[str, trio.Event] = {}
         """The incarnations in :meth:`while_stopped`, each with an event for the end of that."""
         self.archiver: Archiver | None = None
+        self.damaged_at: Final[dict[str, float]] = {}
+        """When each incarnation's replica was last stopped as damaged, by trio's clock."""
         self.failed_starts = 0
         """How many processes could not be spawned, or crashed before they were ready."""
 
@@ -144,6 +146,8 @@ class Supervisor:
         finally:
             del self._runs[spec.incarnation]
             run.http.close()
+            if run.damaged:
+                self.damaged_at[spec.incarnation] = trio.current_time()
             differences = self._differences.pop(spec.incarnation, [])
             if run.difference is not None:
                 self._differences[spec.incarnation] = [*differences[-1:], run.difference]

@@ -209,6 +209,8 @@ async def test_replica_that_fails_to_apply_a_write_restarts_once(
         await victim.until(DAMAGED)
         await ledger.heal()
         assert [node.count(DAMAGED) for node in nodes] == [node is victim for node in nodes]
+        problems = (await node_rpc(nodes[0], "cluster status"))["problems"]
+        assert [problem["kind"] for problem in problems].count("replica-damaged") == 1
 
 
 @pytest.mark.parametrize("role", ["only", "leader"])

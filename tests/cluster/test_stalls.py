@@ -106,6 +106,7 @@ async def test_rqlited_that_stalls_is_restarted_while_the_database_keeps_serving
         assert [(stall["database"], stall["pid"]) for stall in shown] == [
             ("shop/users", process.pid)
         ]
+        assert "is stalled" in " ".join((await node_rpc(still, "node check"))["missing"])
         died = await still.until(event("rqlited died"), since=since, within=40)
         assert "stalled" in died["because"]
         await still.until(event("instance started"), since=since)
