@@ -77,15 +77,15 @@ class Storage:
 
 def only_deletes(changes: ChangeSet | None, effects: Sequence[Effect | None]) -> bool:
     """Return whether a batch may use the disk reserve: it frees pages, or it takes none and each of
-    its requests leaves fewer rows. ``effects`` has one entry for each request, or None if unknown.
+    its requests leaves some table with fewer rows, whatever its triggers add to others. ``effects``
+    has one entry for each request, or None if unknown.
 
     At a quota it is enough to take no page. But every write grows the logs, so an application's
     ordinary updates would use up the reserve before an operator could delete anything."""
     if changes is None or changes.growth < 0:
         return True
     return changes.growth == 0 and all(
-        effect is not None
-        and sum(rows.deleted - rows.inserted for rows in effect.tables.values()) > 0
+        effect is not None and any(rows.deleted > rows.inserted for rows in effect.tables.values())
         for effect in effects
     )
 

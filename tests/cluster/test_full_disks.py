@@ -22,6 +22,8 @@ from tests.waits import until_asleep, until_leader
 pytestmark = [pytest.mark.real, pytest.mark.tools]
 
 MIB = 1 << 20
+AUDIT = """CREATE TABLE audit (id);
+CREATE TRIGGER audited AFTER DELETE ON t BEGIN INSERT INTO audit VALUES (old.id); END"""
 
 
 @pytest.fixture
@@ -75,17 +77,19 @@ async def test_P37_all_databases_are_read_and_deleted_from_on_full_disks(disks: 
             await first.execute(database, filling.TABLE)
             for _ in range(10):
                 await first.execute(database, "INSERT INTO t(b) VALUES (randomblob(?))", [size])
+        await first.execute("awake", AUDIT)
         await hibernate(nodes, "asleep")
         assert (await torpor(first, "fork", "shop/awake", "shop/fork"))[0] == 0
 
         # A leader that has room does not fill the disks of its followers.
         leader = await until_leader(nodes, "growing")
-        leave_free([node for node in nodes if node is not leader], 250 * MIB)
+        leave_free([node for node in nodes if node is not leader], 200 * MIB)
         await until_short(nodes, 2)
         await filling.until(leader, "growing", filling.INSERT, "storage-low")
 
+        # The nodes make room by shortening history, so the disks must lack more than that frees.
         rows = 10
-        for free in (250 * MIB, 80 * MIB):
+        for free in (200 * MIB, 80 * MIB):
             leave_free(nodes, free)
             await until_short(nodes, 3)
             for node, database in zip(nodes, ("awake", "asleep", "fork"), strict=True):
@@ -106,9 +110,9 @@ async def test_P37_all_databases_are_read_and_deleted_from_on_full_disks(disks: 
         assert shutil.disk_usage(first.data).free > before + 7 * MIB
 
         # With almost nothing left, a rejected write does not end the reads.
-        leave_free(nodes, 12 * MIB)
         with trio.fail_after(WAIT_TIMEOUT):
-            while str(await node_rpc(first, "problems")).count("too full to wake") < 3:  # noqa: ASYNC110
+            while str(await node_rpc(first, "problems")).count("too full to wake") < 3:
+                leave_free(nodes, 12 * MIB)
                 await trio.sleep(POLL_INTERVAL)
         for node in nodes:
             for database, left in (("asleep", 1), ("awake", rows)):
