@@ -20,6 +20,7 @@ from runtime.history.directory import log_writes
 from runtime.history.errors import Gap, HistoryError
 from runtime.history.segment import Segment, pack_entries
 from runtime.machine.directories import ReplicaFiles
+from runtime.rqlited.bootstrap import LOWEST_INDEX
 from runtime.rqlited.snapshot_files import snapshot_index
 
 _SEGMENT_BYTES: Final = 1 << 20
@@ -65,7 +66,7 @@ class Unarchived:
         timeline = self._archiver.history(history).timeline()
         after = timeline.archived(generation)
         complete = timeline.holds(Origin(history, Position(generation, after)))
-        if not complete or timeline.link(generation) is None or after < snapshot_index(files):
+        if not complete or timeline.link(generation) is None or _is_behind_snapshot(files, after):
             return None
         listed: list[Segment] = []
         if after >= through:
@@ -99,7 +100,11 @@ class Unarchived:
         replica = self._state.replicas.get(history)
         files = replica and archiver.files(replica.internal, history, generation)
         # Below its snapshot, a log may have entries that the leader has replaced (H1).
-        if files and through <= await archiver.applied(files) and after >= snapshot_index(files):
+        if (
+            files
+            and through <= await archiver.applied(files)
+            and not _is_behind_snapshot(files, after)
+        ):
             writes = log_writes(files, after, through)
             packed, data = await archiver.thread(
                 pack_entries, history, generation, after, through, writes
@@ -110,3 +115,9 @@ class Unarchived:
 
     async def download(self, history: str, segment: Segment, path: Path) -> None:
         await self._archiver.thread(path.write_bytes, await self.contents(history, segment))
+
+
+def _is_behind_snapshot(files: ReplicaFiles, archived: int) -> bool:
+    """Return whether the replica's snapshot may have writes after the index ``archived``. The
+    snapshot with which a new database starts has none."""
+    return max(archived, LOWEST_INDEX) < snapshot_index(files)

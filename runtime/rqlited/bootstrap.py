@@ -35,6 +35,8 @@ Materialize = Callable[[Path], Awaitable[None]]
 OSError."""
 
 _TERM: Final = 1
+LOWEST_INDEX: Final = 2
+"""The index of a new database's snapshot. No entry up to it is a write."""
 
 
 class OriginMissing(Exception):
@@ -68,7 +70,7 @@ def _has_data(files: ReplicaFiles) -> bool:
 
 
 def _index(spec: StartSpec) -> int:
-    return max(spec.index, 2)
+    return max(spec.index, LOWEST_INDEX)
 
 
 def _clear(directories: Directories, files: ReplicaFiles, snapshot: Path) -> None:
