@@ -40,7 +40,7 @@ from runtime.rqlited import confinement as rqlited_confined
 from runtime.rqlited.binary import Binary, RqlitedMissing, find_binary
 from runtime.rqlited.confinement import CannotConfine
 from runtime.settings.kinds import Address
-from runtime.settings.load import Settings, SettingsError, load
+from runtime.settings.load import Settings, SettingsError, ignored, load
 
 CLUSTER: Final = "cluster"
 """The cluster's id, as a fact of the store."""
@@ -80,6 +80,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     try:
         settings = load(given.config, given.set, files=True, saved=True)
         version_file.check(settings.node.data_dir)
+        for notice in ignored(settings.node.data_dir):
+            sys.stderr.write(f"torpor: {notice}\n")
         if given.check:
             _rqlited(settings)
             _history_secret(settings)

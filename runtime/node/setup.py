@@ -149,8 +149,8 @@ class _Founder:
         source, who = backup.locate(url, Secret.read(file)), identity.load(data_dir)
 
         def settle(profile: Profile | None) -> rebuild.Successor:
-            old = () if profile is None else profile.settings
-            inherited = [change for change in old if not change.startswith("history.url=")]
+            inherited, notices = saved.restored(() if profile is None else profile.settings)
+            self.report.extend(notices)
             if inherited:
                 self.report.append(f"its settings, unless you gave others: {' '.join(inherited)}")
             prefix = self._settle(inherited, source.url)

@@ -15,6 +15,7 @@ import attrs
 
 from runtime.settings import load as settings
 from runtime.settings.file import SettingsError
+from runtime.settings.removed import REMOVED
 
 PAGE: Final = Path(__file__).parents[2] / "specs" / "reference" / "settings.md"
 
@@ -31,6 +32,13 @@ Durations have a unit: `500ms`, `60s`, `5m`, `2h`, `1d`, or several units: `1h30
 none. Sizes are written `4096B`, `64KiB`, `1MiB` or `1GiB`.
 """
 
+_REMOVED: Final = """\
+## Removed settings
+These are errors in your file and in `--set`. If an earlier release has saved one in a data
+directory or a bucket, the node ignores it, and says so.
+
+"""
+
 
 def page() -> str:
     """Return the whole reference page, generated from the declarations."""
@@ -44,8 +52,8 @@ def page() -> str:
         for name, kind, default, text in settings.fields_of(section.default):
             parts.append(f"| `{name}` | `{kind.write(default)}` | {kind.name} | {text} |\n")
         parts.append("\n")
-    parts.append("## Keys of the single-cluster mode\nThey are rejected:\n\n")
-    parts += [f"- `{key}`: {reason}.\n" for key, reason in settings.DEPRECATED.items()]
+    parts.append(_REMOVED)
+    parts += [f"- `{key}`: {reason}.\n" for key, reason in REMOVED.items()]
     return "".join(parts)
 
 

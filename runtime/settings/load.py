@@ -1,6 +1,6 @@
 """Loads and validates a configuration as a whole, before the node changes anything (R10–R13).
 
-Missing keys get their defaults. Unknown or deprecated keys (R81), invalid values and conflicts
+Missing keys get their defaults. Unknown or removed keys (R81), invalid values and conflicts
 between settings raise one :class:`SettingsError` that names the file, the line and the key."""
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ import attrs
 from runtime.settings import tls_pair
 from runtime.settings.file import Location, SettingsError, Value, read_file, read_text
 from runtime.settings.kinds import Address, InvalidValue, Kind
+from runtime.settings.removed import REMOVED, notice
 from runtime.settings.sections import GatewaySettings, Settings
 from runtime.settings.security import ApiKey, JwtIssuer
 from runtime.settings.tls_pair import InvalidPair
@@ -28,6 +29,7 @@ __all__ = [
     "Settings",
     "SettingsError",
     "fields_of",
+    "ignored",
     "load",
     "sections",
 ]
@@ -35,14 +37,6 @@ __all__ = [
 SAVED: Final = "settings.yaml"
 """The file in the data directory that holds the settings which ``torpor init`` or ``torpor join``
 has saved."""
-
-DEPRECATED: Final = {
-    "database.data_dir": "each database has its own directory below node.data_dir",
-    "database.rqlite_port": "each database has one of its own: database.port_range_http_start",
-    "database.rqlite_raft_port": "all databases of a node share one: node.raft_port",
-    "database.rqlite_join_address": "members join by themselves: discovery.bootstrap_peers",
-}
-"""The keys of the single-cluster mode, each with its replacement (R81)."""
 
 
 def fields_of(section: Any) -> Iterator[tuple[str, Kind[Any], Any, str]]:
@@ -66,12 +60,13 @@ def load(
         path: A YAML file, or None for the defaults.
         overrides: Strings ``section.key=value``, applied after the file.
         files: Also read and validate the TLS certificate and key.
-        saved: Take what neither of them sets from :data:`SAVED`, if that exists.
+        saved: Take what neither of them sets from :data:`SAVED`, if that exists. Removed
+            settings in that file are skipped; :func:`ignored` lists them.
 
     Raises:
         SettingsError: For the first problem found.
     """
-    given = {} if path is None else _given(path)
+    given = {} if path is None else _given(_written(path))
     for text in overrides:
         dotted, equals, written = text.partition("=")
         section, dot, key = dotted.strip().partition(".")
@@ -81,8 +76,9 @@ def load(
         value = read_text(written, OVERRIDES, collection=collection)
         given[f"{section}.{key}"] = (value.location, _read(section, key, value))
     _, data_dir = given.get("node.data_dir", (None, Settings().node.data_dir))
-    if saved and os.path.exists(data_dir / SAVED):  # noqa: PTH110 (False without permission)
-        given = _given(data_dir / SAVED) | given
+    if saved:
+        current = {key: value for key, value in _saved(data_dir).items() if key not in REMOVED}
+        given = _given(current) | given
     settings = Settings(
         **{
             section.name: type(section.default)(
@@ -110,13 +106,36 @@ def load(
     return settings
 
 
-def _given(path: Path) -> dict[str, tuple[Location, Any]]:
-    """Return the location and the validated value of each dotted key in a file."""
+def ignored(data_dir: Path) -> list[str]:
+    """Return a notice, with the file and the line, for each removed setting in :data:`SAVED`."""
+    return [
+        f"{value.location}: {notice(key)}"
+        for key, value in _saved(data_dir).items()
+        if key in REMOVED
+    ]
+
+
+def _saved(data_dir: Path) -> dict[str, Value]:
+    exists = os.path.exists(data_dir / SAVED)  # noqa: PTH110 (False without permission)
+    return _written(data_dir / SAVED) if exists else {}
+
+
+def _written(path: Path) -> dict[str, Value]:
+    """Return the value of each dotted key in a file, not yet validated."""
     return {
-        f"{section}.{key}": (entry.location, _read(section, key, entry))
+        f"{section}.{key}": entry
         for section, value in read_file(path).items()
         for key, entry in _entries(section, value)
     }
+
+
+def _given(written: Mapping[str, Value]) -> dict[str, tuple[Location, Any]]:
+    """Return the location and the validated value of each dotted key."""
+    given: dict[str, tuple[Location, Any]] = {}
+    for dotted, value in written.items():
+        section, _, key = dotted.partition(".")
+        given[dotted] = (value.location, _read(section, key, value))
+    return given
 
 
 def sections() -> dict[str, Any]:
@@ -145,8 +164,9 @@ def _kinds(section: str, location: Location) -> dict[str, Kind[Any]]:
 
 def _kind(section: str, key: str, location: Location) -> Kind[Any]:
     dotted = f"{section}.{key}"
-    if dotted in DEPRECATED:
-        raise SettingsError(location, dotted, f"is no longer used: {DEPRECATED[dotted]}")
+    if dotted in REMOVED:
+        reason = f"is no longer a setting, so remove it; {REMOVED[dotted]}"
+        raise SettingsError(location, dotted, reason)
     kinds = _kinds(section, location)
     if key not in kinds:
         elsewhere = [

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import groupby
 from pathlib import Path
 from typing import Any, Final
 
 from runtime.settings.kinds import Address, Kind
 from runtime.settings.load import Settings, fields_of, sections
+from runtime.settings.removed import REMOVED, notice
 
 _SHARED: Final = ("database.", "gateway.", "history.", "discovery.health_check_interval")
 _OF_MACHINE: Final = (
@@ -30,6 +31,27 @@ def inherited(settings: Settings) -> list[str]:
         if f"{section}.{name}".startswith(_SHARED)
         and not f"{section}.{name}".startswith(_OF_MACHINE)
     ]
+
+
+def restored(backed_up: Iterable[str]) -> tuple[list[str], list[str]]:
+    """Choose the settings that a cluster inherits from the backup that it is restored from.
+
+    Args:
+        backed_up: What :func:`inherited` returned in the old cluster, possibly in an older release.
+
+    Returns:
+        The settings to apply, and a notice for each one that has been removed since. The bucket is
+        left out, because the options of ``torpor init`` decide it.
+    """
+    changes: list[str] = []
+    notices: list[str] = []
+    for change in backed_up:
+        key = change.partition("=")[0]
+        if key in REMOVED:
+            notices.append(notice(key))
+        elif key != "history.url":
+            changes.append(change)
+    return changes, notices
 
 
 def text(settings: Settings) -> str:

@@ -3,6 +3,7 @@ line (R10–R13, R81)."""
 
 from __future__ import annotations
 
+import re
 from contextlib import suppress
 from pathlib import Path
 
@@ -14,8 +15,10 @@ from hypothesis import strategies as st
 from runtime.settings import __main__ as settings_page
 from runtime.settings import file as settings_file
 from runtime.settings import load as settings
+from runtime.settings import saved
 from runtime.settings.kinds import InvalidValue, duration, format_duration, format_size, size
 from runtime.settings.load import Address, ApiKey, JwtIssuer, Settings, SettingsError, load
+from runtime.settings.removed import REMOVED
 from runtime.settings.sections import NodeSettings
 from runtime.settings.security import JWT_ISSUERS
 
@@ -400,28 +403,37 @@ def test_a_declared_proxy_beside_a_certificate_is_refused() -> None:
         load(None, ["gateway.listen=0.0.0.0:80", "gateway.tls_by_proxy=yes"])
 
 
-@pytest.mark.parametrize("key", settings.DEPRECATED)
-def test_R81_a_key_of_the_single_cluster_mode_says_what_replaces_it(
-    tmp_path: Path, key: str
-) -> None:
+@pytest.mark.parametrize("key", REMOVED)
+def test_R81_a_removed_setting_is_an_error_that_says_what_to_do(tmp_path: Path, key: str) -> None:
     path = tmp_path / "node.yaml"
-    path.write_text(f"node: {{}}\ndatabase:\n  {key.removeprefix('database.')}: 4001\n")
-    with pytest.raises(SettingsError) as caught:
-        load(path)
-    message = str(caught.value)
-    assert message == f"{path}:3: {key}: is no longer used: {settings.DEPRECATED[key]}"
-    named = [
-        word.strip(";:,")
-        for word in settings.DEPRECATED[key].split()
-        if word.count(".") == 1 and word[0] != "."
-    ]
+    path.write_text("node: {}\n" + key.replace(".", ":\n  ") + ": 4001\n")
+    for source, arguments in ((f"{path}:3", (path, [])), ("--set", (None, [f"{key}=4001"]))):
+        with pytest.raises(SettingsError) as caught:
+            load(*arguments)
+        reason = f"is no longer a setting, so remove it; {REMOVED[key]}"
+        assert str(caught.value) == f"{source}: {key}: {reason}"
+    named = re.findall(rf"\b(?:{'|'.join(settings.sections())})\.\w+", REMOVED[key])
     known = [
         f"{section}.{name}"
         for section, default in settings.sections().items()
         for name, *_ in settings.fields_of(default)
     ]
-    assert named
+    assert key not in known
     assert set(named) <= set(known)
+
+
+@pytest.mark.parametrize("key", REMOVED)
+def test_a_removed_setting_that_an_earlier_release_saved_is_ignored_with_a_notice(
+    tmp_path: Path, key: str
+) -> None:
+    path = tmp_path / settings.SAVED
+    path.write_text("node: {zone: east}\n" + key.replace(".", ":\n  ") + ": 4001\n")
+    assert load(None, [f"node.data_dir={tmp_path}"], saved=True).node.zone == "east"
+    notice = f"{key} is no longer a setting, and is ignored; {REMOVED[key]}"
+    assert settings.ignored(tmp_path) == [f"{path}:3: {notice}"]
+
+    in_bucket = [f"{key}=4001", "history.keep=1d", "history.url=s3://old"]
+    assert saved.restored(in_bucket) == (["history.keep=1d"], [notice])
 
 
 def test_R13_settings_file_with_many_sections_is_parsed(tmp_path: Path) -> None:
@@ -569,7 +581,7 @@ def test_R13_overrides_take_precedence_over_the_file_and_are_validated_too(tmp_p
             "--set: database.replication: is not known; did you mean database.replication_factor?",
         ),
         ("databse.replication_factor=1", "--set: databse: is not known; did you mean database?"),
-        ("database.rqlite_port=1", "--set: database.rqlite_port: is no longer used"),
+        ("database.rqlite_port=1", "--set: database.rqlite_port: is no longer a setting"),
         (
             "database.max_databases=201",
             "--set: database.max_databases: the range 5001-5200 has 200 ports",

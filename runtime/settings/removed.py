@@ -1,0 +1,24 @@
+"""The settings that no longer exist, each with what to do instead.
+
+A removed setting is an error in a user's file and in ``--set``. An earlier release may also have
+saved it in a data directory or a bucket, and those must keep working. There it is ignored, and the
+operator is notified."""
+
+from __future__ import annotations
+
+from typing import Final
+
+REMOVED: Final = {
+    # The keys of the single-cluster mode (R81).
+    "database.data_dir": "each database has its own directory below node.data_dir",
+    "database.rqlite_port": "each database has one of its own: database.port_range_http_start",
+    "database.rqlite_raft_port": "all databases of a node share one: node.raft_port",
+    "database.rqlite_join_address": "members join by themselves: discovery.bootstrap_peers",
+    # Removed in 0.4.0.
+}
+"""For each dotted key, a clause that says what holds now, or what replaces the setting."""
+
+
+def notice(key: str) -> str:
+    """Return the text that notifies an operator that the saved setting ``key`` has no effect."""
+    return f"{key} is no longer a setting, and is ignored; {REMOVED[key]}"
