@@ -13,7 +13,7 @@ JOBS ?= 2
 MINUTES ?= 4
 
 # Packages come as wheels; the two pure source distributions are built by tools that are locked as well.
-INSTALL := $(UV) pip install --compile-bytecode --python $(PY) --no-deps --require-hashes --build-constraints $(LOCK)/build.txt
+INSTALL := $(UV) pip install --quiet --compile-bytecode --python $(PY) --no-deps --require-hashes --build-constraints $(LOCK)/build.txt
 
 # The server and the client, as they stand in this tree: the command `torpor` and the package `torpor`.
 PROJECTS := pyproject.toml runtime/client/pyproject.toml

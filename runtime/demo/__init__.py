@@ -1,1 +1,1 @@
-"""``make run``: three nodes, and one database's lifecycle timed against plain rqlited."""
+"""``make run``: three nodes, and a timed walk through the lifecycle of one database."""

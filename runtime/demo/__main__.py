@@ -1,6 +1,6 @@
 """The command behind ``make run``. It starts three nodes on fresh ports and data, takes one
-database through its lifecycle, and times each step against three plain rqlited. Everything shown is
-measured in this run, and exit code 0 means that every step passed its checks.
+database through its lifecycle, and times each step. Everything shown is measured in this run, and
+exit code 0 means that every step passed its checks.
 
 The directories ``node1`` to ``node3`` each have ``node.yaml``, ``node.log`` and ``data/``. Next to
 them, ``cluster.json`` (mode 0600) lists gateways, pids, data directories and the API key for tools.
@@ -22,46 +22,17 @@ from typing import Final
 import httpx
 import trio
 from attrs import define
-from rich import box
 from rich.console import Console
-from rich.table import Table
 
-from runtime.demo.baseline import BaselineFailed, baseline_stop
-from runtime.demo.walk import (
-    APP,
-    DATABASE,
-    HIBERNATION,
-    SELECT,
-    DidNotHold,
-    Step,
-    Walk,
-    milliseconds,
-)
+from runtime.demo.walk import APP, DATABASE, HIBERNATION, SELECT, DidNotHold, Walk
 from runtime.gateway.callers.key_ring import new_key
 from runtime.rqlited.binary import RqlitedMissing, find_binary
 from runtime.spawned import NodeDidNotStart, SpawnedNode, first_ended, until_interrupted
 from runtime.spawned_cluster import spawned_cluster
 
 NODES: Final = 3
-
-
-def _table(steps: Sequence[Step], *, plain: bool) -> Table:
-    table = Table(
-        "step",
-        "ours",
-        "3 raw rqlited",
-        "ratio",
-        "",
-        box=None if plain else box.SIMPLE_HEAD,
-        pad_edge=False,
-    )
-    for column in table.columns[1:4]:
-        column.justify = "right"
-    for step in steps:
-        raw = "" if step.raw is None else milliseconds(step.raw)
-        ratio = "" if step.raw is None or step.name == "asleep" else f"{step.ours / step.raw:.2f}"
-        table.add_row(step.name, milliseconds(step.ours), raw, ratio, step.note)
-    return table
+_COLUMNS: Final = 100
+"""The width of the output if it does not go to a terminal."""
 
 
 def _write_cluster(directory: Path, nodes: Sequence[SpawnedNode], key: str) -> Path:
@@ -92,19 +63,18 @@ def _invite(console: Console, nodes: Sequence[SpawnedNode], key: str, cluster: P
     def say(line: str) -> None:
         console.print(line, highlight=False, soft_wrap=True, markup=False)
 
-    torpor = f"{Path(sys.executable).parent / 'torpor'} --data-dir {nodes[0].data}"
+    torpor = f"{os.path.relpath(Path(sys.executable).parent / 'torpor')} --data-dir {nodes[0].data}"
     query = json.dumps({"database": DATABASE, "sql": SELECT})
-    say("\nTry it in another terminal. First:")
+    say("\nTry it in another terminal, in this folder. First:")
     say(f"  export TORPOR_URL={nodes[1].gateway} TORPOR_KEY={key}")
     say("Then, for example:")
-    say(
-        '  curl -s "$TORPOR_URL/v1/database/query" -H "Authorization: Bearer '
-        f"$TORPOR_KEY\" -d '{query}'"
-    )
+    say('  curl -s "$TORPOR_URL/v1/database/query" -H "Authorization: Bearer $TORPOR_KEY" \\')
+    say(f"    -d '{query}'")
     say(f"  {torpor} inspect {APP}/{DATABASE}")
     say(f"  {torpor} console")
     say(f"and {nodes[1].gateway}/docs in a browser.")
-    say(f"\nFor programs: {cluster}; the logs: {cluster.parent}/node*/node.log")
+    say(f"\nFor programs: {cluster}")
+    say(f"The logs: {cluster.parent}/node*/node.log")
 
 
 @define
@@ -144,14 +114,10 @@ async def _demo(console: Console, directory: Path, result: Result, *, once: bool
             took = time.perf_counter() - began
             console.print(f"{NODES} nodes are live and serve after {took:.1f} s:")
             for number, node in enumerate(nodes, 1):
-                line = (
-                    f"  node {number}: {node.gateway}, pid {node.pid}, {node.status()['node_id']}"
-                )
-                console.print(line, soft_wrap=True, markup=False)
+                console.print(f"  node {number}: {node.gateway}, pid {node.pid}")
             cluster = _write_cluster(directory, nodes, key)
-            walk = Walk(console, nodes, client, directory / "raw")
-            result.held = await _walked(walk)
-        console.print(_table(walk.steps, plain=not console.is_terminal))
+            console.print(f"\nThe life of the database {APP}/{DATABASE}:")
+            result.held = await _walked(Walk(console, nodes, client))
         if not once:
             _invite(console, nodes, key, cluster)
             console.print("\nThe nodes stay up; Ctrl-C stops them.")
@@ -166,23 +132,19 @@ async def _demo(console: Console, directory: Path, result: Result, *, once: bool
                 raise
         ending = time.perf_counter()
     console.print(
-        f"the nodes and their children are stopped ({time.perf_counter() - ending:.1f} s)"
+        f"\nthe nodes and their children are stopped ({time.perf_counter() - ending:.1f} s)"
     )
 
 
 async def _walked(walk: Walk) -> bool:
-    """Run all steps, stop the baseline, and return whether all passed."""
+    """Run all steps, and return whether all passed."""
     try:
         await walk.run()
-    except (DidNotHold, BaselineFailed, httpx.HTTPError) as failure:
+    except (DidNotHold, httpx.HTTPError) as failure:
         walk.console.print(
             f"[bold red]did not hold:[/] {failure or type(failure).__name__}", soft_wrap=True
         )
         return False
-    finally:
-        if walk.baseline is not None and walk.baseline.processes:
-            with trio.CancelScope(shield=True):
-                await baseline_stop(walk.baseline)
     return True
 
 
@@ -195,7 +157,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         "--dir", type=Path, help="keep everything in this new directory (default: a temporary one)"
     )
     given = parser.parse_args(arguments)
-    console = Console(highlight=False, width=None if sys.stdout.isatty() else 160)
+    console = Console(highlight=False, width=None if sys.stdout.isatty() else _COLUMNS)
     try:
         find_binary()
     except RqlitedMissing as missing:

@@ -1,5 +1,5 @@
-"""The baseline of the demo and the benchmarks: the same rqlited, started by hand in the fastest
-known way. Whatever a node needs beyond this is Torpor's overhead.
+"""The baseline of the benchmarks: the same rqlited, started by hand in the fastest known way.
+Whatever a node needs beyond this is Torpor's overhead.
 
 It spawns rqlited, reads its stderr until a leader is known, and then retries a request on a bare
 socket until it succeeds. With three members, the first elects itself and the others retry their

@@ -9,20 +9,16 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
-from contextlib import suppress
-from pathlib import Path
 from typing import Any, Final
 
 import httpx
 import psutil
 import trio
-from attrs import define, field
+from attrs import define
 from rich.console import Console
 
-from runtime.demo.baseline import PLAIN, Baseline, baseline_create, baseline_stop, baseline_wake
 from runtime.machine.directories import matching
 from runtime.machine.ports import can_bind
-from runtime.rqlited.binary import find_binary
 from runtime.spawned import SpawnedNode
 from runtime.spawned_cluster import node_rpc
 
@@ -30,7 +26,6 @@ APP: Final = "demo"
 DATABASE: Final = "notes"
 HIBERNATION: Final = "2s"
 ASLEEP_WITHIN: Final = 20.0
-_ELECTED_WITHIN: Final = 10.0
 _POLL_INTERVAL: Final = 0.02
 
 CREATE: Final = "CREATE TABLE IF NOT EXISTS notes (id INTEGER PRIMARY KEY, text TEXT)"
@@ -46,64 +41,43 @@ class DidNotHold(Exception):
     """A step's outcome was not what it has to be."""
 
 
-@define
-class Step:
-    """One line of the result, in milliseconds. ``raw`` is None if rqlited has no such step."""
-
-    name: str
-    ours: float
-    raw: float | None
-    note: str
-
-
 @define(eq=False)
 class Walk:
-    """Runs and times the steps of the demo. It needs one running node for each replica, and starts
-    as many plain rqlited processes for comparison."""
+    """Runs, times and prints the steps of the demo. It needs one running node for each replica."""
 
     console: Console
     nodes: list[SpawnedNode]
     client: httpx.AsyncClient
-    baseline_directory: Path
-    steps: list[Step] = field(factory=list[Step])
-    baseline: Baseline | None = None
 
     async def run(self) -> None:
         """Run all steps. Raises :class:`DidNotHold` at the first one whose check fails."""
-        raw_create = await self._raw_create()
-        ours, _ = await self._ours(0, "creating", "exec", CREATE)
-        self._add(
-            Step(
-                "first access creates",
-                ours,
-                raw_create,
-                "node 1; until the CREATE TABLE was acknowledged",
-            )
-        )
+        took, _ = await self._request(0, "creating", "exec", CREATE)
+        await self._check_members()
+        self._show("create", took, "The first statement creates it, with a replica on each node.")
+
         for text in _TEXTS:
-            ours, reply = await self._ours(0, "inserting", "exec", INSERT, [text])
-            _held(reply.get("rows_affected") == 1, f"insert: {reply}")
-        await self._raw("execute", [CREATE])
-        raw = await self._raw("execute", [INSERT, _TEXTS[0]])
-        self._add(Step("insert", ours, raw, "node 1; the last of three"))
-        ours, reply = await self._ours(1, "querying", "query", SELECT)
+            took = await self._insert(0, text)
+        self._show("write", took, f"Node 1 inserts the last of {len(_TEXTS)} rows.")
+
+        took, reply = await self._request(1, "reading", "query", SELECT)
         self._all_there(reply)
-        raw = await self._raw("query", ["SELECT text FROM notes"], member=1)
-        self._add(Step("query", ours, raw, f"node 2; {len(_TEXTS)} rows, written through node 1"))
-        await self._members()
+        self._show("read", took, "Node 2 returns all of them.")
+
         await self._falls_asleep()
-        assert self.baseline is not None
-        self.steps[-1].raw = await baseline_stop(self.baseline) * 1e3
         # The seal follows when the last member has reported where it stopped (P34).
         await self._until_all(_is_sealed, "the members did not agree on their last state")
-        ours, reply = await self._ours(1, "reading", "query", SELECT)
+        took, reply = await self._request(1, "reading", "query", SELECT)
         self._all_there(reply)
         _held(reply.get("asleep") is True, f"it did not answer in its sleep: {reply}")
-        self._add(Step("answers in its sleep", ours, None, "node 2; all rows there"))
-        raw_wake = await baseline_wake(self.baseline) * 1e3
-        ours, reply = await self._ours(2, "waking", "exec", INSERT, ["awake again"])
+        self._show("read again", took, "Node 2 returns the rows without waking the database.")
+
+        took = await self._insert(2, "awake again")
+        self._show("wake", took, "A write through node 3 wakes it.")
+
+    async def _insert(self, node: int, text: str) -> float:
+        took, reply = await self._request(node, "writing", "exec", INSERT, [text])
         _held(reply.get("rows_affected") == 1, f"insert: {reply}")
-        self._add(Step("awake with the next write", ours, raw_wake, "node 3"))
+        return took
 
     async def _until_all(self, holds: Callable[[View], bool], otherwise: str) -> View:
         """Wait until the condition holds for every node's view of the database, and return one of
@@ -120,18 +94,12 @@ class Walk:
                 await trio.sleep(_POLL_INTERVAL)
         raise DidNotHold(otherwise)
 
-    async def _members(self) -> None:
+    async def _check_members(self) -> None:
         # Two members are enough to answer, so the third one may still be starting.
         seen = await self._until_all(lambda view: view["open"], "a member does not serve")
-        numbers = {node.status()["node_id"]: number for number, node in enumerate(self.nodes, 1)}
-        members = [
-            f"node {numbers[member['peer']]} (…{member['peer'][-8:]}, Raft "
-            f"{member['host']}:{member['raft']})"
-            for member in seen["members"]
-        ]
+        members = [member["peer"] for member in seen["members"]]
         _held(len(members) == len(self.nodes), f"{len(members)} members: {members}")
         _held(all(len(node.rqliteds()) == 1 for node in self.nodes), "not one rqlited on each node")
-        self.console.print(f"  its members: {', '.join(members)}", soft_wrap=True)
 
     async def _falls_asleep(self) -> None:
         began = time.perf_counter()
@@ -164,11 +132,8 @@ class Walk:
             for path in matching(node.data, f"{APP}_{DATABASE}/*/rqlite/**/*")
         ]
         size = sum(path.stat().st_size for path in files if path.is_file())
-        note = (
-            f"after {HIBERNATION} without a query: no process, no socket, no open file; "
-            f"{size // 1024} KiB on three disks"
-        )
-        self._add(Step("asleep", took, None, note))
+        remains = f"no process, no socket, no open file, {size // 1024} KiB on disk"
+        self._show("hibernate", took, f"After {HIBERNATION} idle: {remains}.")
 
     def _awake(self) -> bool:
         return any(node.rqliteds() for node in self.nodes)
@@ -179,39 +144,15 @@ class Walk:
             f"rows are missing: {reply}",
         )
 
-    async def _ours(
+    async def _request(
         self, node: int, doing: str, what: str, sql: str, args: Sequence[Any] = ()
     ) -> tuple[float, dict[str, Any]]:
         body = {"database": DATABASE, "sql": sql, "args": list(args)}
         with self.console.status(f"{doing} …"):
             return await _timed(self.client, f"{self.nodes[node].gateway}/v1/database/{what}", body)
 
-    async def _raw_create(self) -> float:
-        with self.console.status("the raw rqliteds first: creating …"):
-            self.baseline, seconds = await baseline_create(
-                find_binary(), self.baseline_directory, PLAIN, n=len(self.nodes)
-            )
-        return seconds * 1e3
-
-    async def _raw(self, what: str, statement: list[Any], member: int = 0) -> float:
-        """Run a statement on the baseline, and return the milliseconds that it took. It is retried
-        if it fails, because with its short timers plain rqlited loses its leader on a busy
-        machine."""
-        assert self.baseline is not None
-        url = f"http://127.0.0.1:{self.baseline.addresses[member][0]}/db/{what}"
-        with trio.move_on_after(_ELECTED_WITHIN):
-            while True:
-                with suppress(DidNotHold):
-                    return (await _timed(self.client, url, [statement]))[0]
-                await trio.sleep(_POLL_INTERVAL)
-        raise DidNotHold(f"{url} has not answered in {_ELECTED_WITHIN:g} s")
-
-    def _add(self, step: Step) -> None:
-        self.steps.append(step)
-        beside = "" if step.raw is None else f", raw rqlited {milliseconds(step.raw)}"
-        self.console.print(
-            f"  {step.name}: {milliseconds(step.ours)}{beside} ({step.note})", soft_wrap=True
-        )
+    def _show(self, step: str, took_ms: float, note: str) -> None:
+        self.console.print(f"  [bold]{step:10}[/] {_duration(took_ms):>9}  {note}")
 
 
 async def _timed(client: httpx.AsyncClient, url: str, body: Any) -> tuple[float, dict[str, Any]]:
@@ -239,6 +180,6 @@ def _held(holds: bool, otherwise: str) -> None:
         raise DidNotHold(otherwise)
 
 
-def milliseconds(value: float) -> str:
+def _duration(value: float) -> str:
     """Format a duration in milliseconds for display. From one second on, it is shown in seconds."""
     return f"{value / 1e3:.2f} s" if value >= 1000 else f"{value:.1f} ms"

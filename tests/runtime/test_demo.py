@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -19,6 +20,8 @@ from tests.runtime.leftovers import REPOSITORY, leftovers
 from tests.sim.command import in_new_process
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
+
+COLUMNS = 100
 
 
 async def demo(directory: Path, **environment: str) -> trio.Process:
@@ -50,8 +53,9 @@ async def test_R65_single_demo_run_leaves_no_process_and_its_recordings_replay_e
     process = await demo(tmp_path / "run", ONCE="1")
     text = await printed(process)
     assert await process.wait() == 0, text
-    for step in ("first access creates", "insert", "query", "asleep", "answers in its sleep"):
-        assert step in text
+    steps = re.findall(r"^ *([a-z ]+?) +[\d.]+ m?s  ", text, re.MULTILINE)
+    assert steps == ["create", "write", "read", "hibernate", "read again", "wake"], text
+    assert max(map(len, text.splitlines())) <= COLUMNS, text
     assert "no process, no socket, no open file" in text
     assert leftovers(tmp_path) == []
     stories = ""
@@ -76,6 +80,8 @@ async def test_demo_keeps_serving_until_ctrl_c(tmp_path: Path) -> None:
     assert all(psutil.pid_exists(pid) for pid in cluster["pids"])
     exported = f"export TORPOR_URL={cluster['gateways'][1]} TORPOR_KEY={cluster['key']}\n"
     assert exported in text, "the examples of the README need it"
+    with_default_directory = text.replace(str(tmp_path / "run"), "/tmp/torpor-12345678")
+    assert max(map(len, with_default_directory.splitlines())) <= COLUMNS, text
     async with httpx.AsyncClient(
         base_url=cluster["gateways"][0], verify=False
     ) as client:  # plain HTTP
@@ -91,7 +97,7 @@ async def test_demo_keeps_serving_until_ctrl_c(tmp_path: Path) -> None:
 @pytest.mark.long
 async def test_ctrl_c_during_the_demo_leaves_no_process(tmp_path: Path) -> None:
     process = await demo(tmp_path / "run")
-    await printed(process, until="first access creates")
+    await printed(process, until="The first statement creates it")
     process.send_signal(signal.SIGINT)
     text = await printed(process)
     assert await process.wait() == 1, text
@@ -105,3 +111,11 @@ async def test_R61_demo_without_rqlited_gives_a_one_line_error(tmp_path: Path) -
     assert text.startswith("torpor: ")
     assert text.count("\n") == 1
     assert "/nowhere/rqlited" in text
+
+
+def test_make_run_does_not_list_the_packages_that_it_installs() -> None:
+    plan = ["make", "--dry-run", "--always-make", "run"]
+    commands = subprocess.check_output(plan, cwd=REPOSITORY, text=True).splitlines()
+    installs = [command for command in commands if "pip install" in command]
+    assert installs
+    assert all("--quiet" in command for command in installs)
