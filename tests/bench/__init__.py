@@ -2,5 +2,5 @@
 
 ``python -m tests.bench --help`` lists them; each has a module of its name. :mod:`figures` is their
 common output format, :mod:`measured` talks to the nodes, and :mod:`load` generates the load. The
-baseline is :mod:`runtime.demo.baseline`.
+baseline is :mod:`tests.bench.baseline`.
 """

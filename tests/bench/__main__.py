@@ -18,10 +18,10 @@ import trio
 from rich.console import Console
 
 from protocol.limits import REPLICA_COUNTS, WHY_REPLICA_COUNTS
-from runtime.demo.baseline import BaselineFailed
 from runtime.rqlited.binary import RqlitedMissing, find_binary
 from runtime.spawned import NodeDidNotStart
 from tests.bench import figures, tenants
+from tests.bench.baseline import BaselineFailed
 from tests.bench.failover import failover
 from tests.bench.figures import BenchFailed, Figure
 from tests.bench.fleet import fleet

@@ -15,7 +15,7 @@ from typing import Final
 
 from rich.console import Console
 
-from runtime.demo.baseline import CREATE
+from tests.bench.baseline import CREATE
 from tests.bench.figures import Figure, Objective
 from tests.bench.load import Target, closed_loop, generate
 from tests.bench.measured import Measured, authorization, measured

@@ -18,10 +18,10 @@ import psutil
 import trio
 from rich.console import Console
 
-from runtime.demo.baseline import CREATE, INSERT
 from runtime.rqlited import relay_server
 from runtime.rqlited.http import RqliteHttp
 from runtime.spawned import children
+from tests.bench.baseline import CREATE, INSERT
 from tests.bench.figures import BenchFailed, Figure
 from tests.bench.measured import Measured, measured
 from tests.launcher import Node

@@ -17,12 +17,12 @@ import psutil
 import trio
 from rich.console import Console
 
-from runtime.demo.baseline import CREATE
 from runtime.node.recorder import DIRECTORY as RECORDINGS
 from runtime.spawned_cluster import formed
 from runtime.sql.messages import Effect
 from runtime.sql.session.connection import Connection
 from runtime.sql.session.effects import Effects
+from tests.bench.baseline import CREATE
 from tests.bench.clones import MODEL, clone, copy_replica, name_of_clone
 from tests.bench.figures import BenchFailed, Figure, Objective
 from tests.bench.measured import Measured, authorization, eventually, measured

@@ -1,7 +1,7 @@
 """``python -m tests.bench lifecycle``: creations and wakes, beside those of rqlited alone.
 
 All are measured in one run, in turns, with the same binary and disk. There are two baselines
-(:mod:`runtime.demo.baseline`): plain rqlited, which waits for Raft's timer, and rqlited that gets
+(:mod:`tests.bench.baseline`): plain rqlited, which waits for Raft's timer, and rqlited that gets
 ``TimeoutNow``. The second one is the limit of what a node could reach.
 
 create: until the first acknowledged write of a new database, when all replicas are voters. wake:
@@ -22,7 +22,10 @@ from typing import Final
 from attrs import define, field
 from rich.console import Console
 
-from runtime.demo.baseline import (
+from runtime.rqlited.binary import find_binary
+from runtime.rqlited.preparation import Timers
+from runtime.settings.load import load
+from tests.bench.baseline import (
     CREATE,
     INSERT,
     PLAIN,
@@ -30,9 +33,6 @@ from runtime.demo.baseline import (
     baseline_stop,
     baseline_wake,
 )
-from runtime.rqlited.binary import find_binary
-from runtime.rqlited.preparation import Timers
-from runtime.settings.load import load
 from tests.bench.cold import ASLEEP_WITHIN, cold_reads
 from tests.bench.figures import Figure, Objective
 from tests.bench.measured import Measured, measured

@@ -14,8 +14,8 @@ import trio
 from attrs import define
 from rich.console import Console
 
-from runtime.demo.baseline import CREATE
 from runtime.spawned_cluster import node_rpc
+from tests.bench.baseline import CREATE
 from tests.bench.figures import BenchFailed
 from tests.launcher import APP, Node, cluster
 

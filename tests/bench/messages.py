@@ -14,7 +14,7 @@ from typing import Final
 
 import trio
 
-from runtime.demo.baseline import CREATE
+from tests.bench.baseline import CREATE
 from tests.bench.figures import Figure, Objective
 from tests.bench.measured import Measured
 

@@ -22,11 +22,11 @@ import psutil
 import trio
 from rich.console import Console
 
-from runtime.demo.baseline import CREATE
 from runtime.loading import same_release
 from runtime.node.recorder import DIRECTORY as RECORDINGS
 from runtime.spawned import command
 from runtime.spawned_cluster import formed, node_rpc
+from tests.bench.baseline import CREATE
 from tests.bench.clones import MODEL, clone, link_replica
 from tests.bench.figures import BenchFailed, Figure, Objective
 from tests.bench.measured import Measured, eventually, measured

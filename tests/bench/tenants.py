@@ -28,11 +28,11 @@ import trio
 from attrs import Factory, define, evolve, frozen
 from rich.console import Console
 
-from runtime.demo.baseline import CREATE
 from runtime.node.recorder import DIRECTORY as RECORDINGS
 from runtime.spawned import command
 from runtime.spawned_cluster import formed
 from tests.bench import traffic
+from tests.bench.baseline import CREATE
 from tests.bench.clones import MODEL, clone, copy_replica, name_of_clone
 from tests.bench.figures import BenchFailed, Figure, Objective
 from tests.bench.load import generate

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from runtime.demo.baseline import BaselineFailed, baseline_create, baseline_stop, baseline_wake
 from runtime.rqlited.preparation import Timers
+from tests.bench.baseline import BaselineFailed, baseline_create, baseline_stop, baseline_wake
 from tests.rqlited.rqlited_world import SPEED, binary
 
 pytestmark = pytest.mark.real
