@@ -51,7 +51,6 @@ gateway:
   tls_key: ""                   # PEM of its private key
   tls_by_proxy: false           # true: a proxy in front does TLS, and this gateway serves plain HTTP
   internal_listen: 127.0.0.1:0  # for other nodes' gateways, over mutual TLS; on several machines: 0.0.0.0:8443
-  rqlite_listen: ""             # rqlite's own HTTP, for its clients (127.0.0.1:7000, say): user = database, password = key
   workers: 1                    # one saturates about one core
   query_timeout: 30s
   transaction_timeout: 60s

@@ -29,7 +29,6 @@ def status(admin: Admin) -> None:
             answer["gateway"]
             + (f", certificate until {answer['tls']['ends']}" if answer["tls"] else ""),
         ),
-        ("for rqlite's clients", answer["rqlite"] or "(gateway.rqlite_listen is not set)"),
         ("metrics", answer["metrics"] or "(metrics.listen is not set)"),
         (
             "reached at",

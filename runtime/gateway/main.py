@@ -77,7 +77,6 @@ from runtime.gateway.callers.scheduler import Scheduler, Slots
 from runtime.gateway.edge.accepted import Owner
 from runtime.gateway.edge.asgi import with_cors
 from runtime.gateway.edge.connection import Connection
-from runtime.gateway.edge.exchange import Handler
 from runtime.gateway.edge.listener import Listener
 from runtime.gateway.edge.member_port import MemberConnection, MemberPort
 from runtime.gateway.edge.server import Server
@@ -220,11 +219,9 @@ class Worker:
         channel: socket.socket,
         listener: socket.socket,
         internal: socket.socket | None = None,
-        rqlite: socket.socket | None = None,
     ) -> None:
         self._listener = listener
         self._internal = internal
-        self._rqlite = rqlite
         self._socket = channel
         self._configured: asyncio.Future[WorkerConfig] = asyncio.get_running_loop().create_future()
         self._channel = _Channel(self)
@@ -276,22 +273,16 @@ class Worker:
             await parts.sandboxes.end()
 
     def _listeners(self, parts: Components, config: WorkerConfig) -> list[Listener]:
-        """Return the listener for clients, and those for clients of rqlite and for other gateways
-        if the node has passed their sockets."""
-        client_timeout, limit = config.client_timeout_s, config.client_connections
+        """Return the listener for clients, and the one for other gateways if the node has passed
+        its socket."""
+        limit, handler = config.client_connections, with_cors(parts.gateway.client, config.origins)
 
-        def clients(socket: socket.socket, handler: Handler) -> Listener:
-            def make(owner: Owner) -> Connection:
-                connection = Connection(handler, client_timeout, owner)
-                if socket is self._listener:
-                    connection.websockets = parts.gateway.sockets.handler
-                return connection
+        def connect(owner: Owner) -> Connection:
+            connection = Connection(handler, config.client_timeout_s, owner)
+            connection.websockets = parts.gateway.sockets.handler
+            return connection
 
-            return Listener(socket, make, lambda: self._public, limit, self._log)
-
-        listening = [clients(self._listener, with_cors(parts.gateway.client, config.origins))]
-        if self._rqlite is not None:
-            listening.append(clients(self._rqlite, parts.gateway.rqlite))
+        listening = [Listener(self._listener, connect, lambda: self._public, limit, self._log)]
         if self._internal is not None:
             context = tls.server(config.identity, config.authority)
             make = partial(MemberConnection, parts.member_port)
@@ -477,12 +468,9 @@ def main() -> int:
     options.add_argument("--channel", type=int, required=True)
     options.add_argument("--listen", type=int, required=True)
     options.add_argument("--internal", type=int)
-    options.add_argument("--rqlite", type=int)
     given = options.parse_args()
     channel, listener = socket.socket(fileno=given.channel), socket.socket(fileno=given.listen)
-    internal, rqlite = (
-        None if fd is None else socket.socket(fileno=fd) for fd in (given.internal, given.rqlite)
-    )
+    internal = None if given.internal is None else socket.socket(fileno=given.internal)
     channel.setblocking(False)
     # Each client, each database and each gateway takes a descriptor. The default limit of a shell
     # (1024) is too low for that.
@@ -490,7 +478,7 @@ def main() -> int:
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
 
     async def run() -> None:
-        await Worker(channel, listener, internal, rqlite).run()
+        await Worker(channel, listener, internal).run()
 
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         runner.run(run())

@@ -1,8 +1,7 @@
 """Starts one gateway worker. Only the node does this.
 
-The command is ``python -m runtime.gateway.worker --channel FD --listen FD [--internal FD] [--rqlite
-FD]``. ``--internal`` is the listening socket for the gateways of other nodes, and ``--rqlite`` the
-one for clients of rqlite."""
+The command is ``python -m runtime.gateway.worker --channel FD --listen FD [--internal FD]``.
+``--internal`` is the listening socket for the gateways of other nodes."""
 
 from __future__ import annotations
 

@@ -234,9 +234,6 @@ async def assemble(
         data_dir / DIRECTORY, means.identity.secret, means.identity.peer
     )
     internal = await bound(str(settings.gateway.internal_listen), "gateway.internal_listen")
-    rqlite = None
-    if settings.gateway.rqlite_listen is not None:
-        rqlite = await bound(str(settings.gateway.rqlite_listen), "gateway.rqlite_listen")
     config = engine_config(means)
     config = evolve(
         config, gateway=reached_at(internal, config.host), fingerprint=certificate.fingerprint
@@ -318,7 +315,6 @@ async def assemble(
         ),
         deliver=deliver,
         internal=internal,
-        rqlite=rqlite,
         tls=_public_tls(settings.gateway, ca, config.host),
         longest_s=_longest(settings.gateway),
         stderr=logs.descriptor(),

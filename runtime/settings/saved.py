@@ -15,7 +15,7 @@ from runtime.settings.removed import REMOVED, notice
 _SHARED: Final = ("database.", "gateway.", "history.", "discovery.health_check_interval")
 _OF_MACHINE: Final = (
     *("database.max_databases", "database.port_range_", "history.secret_file"),
-    *("gateway.listen", "gateway.internal_listen", "gateway.rqlite_listen"),
+    *("gateway.listen", "gateway.internal_listen"),
     *("gateway.tls_", "gateway.workers"),
 )
 """A new node inherits the keys that begin with a prefix in ``_SHARED``, unless they begin with a

@@ -260,8 +260,8 @@ class GatewaySettings:
     tls_by_proxy: bool = setting(
         switch(),
         False,
-        "Set it to true if a proxy in front of this gateway does TLS. Then `listen` and "
-        "`rqlite_listen` serve plain HTTP. Keys travel in clear text from the proxy to the "
+        "Set it to true if a proxy in front of this gateway does TLS. Then `listen` "
+        "serves plain HTTP. Keys travel in clear text from the proxy to the "
         "gateway, so let only the proxy reach these ports.",
     )
     internal_listen: Address = setting(
@@ -269,14 +269,6 @@ class GatewaySettings:
         Address("127.0.0.1", 0),
         "Where the gateways of other nodes send the queries of their clients, over mutual TLS. "
         "With several machines, use for example 0.0.0.0:8443.",
-    )
-    rqlite_listen: Address | None = setting(
-        ADDRESS_OR_NOTHING,
-        None,
-        "Where clients of rqlite find their databases, by rqlite's own HTTP. In basic "
-        "authentication, the user is the name of the database, and the password is the API key. "
-        "If `listen` has a certificate, this address uses it too. Empty: clients of rqlite are "
-        "not served.",
     )
     workers: int = setting(
         integer(1, 64),
@@ -415,7 +407,7 @@ class GatewaySettings:
         """Whether the gateway's certificate comes from the cluster's CA. This keeps keys from
         travelling in clear text to an address that other machines can reach, unless a TLS proxy is
         declared."""
-        public = any(address and not address.local for address in (self.listen, self.rqlite_listen))
+        public = not self.listen.local
         return public and self.tls_certificate is None and not self.tls_by_proxy
 
 
@@ -623,7 +615,6 @@ class Settings:
             "node.join_listen": self.node.join_listen,
             "gateway.listen": self.gateway.listen,
             "gateway.internal_listen": self.gateway.internal_listen,
-            "gateway.rqlite_listen": self.gateway.rqlite_listen,
             "metrics.listen": self.metrics.listen,
         }
         return {key: address for key, address in named.items() if address is not None}

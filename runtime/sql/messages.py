@@ -74,10 +74,6 @@ class Form(Struct, frozen=True, array_like=True):
     rows: bool = False
     """Rows are arrays, with ``columns`` and ``types`` beside them. Otherwise they are objects."""
     big_integers_as_text: bool = False
-    rqlite: bool = False
-    """Results are written as rqlite writes them. ``blob_array`` and ``timings`` are its options."""
-    blob_array: bool = False
-    timings: bool = False
     hrana: bool = False
     """Results are written as members of Hrana's ``StmtResult``. The columns are then part of
     :attr:`Result.counts`."""
@@ -135,8 +131,6 @@ class Request(Struct, array_like=True, tag=True):
     outlives the request."""
     implicit: bool = False
     """The gateway has begun the transaction, not the client."""
-    keep_going: bool = False
-    """An error ends only its entry, and is that entry's result."""
     fetch: int = 0
     """The last statement returns at most this many rows, and keeps its cursor. 0: all rows."""
     key: str = ""
@@ -254,11 +248,6 @@ class Result(Struct, frozen=True, array_like=True, gc=False):
 
     counts: bytes
     rows: bytes
-
-    @property
-    def is_error(self) -> bool:
-        """Whether it stands for a statement that has failed; see :attr:`Request.keep_going`."""
-        return self.counts.startswith(b'"error"')
 
     def json(self, *more: bytes) -> bytes:
         """The JSON object, with ``more`` members."""

@@ -429,7 +429,6 @@ async def gateway(
         deliver=engine.deliver,
         managed=engine.managed,
         internal=listener,
-        rqlite=await bound("127.0.0.1:0", "rqlite"),
         tls=public,
     )
     internal = reached_at(listener, "") if listener is not None else ""
@@ -450,9 +449,9 @@ async def gateway(
 async def _sandboxes_ready(world: World) -> None:
     """Wait until a sandbox can run SQL. On a busy machine its start takes longer than a short
     timeout, and a test of that timeout would never reach its statement."""
-    engine, auth = world.engine, ("nothing", world.keys["one"])
-    async with world.client("", base_url=world.host.rqlite_url, auth=auth) as client:
-        while (await client.post("/db/query", json=["SELECT 1"])).status_code == 504:
+    engine, body = world.engine, {"stmt": {"sql": "SELECT 1"}}
+    async with world.client() as client:
+        while "TIMEOUT" in (await client.post("/db/nothing/v1/execute", json=body)).text.upper():
             pass
     engine.frames[:] = [frame for frame in engine.frames if not isinstance(frame, DatabaseRequest)]
 

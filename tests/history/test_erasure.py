@@ -22,7 +22,7 @@ from tests import waits
 from tests.cli.command import answer, torpor
 from tests.cluster.actions import die
 from tests.history.bucket.backups import opened, settings
-from tests.launcher import APP, Node, blocking, cluster, event, merged
+from tests.launcher import APP, Node, cluster, event, merged
 from tests.sql import hrana
 from tests.sql.database import Database
 from tests.waits import until_down
@@ -82,7 +82,6 @@ def provoke_errors(nodes: list[Node], canary: str) -> None:
     quoting = "INSERT INTO t SELECT json_extract('{}', a) FROM t"  # "bad JSON path: 'canary'"
     with closing(Database(nodes, "t-1")) as db:
         for node in nodes:
-            rqlite = blocking(node_rpc, node, "status")["rqlite"]
             with hrana.Socket(node.gateway, db.name, node.key) as socket:
                 socket.post(hrana.execute(quoting))
                 assert canary in str(socket.receive())
@@ -91,7 +90,6 @@ def provoke_errors(nodes: list[Node], canary: str) -> None:
                 db.post("database/query", sql=quoting.removeprefix("INSERT INTO t "), at="now"),
                 db.post("database/session", queries=["BEGIN", quoting], close=True),
                 hrana.Stream(db, key=node.key).send(hrana.execute(quoting)),
-                db.http.post(f"{rqlite}/db/execute", json=[quoting], auth=(db.name, node.key)),
             ):
                 assert canary in response.text
         files = {"1_unique.sql": "CREATE TABLE IF NOT EXISTS t (a); CREATE UNIQUE INDEX u ON t (a)"}
@@ -115,14 +113,11 @@ def statistics_after_values(nodes: list[Node], canary: str) -> str:
     texts = f"""SELECT '{canary}', "{canary}" -- {canary}""", f"SELECT 'O'x{canary} x{canary}'"
     with closing(Database(nodes, "t-1")) as db, Admin([nodes[0].gateway], nodes[0].key) as admin:
         for node, sql in product(nodes, texts):
-            rqlite = blocking(node_rpc, node, "status")["rqlite"]
             db.post("database/query", sql=sql)
             db.post("database/transaction", queries=["SELECT 1", sql])
             db.post("database/session", queries=["SELECT 1", sql], close=True)
             batch = {"type": "batch", "batch": {"steps": [{"stmt": hrana.stmt(sql)}] * 2}}
             hrana.Stream(db, key=node.key).send(hrana.execute(sql), batch)
-            for path in ("query", "request"):
-                db.http.post(f"{rqlite}/db/{path}", json=[sql], auth=(db.name, node.key))
         db.run(*["SELECT 1 AS last"] * len(nodes))
         waits.until(
             lambda: (
@@ -138,9 +133,9 @@ async def test_no_log_audit_entry_or_statistic_keeps_a_value_of_an_erased_databa
 ) -> None:
     canary, bucket = secrets.token_hex(8), tmp_path / "bucket"
     bucket.mkdir()
-    history, gateway = settings(tmp_path, str(bucket)), {"rqlite_listen": "127.0.0.1:0"}
+    history = settings(tmp_path, str(bucket))
     logging = {"slow_query": "1ms"}
-    async with cluster(tmp_path, history=history, gateway=gateway, logging=logging) as nodes:
+    async with cluster(tmp_path, history=history, logging=logging) as nodes:
         await nodes[0].execute(
             "t-1", "CREATE TABLE t AS SELECT ?1 AS a UNION ALL SELECT ?1", [canary]
         )

@@ -63,8 +63,7 @@ SCHEMA = "SELECT name, sql FROM sqlite_schema WHERE tbl_name IN ('users', 'order
 
 @pytest.fixture(scope="module")
 def three(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Node]]:
-    each = [{"gateway": {"rqlite_listen": "127.0.0.1:0"}}] * 3
-    with blocking_cluster(tmp_path_factory.mktemp("migrations"), each=each) as running:
+    with blocking_cluster(tmp_path_factory.mktemp("migrations")) as running:
         yield running
 
 
@@ -232,11 +231,7 @@ def test_P72_every_way_to_send_sql_finds_the_newest_schema(fleet: Fleet) -> None
     assert "free" in fleet.post("/v2/pipeline", pipeline, **{"x-namespace": "t-hrana"}).text
 
     # These clients read before they write, so the read has to create the database.
-    rqlite = blocking(node_rpc, fleet.cluster[2], "status")["rqlite"]
-    read = httpx.post(
-        f"{rqlite}/db/query", json=[PLAN], auth=("t-new", fleet.key), verify=NO_TLS, timeout=60
-    )
-    assert read.json()["results"][0]["values"] == [["free"]]
+    assert "free" in fleet.post("/v2/pipeline", pipeline, **{"x-namespace": "t-new"}).text
     assert fleet.schemas() == {2: 4}
 
 

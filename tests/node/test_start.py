@@ -160,7 +160,7 @@ def test_P60_start_without_a_store_advises_torpor_init_and_creates_nothing(confi
     assert not (config.parent / "data").exists()
 
 
-@pytest.mark.parametrize("name", ["listen", "internal_listen", "rqlite_listen"])
+@pytest.mark.parametrize("name", ["listen", "internal_listen"])
 def test_R61_a_taken_gateway_port_is_reported_before_anything_is_founded(
     config: Path, taken: int, name: str
 ) -> None:
@@ -183,7 +183,6 @@ ELSEWHERE = "192.0.2.7"
         ("gateway.listen", "[2001:db8::7]:0", "does not have the address 2001:db8::7"),
         ("gateway.listen", "nowhere.invalid:0", "the name nowhere.invalid does not resolve"),
         ("gateway.internal_listen", f"{ELSEWHERE}:0", f"does not have the address {ELSEWHERE}"),
-        ("gateway.rqlite_listen", f"{ELSEWHERE}:0", f"does not have the address {ELSEWHERE}"),
         (
             "node.listen_addresses",
             f"[/ip4/127.0.0.1/tcp/0, /ip4/{ELSEWHERE}/tcp/4001]",

@@ -47,9 +47,7 @@ def only(text: str) -> Block:
 
 async def test_commands_and_programs_of_the_documentation_run_unchanged(tmp_path: Path) -> None:
     async with machines(tmp_path) as m:
-        await m.add(
-            only(FOUNDS), "gateway.rqlite_listen=127.0.0.1:4002", "metrics.listen=127.0.0.1:8081"
-        )
+        await m.add(only(FOUNDS), "metrics.listen=127.0.0.1:8081")
         for _ in range(2):
             await m.add(only(JOINS))
         await formed(m.nodes)

@@ -24,7 +24,7 @@ import zstandard
 from protocol.wire import codec
 from protocol.wire.structure import CodecError
 from runtime.credentials import TokenKey
-from runtime.gateway.api import bodies, endpoint, rqlite_interface, statements
+from runtime.gateway.api import bodies, endpoint, statements
 from runtime.gateway.api.hrana import http, messages, stream
 from runtime.gateway.api.hrana import socket as hrana_socket
 from runtime.gateway.callers import authentication
@@ -142,7 +142,7 @@ HRANA = Parser(
 )
 
 
-# The HTTP API and rqlite's, with the lexer.
+# The HTTP API, with the lexer.
 
 _ENDPOINTS = ("sql", "transaction", "table/create", "table/drop", "session")
 _BODIES = {
@@ -159,11 +159,6 @@ def _script(text: bytes) -> None:
     _post("sql", msgspec.json.encode({"database": "d", "sql": text.decode(errors="replace")}))
 
 
-def _rqlite(data: bytes) -> None:
-    target, _, body = data.partition(b" ")
-    _worker().rqlite(target.decode("latin-1"), body)
-
-
 def _query_string(kind: type, data: bytes) -> None:
     bodies.parameters(endpoint.query_as_json(data), kind)
 
@@ -171,7 +166,7 @@ def _query_string(kind: type, data: bytes) -> None:
 API = Parser(
     "api",
     {path: partial(_post, path) for path in _ENDPOINTS}
-    | {"script": _script, "rqlite": _rqlite}
+    | {"script": _script}
     | {kind.__name__: partial(bodies.decode, kind=kind) for kind in _BODIES}
     | {f"{kind.__name__}?": partial(_query_string, kind) for kind in _BODIES},
     _seeds(
@@ -190,9 +185,6 @@ API = Parser(
         "script «; »«/*»«--\n»«[»",
         "script «SAVEPOINT a;»«RELEASE b;»ROLLBACK",
         "script BEGIN IMMEDIATE; PRAGMA main.user_version = -«1»; SAVEPOINT «a »; END",
-        'rqlite request?transaction&pretty&timings [["«SELECT :a;»",{"a":[«1,»1]}],"fail"]',
-        'rqlite query?level=none&associative [["SELECT ?"«,1»],"DELETE FROM t"]',
-        "rqlite execute?queue «[»«]»",
         'Fork {"database":"d","name":"«a»","ttl":1e3}',
         'PushMigrations {"app":"a","match":"«*a»","files":{«"a.sql":"",»"b":""}}',
         "Search? database=d&limit=«1»&grep=«%41»",
@@ -251,7 +243,6 @@ ANONYMOUS = Parser(
         "path": lambda data: http.serves(data.decode(errors="replace")),
         "host": lambda data: http.database_of(None, {b"host": data}, "example.com"),
         "bearer": lambda data: authentication.presented({b"authorization": data}),
-        "basic": lambda data: rqlite_interface.credentials({b"authorization": data}),
         "token": _token,
         "signed": _signed_token,
         "session": lambda data: sessions.Token.of("d", data.decode(errors="replace")),
@@ -262,7 +253,6 @@ ANONYMOUS = Parser(
         "path /sync/«a/»v2/pipeline",
         "host «a.»example.com:80",
         "bearer Bearer « »a,b",
-        "basic Basic «YTpi»",
         "token eyJhbGciOiJIUzI1NiJ9.«e30».AAAA",
         'signed {"alg":"HS256"} {%s,"exp":4102444800,"nbf":1}' % _CLAIMS,
         'signed {"alg":"HS256"} {%s,"exp":%s}' % (_CLAIMS, "9" * 400),

@@ -55,7 +55,6 @@ def test_a_body_of_too_many_objects_is_not_decoded(worker: Worker) -> None:
     objects = b"[%b{}]" % (b'{},"\\\\",' * bodies.ALLOCATIONS)
     for send, endpoint in (
         (worker.post, "sql"),
-        (worker.rqlite, "query"),
         (worker.hrana, "v3/pipeline"),
     ):
         with pytest.raises(ApiError) as rejected:
@@ -75,7 +74,6 @@ STEP = {"stmt": {"sql": "SELECT 2"}}
     ("endpoint", "body"),
     [
         ("transaction", {"database": "d", "queries": ["SELECT 2"] * 200}),
-        ("query", ["SELECT 2"] * 200),
         ("v3/cursor", {"batch": {"steps": [STEP] * 200}}),
         ("v3/pipeline", {"requests": [{"type": "get_autocommit"}] * 200}),
     ],
@@ -93,6 +91,6 @@ def test_the_event_loop_runs_between_the_parts_of_a_large_request(
         worker.loop.call_soon(count)
 
     count()
-    send = {"transaction": worker.post, "query": worker.rqlite}.get(endpoint, worker.hrana)
+    send = {"transaction": worker.post}.get(endpoint, worker.hrana)
     send(endpoint, json.dumps(body).encode())
     assert iterations > 100

@@ -12,7 +12,6 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from itertools import takewhile
 from typing import Any
-from urllib.parse import parse_qsl
 
 from runtime.calls import Call, Caller
 from runtime.channel.worker_config import WorkerConfig
@@ -21,7 +20,6 @@ from runtime.gateway.api.endpoint import Bounds, Endpoint
 from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.api.hrana import baton, http
 from runtime.gateway.api.hrana.runs import Runs
-from runtime.gateway.api.rqlite_interface import RqliteInterface
 from runtime.gateway.callers.scheduler import Scheduler
 from runtime.gateway.edge.exchange import Exchange
 from runtime.sql import lexer
@@ -78,7 +76,6 @@ class Worker:
     async def _assemble(self) -> None:
         scheduler = Scheduler(1, lambda: False)
         sql = Handlers(CONFIG, _Executor(), *[_UNUSED] * 3, scheduler, _Past())
-        self._rqlite = RqliteInterface(sql, _UNUSED, _UNUSED)
         upload = Endpoint("import", ("POST",), "admin", _UNUSED, Bounds(1, 1))
         self._hrana = http.Http(Runs(CONFIG, sql.executor, scheduler), _UNUSED, upload, _UNUSED)
         self._endpoints: dict[str, Callable[[Call], Awaitable[bytes]]] = {
@@ -94,11 +91,6 @@ class Worker:
 
     def post(self, endpoint: str, body: bytes) -> None:
         self.loop.run_until_complete(self._endpoints[endpoint](self._call(endpoint, body)))
-
-    def rqlite(self, target: str, body: bytes) -> None:
-        operation, _, query = target.partition("?")
-        options = dict(parse_qsl(query, keep_blank_values=True))
-        self.loop.run_until_complete(self._rqlite.answer(self._call(operation, body), "d", options))
 
     def hrana(self, operation: str, body: bytes) -> None:
         exchange = _Unconnected("POST", http.SOCKET + operation, b"", {b"x-api-key": KEY.encode()})

@@ -383,7 +383,7 @@ OPEN = ["0.0.0.0:80", "[::]:80", "10.0.0.1:80", "192.0.2.7:80", "[2001:db8::7]:8
 LOCAL = ["127.0.0.1:80", "127.9.9.9:80", "[::1]:80", "[::ffff:127.0.0.1]:0", "localhost:80", "LocalHost:80"]  # fmt: skip
 
 
-@pytest.mark.parametrize("key", ["gateway.listen", "gateway.rqlite_listen"])
+@pytest.mark.parametrize("key", ["gateway.listen"])
 def test_public_address_uses_the_cluster_ca_unless_it_has_a_certificate_or_a_proxy(
     key: str,
 ) -> None:

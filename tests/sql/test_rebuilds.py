@@ -100,14 +100,6 @@ def test_drop_in_a_request_of_its_own_is_rejected_if_the_table_has_a_copy(
     assert reply.changes is None
 
 
-def test_rebuild_through_rqlites_interface_is_rolled_back_although_errors_do_not_end_it(
-    tmp_path: Path,
-) -> None:
-    reply, error = request(tmp_path / "db", [family()], new_first(*UNLIKE), keep_going=True)
-    assert LOSES_ROWS in error
-    assert reply.changes is None
-
-
 @pytest.mark.parametrize("name", ["new_users", "tmp"])
 def test_drop_is_rejected_if_a_table_is_named_like_its_copy(tmp_path: Path, name: str) -> None:
     copy = f"CREATE TABLE {name} AS SELECT upper(name) FROM users WHERE id = 1"

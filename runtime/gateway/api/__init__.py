@@ -1,4 +1,4 @@
-"""The HTTP API, in Torpor's format, and in those of libSQL and rqlite.
+"""The HTTP API, in Torpor's format, and in that of libSQL.
 
 Start with ``routes``, which is the table of endpoints.
 
@@ -8,7 +8,6 @@ Start with ``routes``, which is the table of endpoints.
 - ``management`` makes an endpoint of each operation that a feature declares, which the node runs.
 - ``transfers`` exports a database, and ``imports`` imports one. ``past`` reads earlier states.
 - ``tokens`` issues and revokes tokens.
-- ``hrana/`` is libSQL's protocol, ``platform`` is Turso's Platform API, and ``rqlite_interface`` is
-  rqlite's API.
+- ``hrana/`` is libSQL's protocol, and ``platform`` is Turso's Platform API.
 - ``openapi`` serves ``/docs``, ``console`` serves the web console, and ``metrics`` counts requests.
 """

@@ -27,7 +27,7 @@ from runtime import operations
 from runtime.calls import NO_APP, Call, Caller, checked, public_path
 from runtime.channel.frames import Audited, Submit, Submitted
 from runtime.channel.worker_config import WorkerConfig
-from runtime.gateway.api import bodies, console, platform, rqlite_interface
+from runtime.gateway.api import bodies, console, platform
 from runtime.gateway.api.endpoint import Bounds, Endpoint, Identify, SendError, error_headers
 from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.api.hrana import http as hrana
@@ -36,7 +36,6 @@ from runtime.gateway.api.hrana.socket import Sockets
 from runtime.gateway.api.metrics import RequestMetrics
 from runtime.gateway.api.openapi import Description
 from runtime.gateway.api.routes import endpoints_of
-from runtime.gateway.api.rqlite_interface import RqliteInterface
 from runtime.gateway.api.tokens import TokenEndpoints
 from runtime.gateway.callers.authentication import Callers, check_application
 from runtime.gateway.callers.rate_limits import RateLimits
@@ -122,8 +121,7 @@ class Gateway:
         )
         self._hrana = hrana.Http(runs, callers, upload, dump)
         self.sockets = Sockets(runs, callers, self.serve, Slots(config.of_one_application))
-        self._rqlite = RqliteInterface(sql, callers, self._ready)
-        self._paths = {*self._open, *hrana.PATHS, *self._rqlite.handlers}
+        self._paths = {*self._open, *hrana.PATHS}
         self._paths |= {path for _, path in self._at}
 
     def client(self, exchange: Exchange) -> Awaitable[None]:
@@ -135,10 +133,6 @@ class Gateway:
             if path.startswith(platform.PREFIX):
                 return self.serve(exchange, self._platform.identify, platform.send_error)
         return self.serve(exchange, self._identify, _send_error)
-
-    def rqlite(self, exchange: Exchange) -> Awaitable[None]:
-        """Answer a request at the listener for rqlite's clients."""
-        return self.serve(exchange, self._rqlite.identify, rqlite_interface.send_error)
 
     async def serve(
         self, request: ClientRequest, identify: Identify[Any], send_error: SendError[Any]

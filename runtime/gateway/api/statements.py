@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import math
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Any, Final
 
 import msgspec
@@ -56,10 +56,9 @@ async def parse(
     texts: Sequence[Given],
     config: WorkerConfig,
     scheduler: Scheduler,
-    convert: Callable[[Any], Any] = _value,
 ) -> list[Statement]:
-    """Split the texts into statements. Other requests may run between two texts. ``convert`` turns
-    an argument into a value for SQLite. Raises :class:`ApiError` if the texts exceed a limit."""
+    """Split the texts into statements. Other requests may run between two texts. Raises
+    :class:`ApiError` if the texts exceed a limit."""
     statements: list[Statement] = []
     limit = PER_TEXT * config.statements
     for entry, (sql, given) in enumerate(texts):
@@ -78,9 +77,9 @@ async def parse(
             )
             raise ApiError("too-many-parameters", detail)
         if isinstance(given, dict):
-            args = {name: convert(value) for name, value in given.items()}
+            args = {name: _value(value) for name, value in given.items()}
         else:
-            args = given and [*map(convert, given)]
+            args = given and [*map(_value, given)]
         parts = lexer.split(sql, limit)
         if len(statements) + len(parts) > limit:
             raise ApiError(

@@ -26,7 +26,6 @@ class GatewayStatus(Service):
         tls = self.gateway.tls
         return {
             "gateway": self.gateway.url,
-            "rqlite": self.gateway.rqlite_url,
             "tls": None if tls is None else {"ends": tls.ends.isoformat(), "problem": tls.problem},
             "ca": tls.ca.pem if isinstance(tls, IssuedTls) else "",
         }

@@ -154,8 +154,6 @@ class GatewayHost:
     internal: socket.socket | None = None
     """The bound socket for other nodes' gateways, which this object closes. None: it accepts no
     queries from them."""
-    rqlite: socket.socket | None = None
-    """The bound socket for clients of rqlite, which this object closes. None: it serves none."""
     tls: PublicTls | IssuedTls | None = None
     """The certificate for clients; None means plain HTTP."""
     longest_s: float = 60.0
@@ -170,8 +168,6 @@ class GatewayHost:
     """Is called with each management request, and each change for the audit log."""
     url: str = field(default="", init=False)
     """The URL for clients. It is empty until the socket is bound."""
-    rqlite_url: str = field(default="", init=False)
-    """The URL for clients of rqlite, or empty if they are not served."""
     snapshots: PendingSnapshots = field(init=False)
     _running: dict[int, WorkerProcess] = field(factory=dict[int, WorkerProcess], init=False)
     _sets: dict[str, bytes] = field(factory=dict[str, bytes], init=False)
@@ -229,7 +225,6 @@ class GatewayHost:
                         self._add_slot()
                     host, port = listener.getsockname()[:2]
                     self.url = self._url(listener)
-                    self.rqlite_url = "" if self.rqlite is None else self._url(self.rqlite)
                     task_status.started((host, port))
                 monitoring.cancel_scope.cancel()
         finally:
@@ -242,9 +237,8 @@ class GatewayHost:
         return f"{'http' if self.tls is None else 'https'}://{Address(*listener.getsockname()[:2])}"
 
     def _close(self) -> None:
-        for listener in (self.internal, self.rqlite):
-            if listener is not None:
-                listener.close()
+        if self.internal is not None:
+            self.internal.close()
 
     async def restart(self) -> int:
         """Replace each worker by a new one, one after another. Returns their number when all new
@@ -478,7 +472,7 @@ class GatewayHost:
 
     def _sockets(self) -> dict[str, socket.socket]:
         """The sockets, under the names of the worker's options."""
-        given = {"listen": self._listener, "internal": self.internal, "rqlite": self.rqlite}
+        given = {"listen": self._listener, "internal": self.internal}
         return {name: sock for name, sock in given.items() if sock is not None}
 
     def _on_frame(self, worker: WorkerProcess, slot: Slot, frame: Any) -> None:

@@ -69,7 +69,7 @@ class Executor:
             if request.step is None and not writes(request.statements):
                 # The read may have waited, and seen what was written after a revocation.
                 call.caller.check()
-            error = _error_type(request, outcome)
+            error = "" if outcome.error is None else outcome.error.type
             return outcome
         except Retry as retry:  # the files cannot be opened
             error = retry.problem.type
@@ -189,14 +189,6 @@ async def _set_foreign_keys(call: Call, work: SetForeignKeys, local: Local, perm
 
 async def _ping(call: Call, _: Ping, local: Local, permit: Permit) -> None:
     await local.replica.position(permit, "weak", call.deadline)
-
-
-def _error_type(request: Request, outcome: Outcome) -> str:
-    """Return the error type for the metrics, or an empty string if all statements succeeded."""
-    if outcome.error is not None:
-        return outcome.error.type
-    failed = request.keep_going and any(result.is_error for result in outcome.results)
-    return "sql-error" if failed else ""
 
 
 def _unless_behind(outcome: Outcome) -> Outcome:

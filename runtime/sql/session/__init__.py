@@ -9,5 +9,5 @@ pages go to the worker, which replicates them through rqlited (decisions 0048 an
 - ``parameters``: binds Hrana's arguments. ``alter_column``, ``rebuilds``: changes of tables.
 - ``standing``: which migrations of its set a database has, by ``migration_record`` and
   ``tool_tables``. ``migration``: applies the others.
-- ``changed_rows``: what a statement has changed. ``results``, ``rqlite_values``: rows as JSON.
+- ``changed_rows``: what a statement has changed. ``results``: rows as JSON.
 """

@@ -18,7 +18,6 @@ import orjson
 
 from runtime.sql.messages import Form
 from runtime.sql.session.errors import Failed
-from runtime.sql.session.rqlite_values import RqliteValues
 
 Description = tuple[tuple[str, str | None], ...]
 """The name and the declared type of each column."""
@@ -44,8 +43,7 @@ class Cursor:
         self._cursor, self._form = cursor, form
         self._rows: Iterator[Any] = cursor
         self.description = description
-        self._columns, types, self._described = _columns_of(description)
-        self._rqlite = RqliteValues(types, form.blob_array) if form.rqlite else None
+        self._columns, self._described = _columns_of(description)
         self._names = None if form.rows else _distinct(self._columns)
         self._hash = hashlib.sha256() if compared else None
         self.count = 0
@@ -70,8 +68,6 @@ class Cursor:
         if count > max_rows:
             raise Failed("too-many-rows", f"more than {max_rows} rows: use LIMIT, or a cursor")
         rows = b",".join(parts)
-        if self._rqlite is not None:
-            return self._rqlite.members(self._columns, self._names, rows)
         if self._form.hrana:
             return b'"rows":[%b]' % rows
         more = b"" if self.done else b',"more":true'
@@ -113,9 +109,7 @@ class Cursor:
     def _json(self, rows: list[Any]) -> bytes:
         if self._form.hrana:
             return orjson.dumps([[*map(_typed, row)] for row in rows])
-        if self._rqlite is not None:
-            rows = [*map(self._rqlite.row, rows)]
-        elif self._form.big_integers_as_text:
+        if self._form.big_integers_as_text:
             rows = [[str(v) if type(v) is int and abs(v) > _EXACT else v for v in r] for r in rows]
         written = self._dumps(rows)
         # orjson writes an infinite number as null.
@@ -130,11 +124,11 @@ class Cursor:
 
 
 @lru_cache(_DESCRIPTIONS)
-def _columns_of(description: Description) -> tuple[list[str], list[str], bytes]:
-    """The names and the types of the columns, and both as members of a result."""
+def _columns_of(description: Description) -> tuple[list[str], bytes]:
+    """The names of the columns, and their names and types as members of a result."""
     names = [name for name, _ in description]
     types = [(declared or "").lower() for _, declared in description]
-    return names, types, b'"columns":%b,"types":%b' % (orjson.dumps(names), orjson.dumps(types))
+    return names, b'"columns":%b,"types":%b' % (orjson.dumps(names), orjson.dumps(types))
 
 
 def _blob(value: bytes) -> dict[str, str]:

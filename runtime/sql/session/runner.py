@@ -22,7 +22,6 @@ import traceback
 from collections.abc import Callable
 from typing import Final
 
-import orjson
 from msgspec import Struct
 
 from runtime.channel.sql_limits import Limits
@@ -259,24 +258,13 @@ class Runner:
             outcome.error = pragmas.forgotten(request, connection.foreign_keys)
             if outcome.error is not None:
                 return
-        failed_entry = None
         try:
             for statement in request.statements:
-                if statement.entry == failed_entry:
-                    outcome.results.append(outcome.results[-1])
-                    continue
-                try:
-                    # Only a session can keep a cursor, so more rows are an error here.
-                    pages = request.fetch and statement is request.statements[-1]
-                    limit = request.fetch if pages and statement.verb in lexer.READS else 0
-                    outcome.results.append(self._statement(statement, request, limit))
-                except Failed as error:
-                    ends_request = error.failure.type in ("query-timeout", FORBIDDEN)
-                    if isinstance(error, Aborted) or ends_request or not request.keep_going:
-                        raise
-                    outcome.results.append(Result(b'"error":%b' % orjson.dumps(str(error)), b""))
-                    failed_entry = statement.entry
-            if connection.in_transaction and not request.keep_going:
+                # Only a session can keep a cursor, so more rows are an error here.
+                pages = request.fetch and statement is request.statements[-1]
+                limit = request.fetch if pages and statement.verb in lexer.READS else 0
+                outcome.results.append(self._statement(statement, request, limit))
+            if connection.in_transaction:
                 raise Failed("sql-refused", "its transaction was left open, and is rolled back")
         except NeedsLock:
             raise Aborted("sql-refused", "this statement cannot write") from None
@@ -313,7 +301,6 @@ class Runner:
         self, statement: Statement, request: Request, fetch: int, *, page: bool = False
     ) -> Result:
         connection, form = self._connection, request.form
-        began = time.monotonic() if form.timings else 0.0
         max_rows = self._max_rows(form, fetch)
         statement = parameters.bound(statement) if form.hrana else statement
         try:
@@ -340,15 +327,9 @@ class Runner:
                 raise Aborted("result-too-large", _TOO_MANY_COLUMNS)
             changed = b'"affected_row_count":%d' % (counts[0] if counts else 0)
             return Result(b'%b,%b,"last_insert_rowid":%b' % (columns, changed, rowid), rows)
-        members: list[bytes] = []
-        if counts is not None and not (form.rqlite and rows):
-            named = zip((b"rows_affected", b"last_insert_id"), counts, strict=True)
-            members = [b'"%b":%d' % pair for pair in named if pair[1] or not form.rqlite]
-        if form.rqlite and not (form.rows or rows):
-            members.append(b'"rows":null')
-        if form.timings:
-            members.append(b'"time":%.6f' % (time.monotonic() - began))
-        return Result(b",".join(members), rows)
+        if counts is None:
+            return Result(b"", rows)
+        return Result(b'"rows_affected":%d,"last_insert_id":%d' % counts, rows)
 
     # The steps of a session.
 

@@ -12,7 +12,6 @@ import httpx
 import pytest
 import trio
 
-from runtime.spawned_cluster import node_rpc
 from tests.cli.command import answer, torpor
 from tests.gateway.gateway_world import kind_of, post
 from tests.gateway.transaction import Transaction, failure_of
@@ -57,12 +56,6 @@ async def listed(client: httpx.AsyncClient) -> list[str]:
     return (await client.get("/v1/database/list")).json()["databases"]
 
 
-async def as_rqlite(node: Node, database: str, key: str, sql: str) -> int:
-    url = (await node_rpc(node, "status"))["rqlite"]
-    async with httpx.AsyncClient(auth=(database, key), timeout=40, verify=False) as client:
-        return (await client.post(f"{url}/db/request", json=[sql])).status_code
-
-
 async def new_key(nodes: list[Node], *options: str) -> str:
     """Create a key as ``KEY=$(torpor key create …)`` does, and wait until all nodes know it."""
     command = [sys.executable, "-m", "runtime.cli.torpor", "--data-dir", str(nodes[0].data)]
@@ -103,7 +96,6 @@ async def _reads_create_nothing(node: Node, client: httpx.AsyncClient, token: st
             assert (refused.status_code, kind_of(refused)) == (404, "no-such-database")
         # The outcome may have been dropped with its database.
         assert failure_of(await made_up.send("COMMIT")) == "transaction-gone"
-        assert await as_rqlite(node, name, node.key, "SELECT 1") == 200, "to rqlite it is empty"
         assert name not in await listed(client)
 
 
@@ -116,7 +108,6 @@ async def _a_key_opens_only_its_own(node: Node, key: str, token: str) -> None:
         for name, problem in (("users", "forbidden"), ("t-1", "bad-request")):
             stolen = Transaction(client, token, database=name)
             assert failure_of(await stolen.send("SELECT 1")) == problem
-    assert [await as_rqlite(node, name, key, CREATE) for name in ("t-1", "users")] == [200, 403]
 
 
 async def test_R22_R23_R24_R25_documented_examples_work_reads_create_nothing_and_keys_open_only_their_databases(
@@ -127,7 +118,6 @@ async def test_R22_R23_R24_R25_documented_examples_work_reads_create_nothing_and
             tmp_path,
             2,
             database={"replication_factor": 1, "hibernation_timeout": "10m"},
-            gateway={"rqlite_listen": "127.0.0.1:0"},
         ) as nodes,
         nodes[0].client() as owner,
     ):
@@ -146,9 +136,7 @@ async def test_R22_R23_R24_R25_documented_examples_work_reads_create_nothing_and
 async def test_R23_explicit_creation_mode_lets_only_an_admin_create_databases(
     tmp_path: Path,
 ) -> None:
-    async with single_node(
-        tmp_path, database={"create": "explicit"}, gateway={"rqlite_listen": "127.0.0.1:0"}
-    ) as node:
+    async with single_node(tmp_path, database={"create": "explicit"}) as node:
         key = await new_key([node])
         async with node.client(app="tenant") as client:
             refused = {
@@ -156,7 +144,6 @@ async def test_R23_explicit_creation_mode_lets_only_an_admin_create_databases(
                 kind_of(await Transaction(client).send(CREATE)),
             }
             assert refused == {"no-such-database"}
-            assert await as_rqlite(node, "users", key, CREATE) == 404
             connection = dbapi.connect(app=APP, database="users", key=key, peers=[node.gateway])
             with closing(connection), pytest.raises(dbapi.OperationalError, match="torpor create"):
                 await trio.to_thread.run_sync(connection.cursor().execute, CREATE)

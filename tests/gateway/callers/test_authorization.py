@@ -70,8 +70,8 @@ ANYBODY = OF_APPLICATION | FOREIGN | INVALID
 class Case:
     """``allowed`` may use ``route`` with this request. Other valid credentials are ``forbidden``.
 
-    The method of a route may be ``SOCKET``, and its path begins with ``rqlite:`` on the listener
-    for rqlite's clients. A ``body`` that is a dictionary is added to the route's example."""
+    The method of a route may be ``SOCKET``.
+    A ``body`` that is a dictionary is added to the route's example."""
 
     allowed: set[str]
     route: str
@@ -84,7 +84,7 @@ def cases(allowed: set[str], prefix: str, names: str, body: Any = None) -> list[
 
 def sql_cases(sql: str, allowed: set[str]) -> list[Case]:
     """The routes that take both reads and writes. An operator cannot name an application on
-    rqlite's listener or on a socket."""
+    a socket."""
     steps = {"batch": {"steps": [{"stmt": {"sql": sql}}]}}
     pipeline = {"requests": [hrana.execute(sql), {"type": "close"}]}
     return [
@@ -94,7 +94,6 @@ def sql_cases(sql: str, allowed: set[str]) -> list[Case]:
         *cases(allowed, "POST /db/NAME/", "v1/batch v3/cursor", steps),
         Case(allowed, "POST /db/NAME/v1/execute", {"stmt": {"sql": sql}}),
         Case(allowed - OPERATOR, "SOCKET /db/NAME/", sql),
-        Case(allowed - OPERATOR, "POST rqlite:/db/request", [sql]),
     ]
 
 
@@ -112,15 +111,6 @@ CASES = [
     Case(WRITERS, "POST /db/NAME/v1/upload"),
     Case(READERS, "GET /db/NAME/dump"),
     Case(CREATORS, "POST /v1/database/fork"),
-    # rqlite's interface. Only a query can be sent with GET; the others fail after authorization.
-    *cases(OF_APPLICATION - OPERATOR, "GET rqlite:", "/status /nodes /readyz /db/request"),
-    Case(READERS - OPERATOR, "GET rqlite:/db/query", {"q": READ}),
-    Case(READERS - OPERATOR, "POST rqlite:/db/query", [READ]),
-    Case(WRITERS - OPERATOR, "POST rqlite:/db/execute", [WRITE]),
-    Case(
-        WRITERS - OPERATOR | {"write token of another database", "admin key of another database"},
-        "GET rqlite:/db/execute",
-    ),
     # Its past, its settings and its tokens.
     *cases(ADMINS, "GET /v1/database/", "history history-rows resolve bookmarks"),
     *cases(ADMINS, "POST /v1/database/", "query fork", {"at": "1.1"}),
@@ -165,8 +155,6 @@ async def routes() -> set[str]:
     for route in gateway._platform._router.routes:
         assert isinstance(route, Route)
         found |= {f"{method} {route.path}" for method in route.methods or ()}
-    for path, (methods, _) in gateway._rqlite.handlers.items():
-        found |= {f"{method} rqlite:{path}" for method in methods}
     socket = hrana_http.SOCKET
     methods_of = {socket: "SOCKET", f"{socket}dump": "GET"}
     found |= {f"{methods_of.get(path, 'POST')} {path}" for path in hrana_http.PATHS}
@@ -183,7 +171,6 @@ class Site:
     """A node with the database :data:`NAME`, and a credential of each kind."""
 
     node: Node
-    rqlite: str
     http: httpx.Client
     credentials: dict[str, str]
 
@@ -209,12 +196,7 @@ class Site:
         if method == "SOCKET":
             return self._on_socket(key, headers, body)
         options: dict[str, Any] = {"headers": headers}
-        if path.startswith("rqlite:"):
-            path, options["auth"] = (
-                path.replace("rqlite:", self.rqlite),
-                (key and (NAME, key)) or None,
-            )
-        elif key:
+        if key:
             headers["Authorization"] = f"Bearer {key}"
         if path.endswith(("import", "upload")):
             options |= {"params": body, "content": b"no database"}
@@ -315,13 +297,12 @@ def site(tmp_path: Path) -> Iterator[Site]:
         blocking_cluster(
             tmp_path,
             1,
-            gateway={"rqlite_listen": "127.0.0.1:0"},
             security={"jwt": [{"algorithm": "HS256", "key_file": str(file), "audience": "tests"}]},
             logging={"level": "info"},
         ) as (node,),
         httpx.Client(base_url=node.gateway, timeout=60, verify=False) as http,
     ):
-        site = Site(node, blocking(node_rpc, node, "status")["rqlite"], http, {})
+        site = Site(node, http, {})
         table = "CREATE TABLE notes (id INTEGER PRIMARY KEY, text)"
         blocking(node.execute, NAME, f"{table}; INSERT INTO notes VALUES (1, '{CANARY}')")
         blocking(node.execute, "other", table)

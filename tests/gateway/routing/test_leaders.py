@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import httpx
@@ -15,8 +14,6 @@ import pytest
 import trio
 
 from runtime.channel.frames import NewLeader
-from runtime.gateway.api import rqlite_interface
-from runtime.problems import ApiError
 from runtime.sql.batch import takeover
 from runtime.sql.replica import LEASE_S
 from tests.gateway.gateway_world import World, keyed, kind_of, post, rows
@@ -121,19 +118,6 @@ async def test_a_retry_that_cannot_read_its_key_may_have_committed(tmp_path: Pat
         nursery.start_soon(lose_the_leader)
         answer = await keyed(client, "once", "exec", sql=INSERT)
         assert (answer.status_code, answer.json().get("may_have_committed")) == (503, True)
-
-
-async def test_rqlite_interface_reports_an_unknown_outcome_with_status_200() -> None:
-    """Clients of rqlite retry after a 5xx status by themselves, which could apply the write
-    twice."""
-    sent: list[tuple[int, bytes]] = []
-
-    async def respond(body: bytes, _content_type: str, status: int = 200, *_: object) -> None:
-        sent.append((status, body))
-
-    exchange: Any = SimpleNamespace(respond=respond)
-    await rqlite_interface.send_error(exchange, ApiError("internal-error", "ours", True))
-    assert sent == [(200, b'{"results":[{"error":"ours"}]}')]
 
 
 @pytest.mark.long

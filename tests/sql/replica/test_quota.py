@@ -81,12 +81,6 @@ async def test_full_database_accepts_only_writes_that_need_no_more_space(served:
         refused = await post(client, "exec", sql=GROWS)
         assert (refused.status_code, kind_of(refused)) == (409, "quota-reached")
         assert "database.max_size allows: delete rows or drop tables" in refused.json()["detail"]
-        by_rqlite = await client.post(
-            f"{served.host.rqlite_url}/db/execute",
-            auth=("users", served.keys["one"]),
-            json=[GROWS],
-        )
-        assert (by_rqlite.status_code, by_rqlite.text[:14]) == (409, "quota-reached:")
         transaction = Transaction(client)
         await transaction.do("UPDATE t SET v = 0")
         await transaction.do(GROWS)
