@@ -310,8 +310,6 @@ class Contents:
     internal: str
     incarnation: str
     run: int
-    thorough: bool
-    """Hash the rows, whatever the file's layout. Otherwise hash the bytes of the file."""
 
 
 @frozen

@@ -455,7 +455,6 @@ class ContentsRead:
     now: int
     incarnation: str
     run: int
-    thorough: bool
     applied: int = 0
     """The applied index, which was the same before and after the reading."""
     digest: bytes = b""

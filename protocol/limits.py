@@ -192,9 +192,8 @@ COMPARE_WINDOW: Final = 9 * SECOND
 """The time allowed for all members to compute their digests."""
 SNAPSHOT_WINDOW: Final = 10 * SECOND
 SLOWEST_COPY: Final = 20
-"""The slowest expected rate of copying, in bytes per µs (MB/s). The time allowed for a comparison
-and for a snapshot grows with the size of the database at this rate. The rate allows for a thorough
-comparison on a busy disk."""
+"""The slowest expected rate of copying, in bytes per µs (MB/s). The time allowed for a snapshot
+grows with the size of the database at this rate."""
 RESTORE_PER_TIMEOUT: Final = 1 * SECOND
 """A database stays awake for one hibernation timeout for each such time that its last start needed
 to restore it. With the default timeout, that is 60 times as long as the restore took."""

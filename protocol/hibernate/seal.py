@@ -7,8 +7,7 @@ and is set aside if that does not help (P38).
 
     all have voted → strong read on the leader → each member applies its index, and sends a digest
     equal   → the sleep is committed, with a seal
-    differ  → the rows are compared, because files may differ in meaningless bytes
-            → a minority differs: it replays its log, and the others serve meanwhile
+    differ  → a minority differs: it replays its log, and the others serve meanwhile
             → no majority agrees: all replay their logs; if that changes nothing, the sleep is
               committed without a seal, and the status says so"""
 
@@ -30,12 +29,6 @@ from protocol.state.rounds import SleepRound
 from protocol.turn import Turn
 from protocol.wire.messages import SealRequest, SealResponse
 
-
-def _reading_time(replica: Replica) -> int:
-    """Return how much longer a comparison may take because of the size of the database (µs)."""
-    return replica.process.size // limits.SLOWEST_COPY
-
-
 # --- as a member ----------------------------------------------------------------------------------
 
 
@@ -47,10 +40,8 @@ def on_request(turn: Turn, sender: Peer, message: SealRequest) -> None:
         and holds(replica, message.epoch, sender)
     ):
         replica.sleep.index = message.index
-        replica.sleep.thorough = message.thorough
-        # The coordinator is still at work, so extend the gate's deadline. Allow twice the local
-        # reading time, since the coordinator's file may be larger.
-        turn.after("drain", replica.incarnation, limits.VOTE_WINDOW + 2 * _reading_time(replica))
+        # The coordinator is still at work, so extend the gate's deadline.
+        turn.after("drain", replica.incarnation, limits.VOTE_WINDOW)
         process.probe(turn, replica, "seal" if message.index < 0 else "reach")
     else:
         replica_status.send(turn, sender, message.incarnation)
@@ -87,11 +78,7 @@ def on_reach_sample(turn: Turn, replica: Replica, sample: Probed) -> None:
     if not _compares(replica):
         return
     if sample.ok and sample.applied >= replica.sleep.index:
-        turn.act(
-            Contents(
-                replica.internal, replica.incarnation, replica.process.run, replica.sleep.thorough
-            )
-        )
+        turn.act(Contents(replica.internal, replica.incarnation, replica.process.run))
     else:
         turn.after("reach", replica.incarnation, limits.REPROBE)
 
@@ -102,11 +89,11 @@ def on_reach_timer(turn: Turn, replica: Replica) -> None:
 
 
 def on_contents(turn: Turn, replica: Replica, read: ContentsRead) -> None:
-    if _compares(replica) and read.thorough == replica.sleep.thorough:
+    if _compares(replica):
         index = read.applied if read.digest else -1
         turn.send(
             replica.epochs.promise.holder,
-            SealResponse(replica.incarnation, replica.vote, index, read.digest, read.thorough),
+            SealResponse(replica.incarnation, replica.vote, index, read.digest),
         )
 
 
@@ -138,7 +125,7 @@ def on_response(turn: Turn, sender: Peer, message: SealResponse) -> None:
         voting.abort(
             turn, replica, f"{sender} has applied entry {message.index} since the leader's read"
         )
-    elif message.digest and message.thorough == attempt.thorough:
+    elif message.digest:
         attempt.contents[sender] = message.digest
         if attempt.contents.keys() >= attempt.votes.keys():
             _compare(turn, replica, attempt)
@@ -151,22 +138,15 @@ def _was_requested(attempt: SleepRound, member: Peer) -> bool:
 
 
 def _request_digests(turn: Turn, replica: Replica, attempt: SleepRound) -> None:
-    attempt.contents.clear()
-    turn.after("votes", replica.incarnation, limits.COMPARE_WINDOW + _reading_time(replica))
+    turn.after("votes", replica.incarnation, limits.COMPARE_WINDOW)
     for peer in replica.record.peers:
-        turn.send(
-            peer, SealRequest(replica.incarnation, attempt.epoch, attempt.index, attempt.thorough)
-        )
+        turn.send(peer, SealRequest(replica.incarnation, attempt.epoch, attempt.index))
 
 
 def _compare(turn: Turn, replica: Replica, attempt: SleepRound) -> None:
     (most, count), *others = Counter(attempt.contents.values()).most_common()
     if not others:
         voting.commit(turn, replica, attempt.index)
-        return
-    if not attempt.thorough:
-        attempt.thorough = True
-        _request_digests(turn, replica, attempt)
         return
     known = count >= replica.record.quorum
     odd = tuple(peer for peer, digest in attempt.contents.items() if not known or digest != most)

@@ -46,19 +46,14 @@ def commit(turn: Turn, replica: Replica, index: int, conflict: bool = False) -> 
         )
 
 
-def _note_comparison(turn: Turn, replica: Replica, message: SleepCommit) -> None:
+def _note_comparison(replica: Replica, message: SleepCommit) -> None:
     """Remember the result of comparing the replicas. An earlier difference is forgotten only when
     the replicas are found equal."""
     if message.index >= 0:
-        replica.sleep.replayed, replica.sleep.conflict = False, ""
+        replica.sleep.replayed, replica.sleep.conflict = False, False
         observe.note_equal(replica)
     elif message.conflict:
-        replica.sleep.conflict = "found"
-    elif replica.sleep.thorough and not replica.sleep.conflict:
-        replica.sleep.conflict = "suspected"
-        because = "their bytes differ, and their rows could not be compared"
-        turn.decide("replicas may differ", replica, because)
-    replica.sleep.thorough = False
+        replica.sleep.conflict = True
 
 
 def on_commit(turn: Turn, sender: Peer, message: SleepCommit) -> None:
@@ -71,7 +66,7 @@ def on_commit(turn: Turn, sender: Peer, message: SleepCommit) -> None:
     replica.sleep.compared = message.index >= 0
     if replica.process.ready and fire(turn, replica, "commit", message.epoch):
         hibernation.fire(turn, replica, "stop")
-        _note_comparison(turn, replica, message)
+        _note_comparison(replica, message)
         because = f"every {'member' if message.index >= 0 else 'live member'} voted for it"
         turn.decide("sleep committed", replica, because, "P31", epoch=message.epoch)
         turn.after("doubt", replica.incarnation, _stops_window(turn, replica) + limits.DOUBT)

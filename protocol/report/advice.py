@@ -567,16 +567,9 @@ def _damaged(turn: Turn, replica: Replica) -> Finding | None:
 
 def _diverged(replica: Replica) -> Finding:
     name, peers = replica.record.creation.label, ", ".join(replica.record.peers)
-    if replica.sleep.conflict == "found":
-        summary = f"CONFLICT: the replicas of {name} on {peers} differ, and no majority is alike"
-        then = "Strong reads show the leader's. Export it now, and import what is right elsewhere."
-        return Finding("critical", "diverged", summary, then, databases=1)
-    then = (
-        "Their bytes do, which can be harmless, and their rows could not be compared. That needs "
-        "free disk of twice its size on each member, and is retried at its next sleep. If it is "
-        "too large for that, export it and import it under a new name."
-    )
-    return Finding("warning", "uncompared", f"The replicas of {name} may differ", then)
+    summary = f"CONFLICT: the replicas of {name} on {peers} differ, and no majority is alike"
+    then = "Strong reads show the leader's. Export it now, and import what is right elsewhere."
+    return Finding("critical", "diverged", summary, then, databases=1)
 
 
 def _moved(turn: Turn) -> Iterator[Finding]:

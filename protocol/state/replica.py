@@ -215,8 +215,6 @@ class SleepState:
     """Until ``requested_until``, the short idle time ``idle_after`` applies, because an eviction or
     an operator has requested a sleep."""
     voted_at: int = 0
-    thorough: bool = False
-    """Whether the last comparison read rows instead of bytes."""
     compared: bool = False
     """Whether this replica's contents equal those of the others, so that the sleep can be
     sealed."""
@@ -231,9 +229,8 @@ class SleepState:
     diverged: bool = False
     """Whether this replica still differs after the replay. If so, its data is set aside when the
     process exits (P38)."""
-    conflict: Literal["", "suspected", "found"] = ""
-    """``suspected`` means that the last comparison was inconclusive, and ``found`` that it found no
-    majority of equal replicas (P38)."""
+    conflict: bool = False
+    """Whether the last comparison found no majority of equal replicas (P38)."""
     resting: bool = False
     """Whether the replica was awake when the node stopped. It then starts only for a client or for
     another member."""

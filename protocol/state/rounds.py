@@ -125,8 +125,6 @@ class SleepRound:
     index: int = -1
     contents: dict[Peer, bytes] = Factory(dict[Peer, bytes])
     """For each voter that has applied everything up to ``index``, the digest of its data (P34)."""
-    thorough: bool = False
-    """Whether the files differ in their bytes, so that their rows are compared too."""
     reports: dict[Peer, messages.SleepReport] = Factory(dict[Peer, messages.SleepReport])
 
 

@@ -816,14 +816,12 @@ class SealRequest:
 
     The first request has ``index`` -1, and goes to the Raft leader's node, which makes a strong
     read and returns the applied index. The second has that index, and goes to all members, which
-    return a digest of their data once they have applied the index. If the request is ``thorough``,
-    they hash the rows instead of the bytes of the file.
+    return a digest of their data once they have applied the index.
     """
 
     incarnation: str
     epoch: int
     index: int
-    thorough: bool = False
 
 
 @frozen
@@ -835,7 +833,6 @@ class SealResponse:
     epoch: int
     index: int
     digest: bytes = b""
-    thorough: bool = False
 
 
 @frozen

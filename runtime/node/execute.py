@@ -311,7 +311,6 @@ class Executor:
         )
 
         def on_ready(ready: Ready) -> None:
-            self._sealed_files.ready(place)
             self._release_copy(place)
             self._served[action.incarnation] = _Served(
                 ready.http_url, str(place.database), spec.replicated, action.run, ready.batches
@@ -461,18 +460,15 @@ class Executor:
 
     async def _compare(self, action: effects.Contents) -> None:
         place = self._directories.replica(action.internal, action.incarnation)
-        read = partial(contents.digest, place, place.temporary, thorough=action.thorough)
         # The engine has just probed. The index only grows, so if it is still the same afterwards,
         # nothing was applied during the read.
         before = self._supervisor.last_index(action.incarnation)
         digest, detail = b"", before.error
         if before.ok:
             try:
-                known = self._sealed_files.digest(place, thorough=action.thorough)
-                digest = known or await trio.to_thread.run_sync(
-                    read, limiter=self._readers, abandon_on_cancel=True
+                digest = await trio.to_thread.run_sync(
+                    contents.digest, place, limiter=self._readers, abandon_on_cancel=True
                 )
-                log.debug("replica compared", database=action.internal, hashed=not known)
             except (contents.Unreadable, OSError) as error:
                 detail = str(error)
                 log.warning("replica not compared", database=action.internal, because=detail)
@@ -481,11 +477,7 @@ class Executor:
             )
             if digest and (not after.ok or after.applied_index != before.applied_index):
                 digest, detail = b"", "something was written meanwhile"
-        if digest and self._runs.get(action.incarnation) == action.run:
-            self._sealed_files.compared(
-                place, before.applied_index, digest, thorough=action.thorough
-            )
-        who = (action.incarnation, action.run, action.thorough)
+        who = (action.incarnation, action.run)
         self._report(inputs.ContentsRead(0, *who, before.applied_index, digest, detail))
 
     def _keep_copy(self, action: effects.KeepCopy) -> None:

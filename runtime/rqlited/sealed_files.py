@@ -6,12 +6,8 @@ process of the node loads it at the first read. rqlited never syncs the file, an
 power loss it could have its old stamp and lack pages. So the file is synced before ``seal.json`` is
 written. That one needs no sync: if it is lost or torn, a read wakes the database.
 
-A large database needs seconds to wake, and to be compared. For it the note has two more uses:
-
-- rqlited deletes the database file at its start, and never writes to it. So a hard link keeps the
-  sealed replica readable until the run is ready.
-- A run that has restored the snapshot of the last stop, and has written nothing, has the contents
-  that were compared then. So it reports the same digests, and reads nothing.
+A large database needs seconds to wake. rqlited deletes the database file at its start, and never
+writes to it. So a hard link keeps the sealed replica readable until the run is ready.
 
 Time in which the machine was suspended counts towards the age of a replica. Where this time is not
 known exactly, the replica is taken to be older."""
@@ -35,8 +31,7 @@ from runtime.machine.file_stat import FileStat, is_sealed
 from runtime.rqlited.snapshot_files import snapshot_file
 
 LARGE: Final = 8 << 20
-"""The size in bytes from which a database counts as large. A smaller one is restored and hashed in
-milliseconds, so it is compared each time, which also finds silent damage."""
+"""The size in bytes from which a database counts as large. A smaller one wakes in milliseconds."""
 _EMPTY: Final = 4096
 """Bytes of the database file that rqlited creates before it restores its snapshot."""
 
@@ -50,9 +45,6 @@ class Kept:
     snapshot: tuple[int, ...] = ()
     """The stamp of Raft's snapshot, which has the same contents. It is set only for a large
     database."""
-    digests: tuple[str, str] = ("", "")
-    """The digests of the database's bytes and of its rows, in hex. They are set only for a large
-    database, and are empty where unknown."""
 
 
 @define
@@ -66,10 +58,6 @@ class _Rest:
     """What this run began with, if the database is large and its files were unchanged."""
     retained: bool = False
     """Whether a hard link keeps the file of ``origin`` readable."""
-    restored: tuple[int, ...] = ()
-    """The stamp of the database file when this run had restored ``origin``."""
-    digests: dict[tuple[int, bool], bytes] = field(factory=dict[tuple[int, bool], bytes])
-    """The digests that this run has reported, by applied index and by whether they are thorough."""
 
 
 @define
@@ -107,33 +95,11 @@ class SealedFiles:
         except OSError:
             return False
 
-    def ready(self, place: ReplicaFiles) -> None:
-        """Note that the run has restored its snapshot and applied its log."""
-        rest = self._rests[place.incarnation]
-        if rest.origin is not None and rest.origin.snapshot == _snapshot_stamp(place):
-            rest.restored = _stamp(place.database)
-
     def release(self, place: ReplicaFiles) -> bool:
         """Stop serving the retained file, because the run is ready or has ended. Returns whether
         such a file exists, in which case the caller has to delete it."""
         self._rest(place).retained = False
         return os.path.lexists(place.retained)
-
-    def digest(self, place: ReplicaFiles, *, thorough: bool) -> bytes:
-        """The digest of the last comparison if nothing was written since; otherwise empty."""
-        rest = self._rest(place)
-        # Check the WAL before the file's stamp, because a snapshot changes the database file before
-        # it empties the WAL.
-        if rest.origin and rest.restored and place.wal_empty:
-            if rest.restored == _stamp(place.database):
-                return bytes.fromhex(rest.origin.digests[thorough])
-        return b""
-
-    def compared(self, place: ReplicaFiles, applied: int, digest: bytes, *, thorough: bool) -> None:
-        """Remember that the run has reported this digest at the index ``applied``."""
-        rest = self._rest(place)
-        rest.digests = {key: known for key, known in rest.digests.items() if key[0] == applied}
-        rest.digests[applied, thorough] = digest
 
     def keep(self, place: ReplicaFiles, seal: Seal) -> Kept | None:
         """Remember the file that a run has left at its clean stop. Returns what :func:`store` has
@@ -142,10 +108,7 @@ class SealedFiles:
         stamp = _stamp(place.database)
         kept = Kept(seal, stamp) if stamp else None
         if kept is not None and FileStat(*stamp).size >= LARGE:
-            quick, thorough = (
-                rest.digests.get((seal.applied, is_thorough), b"") for is_thorough in (False, True)
-            )
-            kept = Kept(seal, stamp, _snapshot_stamp(place), (quick.hex(), thorough.hex()))
+            kept = Kept(seal, stamp, _snapshot_stamp(place))
         self._rests[place.incarnation] = _Rest(rest.suspended, kept)
         return kept
 
@@ -212,9 +175,7 @@ def load(place: ReplicaFiles) -> Kept | None:
     """What ``seal.json`` says, if the database file still has its stamp."""
     try:
         stored = json.loads(place.seal.read_bytes())
-        kept = Kept(
-            Seal(*stored.pop("seal")), **{key: tuple(value) for key, value in stored.items()}
-        )
+        kept = Kept(Seal(*stored["seal"]), tuple(stored["stamp"]), tuple(stored["snapshot"]))
     except (OSError, ValueError, TypeError, KeyError, AttributeError):
         return None
     return kept if is_sealed(str(place.database), kept.stamp) else None

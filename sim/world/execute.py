@@ -334,7 +334,7 @@ class Executor:
     def _read_contents(
         self, action: effects.Contents, rqlited: Rqlited | None, before: int | None
     ) -> None:
-        who = (action.incarnation, action.run, action.thorough)
+        who = (action.incarnation, action.run)
         if rqlited is None or not rqlited.alive or rqlited.paused or rqlited.applied != before:
             self._feed(
                 inputs.ContentsRead, *who, 0, b"", "it ended, or something was written meanwhile"

@@ -22,9 +22,7 @@ def seal_whatever_it_holds(turn: Turn, replica: Replica, attempt: SleepRound) ->
 
 def seal_at_once(turn: Turn, replica: Replica, _sample: Probed) -> None:
     index = replica.sleep.index
-    answer = SealResponse(
-        replica.incarnation, replica.vote, index, b"alike", replica.sleep.thorough
-    )
+    answer = SealResponse(replica.incarnation, replica.vote, index, b"alike")
     turn.send(replica.epochs.promise.holder, answer)
 
 

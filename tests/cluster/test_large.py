@@ -13,7 +13,7 @@ import pytest
 import trio
 
 from tests.cluster.actions import answer
-from tests.launcher import Node, action, cluster, event
+from tests.launcher import Node, action, cluster
 from tests.waits import until_asleep
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -25,18 +25,6 @@ WAKE_TIMEOUT = 3
 def files(node: Node) -> Path:
     (found,) = node.data.glob("*/*/rqlite")
     return found
-
-
-async def hashed_after(nodes: list[Node], sql: str) -> set[bool]:
-    """Wake the database with this statement. Did the members read their files for the next seal?"""
-    since = [len(node.lines) for node in nodes]
-    if sql == COUNT:
-        await answer(nodes[0], sql, wake=True)
-    else:
-        await nodes[0].execute("users", sql)
-    await until_asleep(nodes, sealed=True)
-    lines = [line for node, at in zip(nodes, since, strict=True) for line in node.lines[at:]]
-    return {line["hashed"] for line in lines if event("replica compared")(line)}
 
 
 @pytest.mark.long
@@ -73,6 +61,3 @@ async def test_no_query_fails_while_a_large_database_wakes_slowly(
             assert node.count(action("Start"), since=at) == 1
         await until_asleep(nodes, sealed=True)
         assert not any(files(node).joinpath("sealed.sqlite").exists() for node in nodes)
-
-        assert await hashed_after(nodes, COUNT) == {False}
-        assert await hashed_after(nodes, "INSERT INTO t VALUES (2)") == {True}

@@ -309,9 +309,9 @@ class World:
             case fx.RemoveVoters(incarnation, run, epoch, voters):
                 due = Due(node, "removal", incarnation, run, removal=(epoch, voters))
                 return state, self._owe(outside, due)
-            case fx.Contents(_, incarnation, run, thorough):
+            case fx.Contents(_, incarnation, run):
                 applied = self.group_at(outside, incarnation, node).applied[node]
-                reading = (incarnation, run, thorough, applied, b"alike")
+                reading = (incarnation, run, applied, b"alike")
                 step = self.cache.step(
                     node,
                     snapshot,

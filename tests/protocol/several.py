@@ -130,7 +130,7 @@ class Several:
         self.groups: dict[str, Group] = {}
         self.cut: set[tuple[str, str]] = set()
         self.lose: Callable[[str, str, Any], bool] = lambda _from, _to, _message: False
-        self.copies: Callable[[str, bool], bytes] = lambda _peer, _thorough: b"alike"
+        self.copies: Callable[[str], bytes] = lambda _peer: b"alike"
         """Returns the digest of a member's replica."""
         self.delays: Callable[[], tuple[int, ...]] = lambda: (MILLISECOND,)
         """Returns the delay of each delivery of a message. Several delays duplicate the message."""
@@ -369,11 +369,10 @@ class Several:
                     for node_id, where in group.running.items()
                     if where == (peer, action.run)
                 ]
-                read = self.copies(peer, action.thorough)
+                read = self.copies(peer)
                 fields = {
                     "incarnation": action.incarnation,
                     "run": action.run,
-                    "thorough": action.thorough,
                 }
                 applied = group.applied_by(mine[0], self.now) if mine else 0
                 back(

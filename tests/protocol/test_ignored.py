@@ -146,7 +146,7 @@ def test_outcomes_of_finished_runs_change_no_state(run: int) -> None:
             ip.Probed, **of, token=1, ok=True, counter=7, applied=9, leader=True, voters=()
         ),
         lambda: solo.step(ip.Snapshotted, **of, ok=True, applied=9),
-        lambda: solo.step(ip.ContentsRead, **of, thorough=False, applied=9, digest=b"x"),
+        lambda: solo.step(ip.ContentsRead, **of, applied=9, digest=b"x"),
     ):
         wanted = outcome()
         assert not wanted.actions

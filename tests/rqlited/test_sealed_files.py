@@ -16,7 +16,6 @@ from runtime.machine import clock as since_boot
 from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.machine.file_stat import FileStat, is_sealed
 from runtime.rqlited.sealed_files import LARGE, SealedFiles, store
-from runtime.rqlited.snapshot_files import require_full_snapshot
 
 COPY = SealedReplica("app", "name", "inc", 3)
 NO_COPY = SealedReplica("app", "name")
@@ -127,8 +126,6 @@ def large(tmp_path: Path) -> tuple[ReplicaFiles, Path]:
     snapshot = meta.parent.with_suffix(".db")
     snapshot.write_bytes(b"snapshot")
     resting.begins(place, lambda: ROOM)
-    resting.compared(place, SEAL.applied - 1, b"older", thorough=True)
-    resting.compared(place, SEAL.applied, b"digest", thorough=False)
     kept = resting.keep(place, SEAL)
     assert kept is not None
     store(place, kept)
@@ -166,20 +163,3 @@ def test_replica_without_a_snapshot_does_not_count_as_restoring(tmp_path: Path) 
     snapshot.unlink()
     resting.begins(place, lambda: ROOM)
     assert not resting.restoring(place, SEAL)
-
-
-@pytest.mark.parametrize(
-    "change", ["none", "snapshot while asleep", "snapshot failed", "wal", "database"]
-)
-def test_a_digest_is_reused_only_if_nothing_has_changed(tmp_path: Path, change: str) -> None:
-    (place, snapshot), resting = large(tmp_path), SealedFiles()
-    if change == "snapshot while asleep":
-        snapshot.write_bytes(b"damaged")
-    resting.begins(place, lambda: ROOM)
-    if change == "snapshot failed":
-        require_full_snapshot(place)
-    resting.ready(place)
-    if change in ("wal", "database"):
-        getattr(place, change).write_bytes(b"a write")
-    assert resting.digest(place, thorough=False) == (b"digest" if change == "none" else b"")
-    assert resting.digest(place, thorough=True) == b""

@@ -89,5 +89,5 @@ async def test_comparison_that_finds_damage_marks_the_snapshot(tmp_path: Path) -
         run = w.launch(spec)
         await run.until_ready()
         assert not run.files.suspect.exists()
-        contents.digest(run.files, tmp_path, thorough=True)
+        contents.digest(run.files)
         assert run.files.suspect.exists()

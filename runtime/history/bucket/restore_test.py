@@ -83,6 +83,6 @@ def _rows(
         for segment in needed:
             prefix.get(found[segment], history.file(segment))
         history.materialize(origin, file := scratch / "restored.sqlite")
-        return contents.digest_of_file(file, scratch)
+        return contents.digest_of_file(file)
     finally:
         shutil.rmtree(scratch, ignore_errors=True)

@@ -169,7 +169,7 @@ def test_P34_replica_is_read_for_the_seal_once_it_has_the_leaders_entries() -> N
     assert not polls.when(message_with(index=0)).first(fx.Probe).strong
     moment("p1", "SealRequest", ip.Probed).unless(NO_VOTE, given(ok=False), given(leader=False))
     moment("p2", "Contents").unless(NO_VOTE, given(ok=False), given(applied=plus(-1)))
-    moment("p2", "SealResponse").unless(NO_VOTE, given(thorough=True))
+    moment("p2", "SealResponse").unless(NO_VOTE)
 
 
 def test_P34_sleep_is_committed_when_the_replicas_are_equal() -> None:
@@ -179,13 +179,11 @@ def test_P34_sleep_is_committed_when_the_replicas_are_equal() -> None:
         COMMITTED,
         message_with(digest=b""),
         message_with(digest=b"odd"),
-        message_with(thorough=True),
     )
     for why in (OUTBID, message_with(index=plus(1)), message_with(index=0)):
         assert "SleepAbort" in commits.when(why).emitted
     for why in (message_with(index=-1), passes("votes")):
         assert commits.when(why).first(ms.SleepCommit).index == -1
-    assert commits.when(message_with(digest=b"odd")).due("votes") == limits.COMPARE_WINDOW
 
 
 def test_P32_member_stops_only_for_a_sleep_that_it_voted_for() -> None:

@@ -103,9 +103,7 @@ def test_P31_member_responds_only_to_the_holder_of_its_promise() -> None:
     trial = voted(sends("p3", ms.SealRequest, SLEEP, -1), third)
     assert trial.take(sample(leader=True)).recipients(ms.SealResponse) == ["p3"]
     trial = voted(sends("p3", ms.SealRequest, SLEEP, 6), third)
-    assert trial.take(outcome(ip.ContentsRead, thorough=False)).recipients(ms.SealResponse) == [
-        "p3"
-    ]
+    assert trial.take(outcome(ip.ContentsRead)).recipients(ms.SealResponse) == ["p3"]
 
 
 def test_P54_node_votes_absent_only_if_it_knows_the_database_and_is_not_copying() -> None:
@@ -180,18 +178,15 @@ def test_leader_withdraws_its_vote_when_a_member_is_not_a_raft_voter() -> None:
 
 
 def test_P34_seal_response_has_the_index_at_which_the_replica_was_actually_read() -> None:
-    for thorough in (True, False):
-        trial = voted(
-            sends("p1", ms.SealRequest, SLEEP, 6, thorough), database(thorough=not thorough)
-        )
-        assert trial.take(sample(applied=5)).due("reach") == limits.REPROBE
-        assert not trial.take(passes("reach")).first(fx.Probe).strong
-        assert trial.take(sample(applied=7)).first(fx.Contents).thorough == thorough
-        read = outcome(ip.ContentsRead, thorough=thorough, applied=7, digest=b"a")
-        answer = trial.take(read).first(ms.SealResponse)
-        assert (answer.index, answer.digest, answer.thorough) == (7, b"a", thorough)
-        assert trial.take(given(digest=b"")).first(ms.SealResponse).index == -1
-        assert not trial.take(given(run=plus(-1))).emitted
+    trial = voted(sends("p1", ms.SealRequest, SLEEP, 6))
+    assert trial.take(sample(applied=5)).due("reach") == limits.REPROBE
+    assert not trial.take(passes("reach")).first(fx.Probe).strong
+    assert trial.take(sample(applied=7)).first(fx.Contents)
+    read = outcome(ip.ContentsRead, applied=7, digest=b"a")
+    answer = trial.take(read).first(ms.SealResponse)
+    assert (answer.index, answer.digest) == (7, b"a")
+    assert trial.take(given(digest=b"")).first(ms.SealResponse).index == -1
+    assert not trial.take(given(run=plus(-1))).emitted
 
 
 def test_seal_work_for_an_earlier_sleep_is_discarded() -> None:
@@ -199,7 +194,7 @@ def test_seal_work_for_an_earlier_sleep_is_discarded() -> None:
     requested = sends("p1", ms.SealRequest, SLEEP, 6)
     assert not voted(requested).take(sample(applied=7), next_vote).emitted
     assert not voted(requested).take(sample(applied=5)).take(passes("reach"), next_vote).emitted
-    read = outcome(ip.ContentsRead, thorough=False, applied=7, digest=b"a")
+    read = outcome(ip.ContentsRead, applied=7, digest=b"a")
     assert not voted(requested).take(sample(applied=7)).take(read, next_vote).emitted
 
 
@@ -209,19 +204,16 @@ def test_P31_seal_response_before_enough_votes_commits_nothing() -> None:
 
 
 def compared(digests: str, *changes: Change) -> Trial:
-    """Compare the replicas, first by bytes and then by rows. Each letter is one member's digest."""
+    """Compare the replicas. Each letter is one member's digest."""
     peers = [f"p{number + 1}" for number in range(len(digests))]
     members = recorded(members=tuple(ms.Member(peer, peer, PORT) for peer in peers))
     votes = database(sleep__round=but(votes=dict.fromkeys(peers, False)))
     trial = all_votes(members, sample(leader=True, applied=6), votes, *changes)
-    for thorough in (False, True):
-        assert trial.first(ms.SealRequest).thorough == thorough
-        trial.take(
-            outcome(ip.ContentsRead, thorough=thorough, applied=6, digest=digests[0].encode())
-        )
-        for peer, digest in zip(peers[1:], digests[1:], strict=True):
-            assert not trial.emitted, "not all have answered yet"
-            trial.take(sends(peer, ms.SealResponse, SLEEP, 6, digest.encode(), thorough))
+    assert trial.first(ms.SealRequest)
+    trial.take(outcome(ip.ContentsRead, applied=6, digest=digests[0].encode()))
+    for peer, digest in zip(peers[1:], digests[1:], strict=True):
+        assert not trial.emitted, "not all have answered yet"
+        trial.take(sends(peer, ms.SealResponse, SLEEP, 6, digest.encode()))
     return trial
 
 
@@ -240,7 +232,7 @@ def test_P38_replicas_without_an_equal_majority_replay_their_logs_once_and_sleep
 ) -> None:
     assert len(compared(digests).first(ms.SleepAbort).odd) == len(digests)
     trial = compared(digests, database(replayed=True))
-    assert (trial.first(ms.SleepCommit).index, trial.replica.sleep.conflict) == (-1, "found")
+    assert (trial.first(ms.SleepCommit).index, trial.replica.sleep.conflict) == (-1, True)
     assert "Snapshot" not in trial.emitted
 
 
