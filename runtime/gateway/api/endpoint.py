@@ -245,10 +245,9 @@ def query_as_json(query_string: bytes) -> bytes:
     return orjson.dumps(members)
 
 
-def error_headers(problem: ApiError, scheme: bytes = b"Bearer") -> Headers:
-    """The headers of an error response, with ``Retry-After`` if the cause passes soon. ``scheme``
-    is how the clients of this dialect authenticate."""
+def error_headers(problem: ApiError) -> Headers:
+    """The headers of an error response, with ``Retry-After`` if the cause passes soon."""
     headers = tuple((name.encode(), value.encode()) for name, value in problem.headers)
     if problem.type == "unauthorized":
-        return (*headers, (b"www-authenticate", b'%b realm="torpor"' % scheme))
+        return (*headers, (b"www-authenticate", b'Bearer realm="torpor"'))
     return (*headers, (b"retry-after", b"1")) if problem.type in RETRY_AFTER else headers

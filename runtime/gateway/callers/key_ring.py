@@ -25,8 +25,7 @@ def new_key() -> tuple[str, str]:
     """Return a new API key ``torpor_<id>_<secret>``, and its SHA-256 in hex, which is what is
     stored.
 
-    The id (eight hex digits) may be logged. The secret has 128 bits. A longer one would break
-    pyrqlite, whose basic authentication fails beyond 57 bytes of user and password.
+    The id (eight hex digits) may be logged. The secret has 128 bits.
     """
     key = f"torpor_{secrets.token_hex(4)}_{secrets.token_urlsafe(16)}"
     return key, digest_of(key)
