@@ -5,6 +5,7 @@ listed from the top down. Each imports only those below it, which ``make lint`` 
 exception is a feature's ``operations.py``, which any folder may import.
 
 - ``demo/`` is ``make run``, and ``cli/`` is the command ``torpor``.
+- ``spawned/`` runs nodes in subprocesses, for ``torpor up`` and the tests.
 - ``node/`` is the node process. It builds all other parts, and steps the engine.
 - ``admin/`` runs the management operations, and reports the status and the metrics.
 - ``fleet/`` runs one query on many databases.
@@ -15,21 +16,15 @@ exception is a feature's ``operations.py``, which any folder may import.
 - ``sql/`` runs statements in sandboxes, and replicates the pages that they change.
 - ``rqlited/`` supervises the rqlited processes, one for each awake replica.
 - ``statistics/`` counts requests by database and by statement.
+- ``services/`` is the interface between the node and its features, and has the audit log.
 - ``network/`` connects the nodes, and lets new machines join.
 - ``channel/`` has the messages between a node and its gateway workers.
+- ``observability/`` configures logging, and counts latencies.
 - ``pages/`` stores a tenant's database in the file that rqlited replicates.
 - ``settings/`` declares and loads the settings, and ``machine/`` wraps the operating system.
-
-The files beside this one are shared by several features:
-
-- ``operations`` says how a feature declares an operation, and ``registry`` collects them all.
-- ``service`` is what a feature gives to the node, and ``local_node`` is what it gets.
-- ``problems`` lists the ways in which a request can fail, and ``calls`` describes a request while
-  it is served.
-- ``audit`` is the audit log, ``logs`` configures logging, and ``node_names`` gives peer ids names.
-- ``credentials`` has the keys of the cluster's CA and of tokens, and ``pins`` recognises a CA.
-- ``spawned`` and ``spawned_cluster`` run nodes in subprocesses, for ``torpor up`` and the tests.
-- ``compression``, ``durations``, ``histogram``, ``loading`` and ``rates`` are small utilities.
+- ``requests/`` says what an operation is, and lists the ways in which a request can fail.
+- ``trust/`` has the keys and hashes by which clients recognise their cluster.
+- ``encoding/`` parses durations, gives peer ids names, and decompresses data.
 
 ``console/`` has the files of the web console. ``client/`` is a distribution of its own, with the
 package ``torpor``.

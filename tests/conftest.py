@@ -20,7 +20,7 @@ import structlog
 from hypothesis import HealthCheck, settings
 
 from runtime.rqlited.binary import RqlitedMissing, find_binary
-from runtime.spawned import children
+from runtime.spawned.node import children
 
 if TYPE_CHECKING:  # The launcher loads most of the node, which the engine's tests do not need.
     from tests.launcher import Node

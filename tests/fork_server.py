@@ -69,7 +69,7 @@ class Forked:
 
 
 async def fork(arguments: Sequence[str], environment: Mapping[str, str], stderr: int | None) -> Any:
-    """Start a node, as :func:`runtime.spawned.spawn` expects of its ``start``. Returns a
+    """Start a node, as :func:`runtime.spawned.node.spawn` expects of its ``start``. Returns a
     :class:`Forked`. ``stderr``: a file descriptor, or None for ours."""
     reading, writing = os.pipe()
     try:
@@ -120,7 +120,7 @@ def _run(
     environment: Mapping[str, str],
     descriptors: Mapping[int, Connection],
 ) -> None:
-    gc.freeze()  # as `runtime.loading` does after its imports
+    gc.freeze()  # as `runtime.machine.loading` does after its imports
     os.setsid()
     os.environ.clear()
     os.environ.update(environment)

@@ -35,8 +35,16 @@ from runtime.gateway.callers.key_ring import new_key
 from runtime.history import replay
 from runtime.network import identity
 from runtime.node.recorder import DIRECTORY as RECORDINGS
-from runtime.spawned import SpawnedNode, Start, children, command, sections, spawn, write_settings
-from runtime.spawned_cluster import formed, node_rpc
+from runtime.spawned.cluster import formed, node_rpc
+from runtime.spawned.node import (
+    SpawnedNode,
+    Start,
+    children,
+    command,
+    sections,
+    spawn,
+    write_settings,
+)
 from sim.replay import Replay, files
 from tests.fork_server import fork
 from tests.harness import network

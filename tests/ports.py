@@ -9,7 +9,7 @@ import os
 import random
 
 from runtime.machine.ports import Range, can_bind
-from runtime.spawned import PortBlock
+from runtime.spawned.node import PortBlock
 
 _ALL = range(15_000, 32_000)
 """The ports for tests, which lie below the ephemeral ports of outgoing connections."""

@@ -191,7 +191,7 @@ def test_every_module_has_a_descriptive_name_and_a_docstring(path: Path) -> None
 
 
 DECOMPRESSING = {
-    "runtime/compression.py",
+    "runtime/encoding/compression.py",
     "protocol/recording.py",  # has its own limit, since the engine imports nothing of ours
     "runtime/cli/importing/sources.py",  # unpacks the user's own file to the user's disk
 }

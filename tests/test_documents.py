@@ -15,8 +15,8 @@ import pytest
 
 from protocol.wire import messages
 from runtime import __version__
-from runtime.problems import TYPES, status_and_title
-from runtime.registry import OPERATIONS
+from runtime.requests.problems import TYPES, status_and_title
+from runtime.requests.registry import OPERATIONS
 from runtime.settings.load import fields_of
 from runtime.settings.sections import GatewaySettings
 from specs import commands, shown

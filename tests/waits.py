@@ -16,7 +16,7 @@ import psutil
 import trio
 
 from runtime.admin.rpc import Rejected
-from runtime.spawned_cluster import node_rpc
+from runtime.spawned.cluster import node_rpc
 from tests.launcher import POLL_INTERVAL, WAIT_TIMEOUT, Node
 
 T = TypeVar("T")

@@ -26,15 +26,15 @@ import msgspec
 import structlog
 import trio
 
-from runtime import operations
 from runtime.admin.rpc import SOCKET, short
-from runtime.audit import AuditLog
 from runtime.channel import frames
-from runtime.local_node import LocalNode
-from runtime.node_names import with_names
-from runtime.operations import OPERATOR, A, Identity, Operation, Rejected, Target
-from runtime.registry import OPERATIONS
-from runtime.service import Page, Request
+from runtime.encoding.node_names import with_names
+from runtime.requests import operations
+from runtime.requests.operations import OPERATOR, A, Identity, Operation, Rejected, Target
+from runtime.requests.registry import OPERATIONS
+from runtime.services.audit import AuditLog
+from runtime.services.local_node import LocalNode
+from runtime.services.service import Page, Request
 
 LINE: Final = max(operation.body_bytes for operation in OPERATIONS.values())
 """The most bytes that a request may have."""

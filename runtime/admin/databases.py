@@ -12,9 +12,9 @@ from protocol.report import views
 from protocol.wire.records import Record
 from runtime.admin import operations, status
 from runtime.admin.monitor import Monitor
-from runtime.local_node import LocalNode
-from runtime.operations import PAGE, Changed, OneDatabase, Rejected
-from runtime.service import Page, Request, Service, handles
+from runtime.requests.operations import PAGE, Changed, OneDatabase, Rejected
+from runtime.services.local_node import LocalNode
+from runtime.services.service import Page, Request, Service, handles
 
 _COUNTED: Final = ("size", "queries", "wakes", "last_used", "replicas", "health")
 _IDLE: Final = {"never": 0, "default": -1}

@@ -12,13 +12,13 @@ from runtime.admin.monitor import Monitor
 from runtime.admin.nodes import Nodes
 from runtime.admin.redundancy import Redundancy
 from runtime.admin.status import Status
+from runtime.encoding.node_names import name_of
 from runtime.gateway.node_side.bind import bound
 from runtime.gateway.node_side.workers import GatewayHost
-from runtime.local_node import LocalNode
 from runtime.network.join.server import JoinServer
-from runtime.node_names import name_of
 from runtime.rqlited.monitors.sizes import SizeMonitor
 from runtime.rqlited.supervisor import Supervisor
+from runtime.services.local_node import LocalNode
 from runtime.settings.load import Settings
 from runtime.statistics.usage import Usage
 

@@ -21,8 +21,8 @@ from protocol.state.catalog import size_of
 from protocol.state.node import NodeState
 from protocol.turn import Turn
 from protocol.wire.records import Phase, Record
-from runtime.local_node import live
 from runtime.machine.processes import Resources
+from runtime.services.local_node import live
 
 Health = Literal["healthy", "degraded", "unavailable"]
 """A database is healthy if it has all its replicas, degraded if it lacks some, and unavailable if

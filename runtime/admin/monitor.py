@@ -24,14 +24,14 @@ from protocol.wire.records import Record
 from runtime.admin import health
 from runtime.admin.health import Consumption
 from runtime.admin.pace import Pace
+from runtime.encoding.node_names import NAME, with_names
 from runtime.history.handlers import backups
-from runtime.local_node import LocalNode
 from runtime.machine import state_files
 from runtime.machine.directories import Directories
 from runtime.network.peer_query import PeerQuery
-from runtime.node_names import NAME, with_names
 from runtime.rqlited import raft_log
-from runtime.service import Service
+from runtime.services.local_node import LocalNode
+from runtime.services.service import Service
 from runtime.statistics.usage import HOURS, STEP, STEPS, Usage, Use
 
 NAMES: Final = "names.json"

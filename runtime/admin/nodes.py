@@ -11,10 +11,10 @@ from protocol.inputs import Decommission, FinalizeUpgrade, Retire
 from runtime.admin import operations
 from runtime.admin.monitor import Monitor
 from runtime.gateway.node_side.workers import GatewayHost, NotRestarted
-from runtime.local_node import LocalNode
 from runtime.network.join.server import JoinServer
-from runtime.operations import LOCAL, Arguments, Changed, Rejected
-from runtime.service import Request, Service, handles
+from runtime.requests.operations import LOCAL, Arguments, Changed, Rejected
+from runtime.services.local_node import LocalNode
+from runtime.services.service import Request, Service, handles
 
 _FINALIZE_S: Final = 15.0
 """Seconds for which the finalization of an upgrade waits for the other nodes."""

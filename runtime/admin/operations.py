@@ -1,4 +1,4 @@
-"""Declares the operations on databases, keys and nodes (:mod:`runtime.operations`)."""
+"""Declares the operations on databases, keys and nodes (:mod:`runtime.requests.operations`)."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import Annotated, Any, Final, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from runtime.operations import (
+from runtime.requests.operations import (
     PAGE,
     Arguments,
     Changed,
@@ -583,7 +583,7 @@ SECRET_STATUS: Final = Operation(
 )
 
 
-# The audit log. Its handler is in :mod:`runtime.audit`.
+# The audit log. Its handler is in :mod:`runtime.services.audit`.
 
 
 class ReadAudit(Arguments, frozen=True, kw_only=True):

@@ -27,13 +27,13 @@ from protocol.state.replica import Replica
 from protocol.turn import Turn
 from protocol.wire.records import Record
 from runtime.admin import health, operations
-from runtime.local_node import LocalNode
+from runtime.encoding.node_names import with_names
 from runtime.machine.directories import Directories
 from runtime.network.peer_query import PeerQuery
-from runtime.node_names import with_names
-from runtime.operations import Arguments
+from runtime.requests.operations import Arguments
 from runtime.rqlited import raft_log
-from runtime.service import Service, handles
+from runtime.services.local_node import LocalNode
+from runtime.services.service import Service, handles
 
 _NOT_REDUNDANT: Final = (
     *("node-down", "node-unhealthy", "raft-port-blocked", "no-majority", "overloaded"),

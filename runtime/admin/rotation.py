@@ -28,21 +28,21 @@ from protocol.cluster.known_nodes import majority
 from protocol.report.advice import Finding
 from protocol.workers import TrustGateways
 from runtime.admin import operations
-from runtime.credentials import Credentials, TokenKey
+from runtime.encoding.node_names import with_names
 from runtime.gateway.callers.tokens import signing_key
 from runtime.gateway.node_side.workers import GatewayHost
-from runtime.local_node import LocalNode
 from runtime.machine import clock, state_files
 from runtime.network import identity
 from runtime.network.cluster_ca import ca_key
 from runtime.network.keyring import Keyring, Secret
 from runtime.network.network import PeerRejected, PeerUnreachable
 from runtime.network.peer_query import PeerQuery
-from runtime.node_names import with_names
-from runtime.operations import Arguments, Rejected
+from runtime.requests.operations import Arguments, Rejected
 from runtime.rqlited.running import Run
 from runtime.rqlited.supervisor import Supervisor
-from runtime.service import Service, handles
+from runtime.services.local_node import LocalNode
+from runtime.services.service import Service, handles
+from runtime.trust.credentials import Credentials, TokenKey
 
 FILE: Final = "rotation.json"
 DRAIN_S: Final = 1.5

@@ -14,8 +14,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from runtime.operations import Rejected
-from runtime.registry import OPERATIONS
+from runtime.requests.operations import Rejected
+from runtime.requests.registry import OPERATIONS
 
 __all__ = ["SOCKET", "Rejected", "Unreachable", "all_pages", "request", "short"]
 
@@ -31,7 +31,7 @@ def request(data_dir: Path, do: str, **arguments: object) -> Any:
 
     Args:
         data_dir: The node's ``node.data_dir``.
-        do: The name of one of :data:`runtime.registry.OPERATIONS`.
+        do: The name of one of :data:`runtime.requests.registry.OPERATIONS`.
         arguments: Its arguments; None is left out. A listing is fetched page by page, up to
             ``limit`` rows.
 

@@ -17,10 +17,10 @@ import trio
 from protocol import limits
 from protocol.report import views
 from protocol.wire.records import Record
-from runtime.local_node import LocalNode
 from runtime.machine.directories import WalState
 from runtime.rqlited.running import Run
-from runtime.service import Service
+from runtime.services.local_node import LocalNode
+from runtime.services.service import Service
 
 RUNNING_POLL_S: Final = 0.02
 """The interval between two checks while a request waits for a database that runs here."""

@@ -6,9 +6,9 @@ from runtime.changes.activity import Activity
 from runtime.changes.feed import Feed
 from runtime.changes.log import Logs
 from runtime.history.service import Histories
-from runtime.local_node import LocalNode
 from runtime.machine.directories import Directories
 from runtime.rqlited.supervisor import Supervisor
+from runtime.services.local_node import LocalNode
 
 
 def add_changes(

@@ -28,10 +28,10 @@ from runtime.history import search
 from runtime.history.errors import Gap, HistoryError
 from runtime.history.handlers.past import explained, parse_position
 from runtime.history.service import Histories
-from runtime.local_node import LocalNode
 from runtime.network.network import PeerRejected, PeerUnreachable
-from runtime.operations import Rejected
-from runtime.service import Request, Service, handles
+from runtime.requests.operations import Rejected
+from runtime.services.local_node import LocalNode
+from runtime.services.service import Request, Service, handles
 from runtime.sql.messages import Effect
 
 _SIGNATURE_BYTES: Final = 16

@@ -1,4 +1,4 @@
-"""Declares the rows of a write, and the change feed (:mod:`runtime.operations`)."""
+"""Declares the rows of a write, and the change feed (:mod:`runtime.requests.operations`)."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import Annotated, Any, Final, Literal
 
 from msgspec import Meta, Struct
 
-from runtime.operations import COPY_S, Named, OfApp, Operation, Text
+from runtime.requests.operations import COPY_S, Named, OfApp, Operation, Text
 
 LONGEST_WAIT_S: Final = 300.0
 _DATABASE: Final = {"database": "docs-example"}

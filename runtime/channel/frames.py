@@ -44,9 +44,9 @@ from protocol.workers import (
 )
 from runtime.channel.tally import DatabaseTallies
 from runtime.channel.worker_config import WorkerConfig
-from runtime.credentials import TokenKey
 from runtime.machine.clock import Estimate
 from runtime.machine.quota import AppLimits, Full
+from runtime.trust.credentials import TokenKey
 
 Request = int
 """Identifies one request of a worker, within the node's process. The upper bits are the worker."""
@@ -169,8 +169,9 @@ class Answer:
     """The response to a request that has failed or returns nothing. An empty ``type`` means
     success: for example, the database is dropped, or its :class:`Gate` was sent before.
 
-    Unlike :class:`protocol.effects.Answer`, it can carry any type of :mod:`runtime.problems`,
-    because an :class:`Operate` also fails for reasons that the engine does not know."""
+    Unlike :class:`protocol.effects.Answer`, it can carry any type of
+    :mod:`runtime.requests.problems`, because an :class:`Operate` also fails for reasons that the
+    engine does not know."""
 
     request: Request
     type: str = ""
@@ -276,12 +277,13 @@ class Submit:
 # From a worker to the node.
 
 Who = tuple[str, str, str, str]
-"""The fields of a :class:`runtime.operations.Identity`."""
+"""The fields of a :class:`runtime.requests.operations.Identity`."""
 
 
 @frozen
 class Operate:
-    """A client calls one of :data:`runtime.registry.OPERATIONS`. It is only for the host."""
+    """A client calls one of :data:`runtime.requests.registry.OPERATIONS`. It is only for the
+    host."""
 
     worker: int
     request: Request
@@ -384,7 +386,8 @@ class Served:
     database."""
     durations: tuple[int, ...]
     seconds: float
-    """``durations`` and ``seconds`` are as in :class:`runtime.histogram.Histogram`."""
+    """``durations`` and ``seconds`` are as in
+    :class:`runtime.observability.histogram.Histogram`."""
     received: int
     sent: int
     """``received`` counts the bytes of the requests' bodies, and ``sent`` those of the responses'

@@ -11,9 +11,9 @@ from collections.abc import Mapping
 from attrs import field, frozen
 
 from runtime.channel.sql_limits import Limits
-from runtime.credentials import TokenKey
 from runtime.machine.clock import Estimate
 from runtime.machine.quota import AppLimits, Full
+from runtime.trust.credentials import TokenKey
 
 
 @frozen

@@ -97,7 +97,7 @@ class Admin:
             )
 
     def request(self, do: str, **arguments: object) -> Answered:
-        """Run one of :data:`runtime.registry.OPERATIONS`, in the same way as
+        """Run one of :data:`runtime.requests.registry.OPERATIONS`, in the same way as
         :func:`runtime.admin.rpc.request`."""
         if self.remote:
             from runtime.cli import remote

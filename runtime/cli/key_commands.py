@@ -10,7 +10,7 @@ import click
 from runtime.cli.admin import Admin, json_too, new_table, pass_admin, seconds_of
 from runtime.cli.target import cluster_time
 from runtime.machine import clock
-from runtime.operations import KeyScope
+from runtime.requests.operations import KeyScope
 
 
 def _lifetime(_context: click.Context, _parameter: click.Parameter, text: str | None) -> float:

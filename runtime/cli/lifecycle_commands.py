@@ -13,7 +13,7 @@ from rich.table import Table
 from runtime.admin.operations import Idle
 from runtime.cli.admin import Admin, json_too, name_of, new_table, pass_admin, seconds_of
 from runtime.cli.simulator_commands import timeline
-from runtime.node_names import with_names
+from runtime.encoding.node_names import with_names
 
 
 @click.command()

@@ -10,10 +10,10 @@ from urllib.parse import urlsplit
 
 import click
 
-from runtime import pins
 from runtime.cli import profiles, remote
 from runtime.cli.admin import Admin, json_too, new_table, pass_admin
 from runtime.cli.profiles import Profile, Unusable
+from runtime.trust import pins
 
 
 @click.command()

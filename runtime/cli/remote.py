@@ -11,7 +11,7 @@ import click
 
 from runtime.admin.rpc import all_pages
 from runtime.cli.profiles import Profile, Unusable
-from runtime.registry import OPERATIONS
+from runtime.requests.registry import OPERATIONS
 from torpor import Client, Forbidden, TorporError, Unauthorized, Unreachable, calls
 
 

@@ -33,7 +33,7 @@ def up(nodes: int | None, directory: Path | None, *, fresh: bool) -> None:
     # This import is late, because the event loop takes time to load and the other commands do not
     # need it.
     from runtime.cli import up
-    from runtime.spawned import NodeDidNotStart
+    from runtime.spawned.node import NodeDidNotStart
 
     if fresh and directory is not None:
         raise click.UsageError("--fresh makes a directory of its own: leave out --dir")

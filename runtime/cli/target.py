@@ -21,11 +21,11 @@ import click
 from attrs import evolve, field, frozen
 
 from protocol.ids import DatabaseName, InvalidName
-from runtime import durations
 from runtime.admin import rpc
 from runtime.cli import profiles
 from runtime.cli.admin import Admin
 from runtime.cli.remote import trusting
+from runtime.encoding import durations
 from torpor import (
     Client,
     Database,

@@ -28,7 +28,8 @@ from runtime.machine.directories import write_atomic
 from runtime.machine.ports import can_bind
 from runtime.network.identity import DIRECTORY, SECRET
 from runtime.settings.load import SettingsError, load
-from runtime.spawned import (
+from runtime.spawned.cluster import formed, join, node_rpc
+from runtime.spawned.node import (
     NodeDidNotStart,
     PortBlock,
     SpawnedNode,
@@ -39,7 +40,6 @@ from runtime.spawned import (
     until_interrupted,
     write_settings,
 )
-from runtime.spawned_cluster import formed, join, node_rpc
 
 APP: Final = "app"
 """The application of the key. ``torpor key create`` makes keys for others."""
@@ -54,7 +54,7 @@ _PORTS: Final = 130
 def run(directory: Path | None, nodes: int | None, say: Callable[[str], None]) -> None:
     """Run the nodes until Ctrl-C. If ``directory`` is None, a temporary one is used and deleted at
     the end. If ``nodes`` is None, the directory keeps the number of nodes that it has, and a new
-    one gets one node. Raises :class:`~runtime.spawned.NodeDidNotStart`."""
+    one gets one node. Raises :class:`~runtime.spawned.node.NodeDidNotStart`."""
     place = directory or Path(tempfile.mkdtemp(prefix="torpor-"))
     failed: list[NodeDidNotStart] = []
 

@@ -27,8 +27,8 @@ from rich.console import Console
 from runtime.demo.walk import APP, DATABASE, HIBERNATION, SELECT, DidNotHold, Walk
 from runtime.gateway.callers.key_ring import new_key
 from runtime.rqlited.binary import RqlitedMissing, find_binary
-from runtime.spawned import NodeDidNotStart, SpawnedNode, first_ended, until_interrupted
-from runtime.spawned_cluster import spawned_cluster
+from runtime.spawned.cluster import spawned_cluster
+from runtime.spawned.node import NodeDidNotStart, SpawnedNode, first_ended, until_interrupted
 
 NODES: Final = 3
 _COLUMNS: Final = 100

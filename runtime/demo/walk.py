@@ -19,8 +19,8 @@ from rich.console import Console
 
 from runtime.machine.directories import matching
 from runtime.machine.ports import can_bind
-from runtime.spawned import SpawnedNode
-from runtime.spawned_cluster import node_rpc
+from runtime.spawned.cluster import node_rpc
+from runtime.spawned.node import SpawnedNode
 
 APP: Final = "demo"
 DATABASE: Final = "notes"

@@ -1,4 +1,4 @@
-"""Declares the query across databases (:mod:`runtime.operations`)."""
+"""Declares the query across databases (:mod:`runtime.requests.operations`)."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Raw, Struct, field
 
-from runtime.operations import PAGE, OfApp, Operation, Text
+from runtime.requests.operations import PAGE, OfApp, Operation, Text
 
 
 class QueryAll(OfApp, frozen=True, kw_only=True):

@@ -19,11 +19,11 @@ from protocol.state.node import NodeState
 from protocol.wire.records import Record
 from runtime.fleet import operations
 from runtime.fleet.operations import DatabaseRows
-from runtime.local_node import LocalNode
 from runtime.migrations.scans import Scans
 from runtime.migrations.store import SetStore
-from runtime.operations import Rejected
-from runtime.service import Service, handles
+from runtime.requests.operations import Rejected
+from runtime.services.local_node import LocalNode
+from runtime.services.service import Service, handles
 from runtime.sql.plans import Finding, Plan, Query, Task
 from runtime.sql.sets import MigrationSet, set_of
 

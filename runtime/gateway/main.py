@@ -33,7 +33,6 @@ from protocol.workers import (
     TrustGateways,
     WorkerJoined,
 )
-from runtime.calls import Call
 from runtime.channel.frames import (
     SNAPSHOT_WAIT_S,
     Alive,
@@ -95,6 +94,7 @@ from runtime.gateway.routing.stalls import StallDetector
 from runtime.machine import clock
 from runtime.machine.quota import AppLimits, Full
 from runtime.machine.saturation import CpuSaturation
+from runtime.requests.calls import Call
 from runtime.settings import tls_pair
 from runtime.sql.gates import REPORT_S, Gates
 from runtime.sql.sandboxes import Sandboxes

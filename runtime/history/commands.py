@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 import orjson
 
-from runtime.compression import decompress
+from runtime.encoding.compression import decompress
 from runtime.sql.batch import LARGEST, position_in_fence, time_in
 from runtime.sql.messages import Effect
 

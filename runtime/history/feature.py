@@ -11,7 +11,6 @@ from attrs import frozen
 from protocol.cluster import quotas
 from protocol.inputs import Archived
 from protocol.state.node import NodeState
-from runtime.audit import AuditLog
 from runtime.history.bucket.catalog import Profile
 from runtime.history.bucket.encryption import Secret
 from runtime.history.bucket.objects import Objects
@@ -30,11 +29,12 @@ from runtime.history.leftovers import Leftovers
 from runtime.history.remnants import Remnants, Submit
 from runtime.history.segment import Segment
 from runtime.history.service import Histories
-from runtime.local_node import LocalNode
 from runtime.machine.directories import Directories
 from runtime.machine.reserve import DiskReserve
 from runtime.rqlited.monitors.sizes import SizeMonitor
 from runtime.rqlited.supervisor import Supervisor
+from runtime.services.audit import AuditLog
+from runtime.services.local_node import LocalNode
 from runtime.settings.load import Settings
 
 

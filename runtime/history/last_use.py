@@ -14,10 +14,10 @@ import structlog
 import trio
 
 from protocol.inputs import UnusedBeforeBoot
-from runtime.local_node import LocalNode
 from runtime.machine import clock
 from runtime.machine.directories import write_atomic
-from runtime.service import Service
+from runtime.services.local_node import LocalNode
+from runtime.services.service import Service
 
 FILE: Final = "last-use.json"
 _SAVE_S: Final = 3600.0

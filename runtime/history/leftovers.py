@@ -27,13 +27,13 @@ from protocol.report import views
 from runtime.history.errors import HistoryError
 from runtime.history.handlers.dropped import Dropped
 from runtime.history.service import Histories
-from runtime.local_node import LocalNode
 from runtime.machine import clock
 from runtime.machine.directories import Aside, Directories
 from runtime.machine.reserve import DiskReserve
 from runtime.rqlited import wal
 from runtime.rqlited.monitors.sizes import MIN_BYTES
-from runtime.service import Service
+from runtime.services.local_node import LocalNode
+from runtime.services.service import Service
 
 FILES: Final = 4
 """A leftover counts with the size of its database, or with the size of its files divided by this

@@ -1,5 +1,5 @@
-"""Declares what users and operators do with history (:mod:`runtime.operations`). The handlers are
-in ``handlers/``.
+"""Declares what users and operators do with history (:mod:`runtime.requests.operations`). The
+handlers are in ``handlers/``.
 
 All that shows the past needs the scope ``admin``, because it shows deleted rows. A fork of the
 present needs what a read of its source and the creation of its name need.
@@ -11,7 +11,7 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
-from runtime.operations import (
+from runtime.requests.operations import (
     COPY_S,
     Arguments,
     Changed,

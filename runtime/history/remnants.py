@@ -24,16 +24,16 @@ from protocol.state.replica import Replica
 from protocol.wire.records import Version
 from runtime.history.archiver import Archiver
 from runtime.history.errors import HistoryError
-from runtime.local_node import LocalNode
 from runtime.machine import clock
 from runtime.machine.directories import Directories, ReplicaFiles, write_atomic
 from runtime.pages import outer
 from runtime.pages.snapshot import FilesReplaced, SnapshotLost
-from runtime.problems import ApiError
+from runtime.requests.problems import ApiError
 from runtime.rqlited import boltdb, log_check
 from runtime.rqlited.snapshot_files import snapshot_end, snapshot_file
 from runtime.rqlited.supervisor import Supervisor
-from runtime.service import Service
+from runtime.services.local_node import LocalNode
+from runtime.services.service import Service
 from runtime.sql.messages import EXPIRE_KEYS, ExpireKeys
 from runtime.sql.write_lock import stored
 

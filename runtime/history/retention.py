@@ -29,7 +29,7 @@ from runtime.history.segment import HISTORY_ID, Segment
 from runtime.machine import clock
 from runtime.machine.directories import Directories
 from runtime.machine.reserve import DiskReserve
-from runtime.service import Service
+from runtime.services.service import Service
 
 STAGED: Final = "staged-"
 """The prefix of the id of an imported file's history."""

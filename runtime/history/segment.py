@@ -34,7 +34,7 @@ import zstandard
 from attrs import evolve, frozen
 
 from protocol.wire.records import EMPTY, LogEnd, Origin, Position
-from runtime.compression import decompress
+from runtime.encoding.compression import decompress
 from runtime.history.errors import Damaged
 from runtime.machine.directories import sync_directory
 from runtime.sql import batch

@@ -9,8 +9,8 @@
 =====================  ===========================================================================
 
 The first three are equal once the node has agreed on the time with the others
-(:mod:`runtime.network.cluster_time`). They then advance with the last one, so they ignore a jump of
-the wall clock. In a process that belongs to no node, they are the wall clock.
+(:mod:`runtime.services.cluster_time`). They then advance with the last one, so they ignore a jump
+of the wall clock. In a process that belongs to no node, they are the wall clock.
 """
 
 from __future__ import annotations

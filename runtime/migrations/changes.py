@@ -1,5 +1,5 @@
 """What each command makes of a migration set. These are pure functions, so the store can repeat
-them when another change has come first. All raise :class:`runtime.operations.Rejected`.
+them when another change has come first. All raise :class:`runtime.requests.operations.Rejected`.
 
     done ── push ──▶ rolling (first, ten, awake, rest) ──▶ done
                       │   ▲
@@ -19,7 +19,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from runtime.migrations.operations import Fault, Wave
-from runtime.operations import Rejected
+from runtime.requests.operations import Rejected
 from runtime.sql.plans import NO_MIGRATION, Migration, Plan, Squash, numbered, repetition
 from runtime.sql.sets import MigrationSet
 

@@ -21,8 +21,8 @@ from runtime.migrations.operations import DatabaseError, Rehearsal
 from runtime.migrations.rollouts import databases
 from runtime.migrations.scans import Scans
 from runtime.migrations.store import Sets, SetStore
-from runtime.operations import Changed, OfApp, Rejected
-from runtime.service import Service, handles
+from runtime.requests.operations import Changed, OfApp, Rejected
+from runtime.services.service import Service, handles
 from runtime.sql import sets
 from runtime.sql.plans import TOO_LARGE, Finding, Folder, Migration, Plan, Squash, Task
 from runtime.sql.sets import SYSTEM_APP, MigrationSet

@@ -6,13 +6,13 @@ import trio
 
 from runtime.gateway.node_side.workers import GatewayHost
 from runtime.history.service import Histories
-from runtime.local_node import LocalNode
 from runtime.machine.directories import Directories
 from runtime.migrations.commands import Migrations
 from runtime.migrations.rollouts import Rollouts
 from runtime.migrations.scans import Scans
 from runtime.migrations.store import SetStore
 from runtime.rqlited.supervisor import Supervisor
+from runtime.services.local_node import LocalNode
 from runtime.settings.load import Settings
 
 

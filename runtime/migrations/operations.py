@@ -1,5 +1,5 @@
-"""Declares the operations behind ``torpor migrate`` (:mod:`runtime.operations`). Their handlers are
-in ``commands``."""
+"""Declares the operations behind ``torpor migrate`` (:mod:`runtime.requests.operations`). Their
+handlers are in ``commands``."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Annotated, Any, Final, Literal
 import msgspec
 from msgspec import Meta, Struct
 
-from runtime.operations import (
+from runtime.requests.operations import (
     COPY_S,
     Changed,
     OfApp,

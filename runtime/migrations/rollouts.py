@@ -27,14 +27,14 @@ from runtime.gateway.node_side.workers import GatewayHost
 from runtime.gateway.routing.messages import Migrate, Migrated
 from runtime.gateway.routing.schema_gate import ENDPOINT
 from runtime.history.service import Histories
-from runtime.local_node import LocalNode
 from runtime.migrations import changes, undo
 from runtime.migrations.operations import Fault
 from runtime.migrations.scans import Scans
 from runtime.migrations.store import Sets, SetStore
-from runtime.operations import Rejected
-from runtime.problems import ApiError
-from runtime.service import Service
+from runtime.requests.operations import Rejected
+from runtime.requests.problems import ApiError
+from runtime.services.local_node import LocalNode
+from runtime.services.service import Service
 from runtime.sql.plans import Task
 from runtime.sql.sets import MigrationSet
 

@@ -26,11 +26,11 @@ from protocol.ids import DatabaseName
 from protocol.report.advice import Finding
 from runtime.channel.frames import MigrationSets, SetsLoaded
 from runtime.gateway.node_side.workers import GatewayHost
-from runtime.local_node import LocalNode
 from runtime.network.peer_query import PeerQuery
-from runtime.operations import Rejected
-from runtime.problems import ApiError
-from runtime.service import Service
+from runtime.requests.operations import Rejected
+from runtime.requests.problems import ApiError
+from runtime.services.local_node import LocalNode
+from runtime.services.service import Service
 from runtime.sql import sets
 from runtime.sql.plans import LARGEST, TOO_LARGE
 from runtime.sql.sets import SYSTEM_APP, MigrationSet

@@ -8,9 +8,9 @@ from protocol.wire.records import Origin, Position
 from runtime.history.errors import HistoryError
 from runtime.history.handlers.reconfiguration import restore
 from runtime.history.service import Histories
-from runtime.local_node import LocalNode
 from runtime.migrations.operations import Fault
-from runtime.operations import Rejected
+from runtime.requests.operations import Rejected
+from runtime.services.local_node import LocalNode
 from runtime.sql.plans import Migration, title
 
 _TRIES: Final = 3

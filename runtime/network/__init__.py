@@ -10,7 +10,6 @@ Start with ``network``, which is the one interface through which the node sends.
   ``book`` say where nodes listen.
 - ``session``, ``host`` and ``muxer`` run libp2p itself, with workarounds for its measured faults.
 - ``certificates`` and ``cluster_ca`` issue the TLS certificates of gateways.
-- ``cluster_time`` derives one time from the nodes' wall clocks.
 - ``join/`` gives the cluster's secret to a new machine.
 
 Importing this package does not import libp2p, which takes 0.5-0.9 s and is loaded in a thread.

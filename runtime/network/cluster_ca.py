@@ -25,9 +25,9 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from runtime.machine import clock
 from runtime.network import certificates
-from runtime.pins import hash_of
 from runtime.settings.kinds import HOST
 from runtime.settings.tls_pair import Pair
+from runtime.trust.pins import hash_of
 
 POLL_S: Final = 10.0
 RENEW_AFTER: Final = dt.timedelta(days=30)

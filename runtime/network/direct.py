@@ -19,7 +19,7 @@ from runtime.network import bounds
 from runtime.network.framing import Frames, FrameTooLong, framed
 from runtime.network.inbox import Inbox
 from runtime.network.outbox import Outbox
-from runtime.rates import Rates
+from runtime.requests.rates import Rates
 
 PROTOCOL: Final = "/torpor/direct/1"
 

@@ -28,7 +28,7 @@ from protocol.wire import codec
 from runtime.network import bounds
 from runtime.network.duplicates import SeenBroadcasts, new_series
 from runtime.network.inbox import Inbox
-from runtime.rates import Rates
+from runtime.requests.rates import Rates
 
 TOPIC: Final = "torpor/1"
 PROTOCOL: Final = TProtocol("/meshsub/1.1.0")

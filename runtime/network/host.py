@@ -35,7 +35,6 @@ from libp2p.stream_muxer.yamux.yamux import PROTOCOL_ID as YAMUX
 from libp2p.transport.tcp import tcp as libp2p_tcp
 from multiaddr import Multiaddr
 
-from runtime import logs
 from runtime.network import bounds
 from runtime.network.addresses import PeerAddress
 from runtime.network.admission import Pending, Rejected, Slots
@@ -43,6 +42,7 @@ from runtime.network.identity import Identity
 from runtime.network.inbox import Inbox
 from runtime.network.keyring import PROOF_BYTES, Keyring
 from runtime.network.muxer import Muxer
+from runtime.observability import logs
 
 _UNLIMITED: Final = 1_000_000
 """The value for libp2p's own connection limits, which disables them in effect. They also count

@@ -25,7 +25,7 @@ from typing import Annotated, Final
 import msgspec
 from attrs import define, field
 
-from runtime.credentials import Credentials
+from runtime.trust.credentials import Credentials
 
 KEPT: Final = 32
 """The number of recent secrets that a greeting proves. A member that has missed more rotations

@@ -16,7 +16,7 @@ import trio
 
 from protocol.inputs import Input
 from protocol.wire.messages import Heartbeat, Message
-from runtime.loading import uncollected
+from runtime.machine.loading import uncollected
 from runtime.network import bounds
 from runtime.network.addresses import CannotListen, PeerAddress
 from runtime.network.book import AddressBook

@@ -32,7 +32,7 @@ from runtime.network.identity import Identity
 from runtime.network.inbox import Inbox
 from runtime.network.outbox import Outbox
 from runtime.network.rpc import Rpc
-from runtime.rates import Rates
+from runtime.requests.rates import Rates
 
 log = structlog.stdlib.get_logger("transport")
 

@@ -35,11 +35,10 @@ from protocol.turn import Turn
 from protocol.wire import codec
 from protocol.wire.records import Record
 from protocol.workers import WorkerLeft
-from runtime import __version__, logs
+from runtime import __version__
 from runtime.admin.control import Control
 from runtime.admin.feature import add_admin
 from runtime.admin.rotation import Rotation, credentials
-from runtime.audit import AuditLog
 from runtime.changes.feature import add_changes
 from runtime.channel.frames import FromWorker, Lease, NewLeader
 from runtime.fleet.query import FleetQuery
@@ -53,7 +52,6 @@ from runtime.history.bucket.encryption import Secret
 from runtime.history.bucket.service import Bucket, place
 from runtime.history.feature import add_history
 from runtime.history.replay import replay_log
-from runtime.local_node import LocalNode
 from runtime.machine import clock, cores, uploads
 from runtime.machine.directories import Directories
 from runtime.machine.ports import Ports
@@ -63,7 +61,6 @@ from runtime.network import certificates
 from runtime.network.addresses import PeerAddress, advertised, advertised_host
 from runtime.network.book import FILE, AddressBook
 from runtime.network.cluster_ca import ClusterCa, IssuedTls
-from runtime.network.cluster_time import ClusterTime
 from runtime.network.identity import DIRECTORY, Identity
 from runtime.network.join.server import JoinServer, Welcome
 from runtime.network.network import Network
@@ -74,14 +71,18 @@ from runtime.node.monitors import Monitors
 from runtime.node.recorder import DIRECTORY as RECORDINGS
 from runtime.node.recorder import Recorder
 from runtime.node.store import Store
-from runtime.operations import Identity as Caller
-from runtime.registry import OPERATIONS
+from runtime.observability import logs
+from runtime.requests.operations import Identity as Caller
+from runtime.requests.registry import OPERATIONS
 from runtime.rqlited import pause
 from runtime.rqlited.binary import Binary
 from runtime.rqlited.confinement import ConfinementStatus
 from runtime.rqlited.relay import Relay
 from runtime.rqlited.supervisor import StartSpec, Supervisor, Timers
-from runtime.service import Service
+from runtime.services.audit import AuditLog
+from runtime.services.cluster_time import ClusterTime
+from runtime.services.local_node import LocalNode
+from runtime.services.service import Service
 from runtime.settings import saved
 from runtime.settings.kinds import Address
 from runtime.settings.load import Settings

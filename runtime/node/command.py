@@ -22,7 +22,6 @@ from attrs import evolve
 
 from protocol.state.founding import Founding
 from protocol.wire.codec import CodecError
-from runtime import logs
 from runtime.gateway.node_side import bind
 from runtime.gateway.node_side.bind import GatewayFailed
 from runtime.history.bucket.encryption import BucketError, Secret
@@ -36,6 +35,7 @@ from runtime.node import life, rolled_back, version_file
 from runtime.node.assembly import Prerequisites
 from runtime.node.execute import Halted, RolledBack
 from runtime.node.store import FILE, DirectoryLock, Store, StoreUnusable
+from runtime.observability import logs
 from runtime.rqlited import confinement as rqlited_confined
 from runtime.rqlited.binary import Binary, RqlitedMissing, find_binary
 from runtime.rqlited.confinement import CannotConfine

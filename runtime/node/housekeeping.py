@@ -10,10 +10,10 @@ import trio
 from attrs import frozen
 
 from protocol.inputs import DataFound
-from runtime.local_node import LocalNode
 from runtime.machine import uploads
 from runtime.machine.directories import Directories
-from runtime.service import Service
+from runtime.services.local_node import LocalNode
+from runtime.services.service import Service
 
 _HOUR: Final = 3600.0
 

@@ -16,7 +16,6 @@ from protocol.wire.records import Record
 from runtime.admin.raft_ports import RaftPorts
 from runtime.channel.frames import ShortOfDisk
 from runtime.gateway.node_side.workers import GatewayHost
-from runtime.local_node import LocalNode
 from runtime.machine.directories import Directories
 from runtime.machine.quota import AT_ITS_LIMIT, Quota
 from runtime.machine.reserve import DiskReserve
@@ -31,7 +30,8 @@ from runtime.rqlited.monitors.program import ProgramMonitor
 from runtime.rqlited.monitors.sizes import SizeMonitor
 from runtime.rqlited.monitors.stall import StallMonitor
 from runtime.rqlited.supervisor import Supervisor
-from runtime.service import Service
+from runtime.services.local_node import LocalNode
+from runtime.services.service import Service
 from runtime.settings.load import Settings
 
 _DAMAGE_SHOWN_S: Final = 3600.0

@@ -38,7 +38,7 @@ from runtime.network.keyring import Keyring
 from runtime.node import command
 from runtime.node.command import NotFounded
 from runtime.node.store import FILE
-from runtime.operations import Rejected
+from runtime.requests.operations import Rejected
 from runtime.settings import saved
 from runtime.settings.kinds import Address, InvalidValue, bucket_url
 from runtime.settings.load import SAVED, Settings, load

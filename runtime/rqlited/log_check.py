@@ -28,7 +28,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from runtime.compression import gzip_prefix
+from runtime.encoding.compression import gzip_prefix
 from runtime.machine.directories import ReplicaFiles, write_atomic
 from runtime.pages import outer
 from runtime.pages.snapshot import FilesReplaced, SnapshotLost

@@ -14,8 +14,8 @@ from typing import Any, Final, Generic, NamedTuple, TypeVar
 from attrs import field, frozen
 
 from protocol import limits
-from runtime import durations
-from runtime.node_names import NAME
+from runtime.encoding import durations
+from runtime.encoding.node_names import NAME
 from runtime.settings.file import Location, Value
 
 T = TypeVar("T")

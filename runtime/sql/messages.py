@@ -17,7 +17,7 @@ from msgspec import Meta, Struct
 from msgspec.structs import force_setattr, replace
 
 from runtime.pages.layout import AppliedMigration, Edits
-from runtime.problems import is_known
+from runtime.requests.problems import is_known
 from runtime.sql.lexer import WRITES
 
 BEHIND: Final = "schema-behind"

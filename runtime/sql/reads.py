@@ -18,8 +18,8 @@ from typing import Final
 
 from msgspec import Struct
 
-from runtime.calls import Call
-from runtime.problems import ApiError
+from runtime.requests.calls import Call
+from runtime.requests.problems import ApiError
 from runtime.sql.messages import GROUP, QUICK_S, Outcome, Reply, Request, Run
 from runtime.sql.sandboxes import Sandboxes, Source, restrict
 

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import orjson
 
-from runtime.problems import ApiError
+from runtime.requests.problems import ApiError
 from runtime.sql.upstream.connection import Response
 
 _NOT_APPLIED: Final = (

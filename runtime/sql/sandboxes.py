@@ -19,9 +19,9 @@ import msgspec
 from attrs import define
 from msgspec.structs import replace
 
-from runtime.calls import Call
 from runtime.channel.sql_limits import Limits
-from runtime.problems import ApiError, Retry
+from runtime.requests.calls import Call
+from runtime.requests.problems import ApiError, Retry
 from runtime.sql.messages import Reply, Request, Run, decode, encode
 from runtime.sql.sandbox.child import Ended
 from runtime.sql.sandbox.processes import Confined, Processes

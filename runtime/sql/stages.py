@@ -14,7 +14,7 @@ from typing import IO, Final
 from runtime.channel.sql_limits import Limits
 from runtime.pages.layout import PAGE
 from runtime.pages.vfs import STEP
-from runtime.problems import ApiError
+from runtime.requests.problems import ApiError
 from runtime.sql.storage import Storage
 
 _DELETE_PART: Final = 16

@@ -11,9 +11,9 @@ from typing import Final
 
 from attrs import define, field
 
-from runtime.calls import Call
 from runtime.machine.quota import ANYTHING, AT_ITS_LIMIT, KEYED, NOTHING, AppLimits, Full
-from runtime.problems import ApiError
+from runtime.requests.calls import Call
+from runtime.requests.problems import ApiError
 from runtime.sql.messages import ChangeSet, Effect, Failure
 
 _WHAT_TO_DO: Final = {

@@ -32,10 +32,10 @@ from typing import Any, Final
 import msgspec
 from attrs import define, frozen
 
-from runtime.calls import Call
-from runtime.compression import decompress
+from runtime.encoding.compression import decompress
 from runtime.machine import clock
-from runtime.problems import IN_DOUBT, ApiError, Retry
+from runtime.requests.calls import Call
+from runtime.requests.problems import IN_DOUBT, ApiError, Retry
 from runtime.rqlited.log_check import Row
 from runtime.sql import batch
 from runtime.sql.batch import Batch, Key, Sql

@@ -7,9 +7,9 @@ from typing import Any, Final
 import trio
 
 from protocol.node import Node
-from runtime.local_node import LocalNode
 from runtime.machine import clock, state_files
-from runtime.service import Erased, Service
+from runtime.services.local_node import LocalNode
+from runtime.services.service import Erased, Service
 from runtime.statistics.top import Top
 from runtime.statistics.usage import Usage, Use
 

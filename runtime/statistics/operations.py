@@ -1,4 +1,4 @@
-"""Declares the operation behind ``torpor top`` (:mod:`runtime.operations`)."""
+"""Declares the operation behind ``torpor top`` (:mod:`runtime.requests.operations`)."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import Annotated, Final, Literal, get_args
 
 from msgspec import Meta, Struct
 
-from runtime.operations import (
+from runtime.requests.operations import (
     OfApp,
     Operation,
     Text,

@@ -15,9 +15,9 @@ from typing import Any, Final
 import msgspec
 
 from runtime.channel.tally import NO_STATEMENT, Tally
-from runtime.local_node import LocalNode
 from runtime.network.peer_query import PeerQuery
-from runtime.service import Service, handles
+from runtime.services.local_node import LocalNode
+from runtime.services.service import Service, handles
 from runtime.statistics import operations
 from runtime.statistics.store import Key, highest
 from runtime.statistics.usage import Usage

@@ -19,7 +19,7 @@ from protocol.cluster import directory
 from protocol.effects import Decision
 from protocol.node import Node
 from runtime.channel.frames import Served
-from runtime.histogram import Histogram
+from runtime.observability.histogram import Histogram
 from runtime.statistics.store import Store
 
 HOUR: Final = 3600

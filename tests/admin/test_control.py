@@ -10,10 +10,10 @@ import trio
 from runtime.admin import operations
 from runtime.admin.control import Control
 from runtime.admin.rpc import Rejected, request
-from runtime.audit import AuditLog
-from runtime.operations import Arguments
-from runtime.service import Service, handles
-from tests.local_node import lone_node
+from runtime.requests.operations import Arguments
+from runtime.services.audit import AuditLog
+from runtime.services.service import Service, handles
+from tests.services.local_node import lone_node
 
 
 class _OddStatus(Service):

@@ -16,10 +16,10 @@ from protocol.wire.records import ApiKey
 from runtime.admin.applications import KEYS, KEYS_A_DAY, Applications
 from runtime.admin.operations import CreateKey, ListKeys, RevokeKey
 from runtime.admin.rpc import all_pages
-from runtime.local_node import LocalNode
 from runtime.network.rpc import Rpc
-from runtime.operations import OPERATOR, Identity, Rejected
-from runtime.service import Request
+from runtime.requests.operations import OPERATOR, Identity, Rejected
+from runtime.services.local_node import LocalNode
+from runtime.services.service import Request
 from tests.protocol.solo import Solo
 
 ADMIN = Identity("ffffffff", "shop", "admin")

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from runtime.node import execute
-from runtime.operations import PAGE
+from runtime.requests.operations import PAGE
 from tests.cli.command import answer, torpor
 from tests.console.console_world import add_sleepers
 from tests.launcher import Node, single_node

@@ -26,8 +26,8 @@ from schemathesis.specs.openapi import checks
 from runtime.admin import operations
 from runtime.admin.applications import KEYS_OF_APP
 from runtime.cli.torpor import main
-from runtime.registry import OPERATIONS
-from runtime.spawned_cluster import node_rpc
+from runtime.requests.registry import OPERATIONS
+from runtime.spawned.cluster import node_rpc
 from tests.cluster.actions import die
 from tests.gateway.tls_world import Authority
 from tests.launcher import APP, Node, blocking, blocking_cluster, single_node

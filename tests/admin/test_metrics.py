@@ -17,8 +17,8 @@ import trio
 from runtime.admin.metrics.__main__ import CONNECTIONS
 from runtime.admin.metrics.cache import Shared
 from runtime.admin.monitor import NAMES
-from runtime.spawned import children
-from runtime.spawned_cluster import node_rpc
+from runtime.spawned.cluster import node_rpc
+from runtime.spawned.node import children
 from runtime.statistics.feature import FILE as USAGE
 from tests.cli.command import answer, torpor
 from tests.cluster.actions import die

@@ -20,7 +20,7 @@ from runtime.network import certificates, identity
 from runtime.network.identity import DIRECTORY, SECRET
 from runtime.rqlited import tls as raft_tls
 from runtime.rqlited.raft import client_context, responds
-from runtime.spawned_cluster import node_rpc
+from runtime.spawned.cluster import node_rpc
 from tests.cli.command import torpor
 from tests.gateway.pair_world import exchange
 from tests.gateway.transaction import Transaction, failure_of

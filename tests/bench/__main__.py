@@ -19,7 +19,7 @@ from rich.console import Console
 
 from protocol.limits import REPLICA_COUNTS, WHY_REPLICA_COUNTS
 from runtime.rqlited.binary import RqlitedMissing, find_binary
-from runtime.spawned import NodeDidNotStart
+from runtime.spawned.node import NodeDidNotStart
 from tests.bench import figures, tenants
 from tests.bench.baseline import BaselineFailed
 from tests.bench.failover import failover

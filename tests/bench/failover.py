@@ -20,7 +20,7 @@ from rich.console import Console
 
 from runtime.rqlited import relay_server
 from runtime.rqlited.http import RqliteHttp
-from runtime.spawned import children
+from runtime.spawned.node import children
 from tests.bench.baseline import CREATE, INSERT
 from tests.bench.figures import BenchFailed, Figure
 from tests.bench.measured import Measured, measured

@@ -18,7 +18,7 @@ import trio
 from rich.console import Console
 
 from runtime.node.recorder import DIRECTORY as RECORDINGS
-from runtime.spawned_cluster import formed
+from runtime.spawned.cluster import formed
 from runtime.sql.messages import Effect
 from runtime.sql.session.connection import Connection
 from runtime.sql.session.effects import Effects

@@ -14,7 +14,7 @@ import trio
 from rich.console import Console
 
 from runtime.rqlited import relay_server
-from runtime.spawned import children
+from runtime.spawned.node import children
 from tests.bench.figures import Figure, Objective
 from tests.bench.measured import measured
 

@@ -29,8 +29,8 @@ from attrs import Factory, define, evolve, frozen
 from rich.console import Console
 
 from runtime.node.recorder import DIRECTORY as RECORDINGS
-from runtime.spawned import command
-from runtime.spawned_cluster import formed
+from runtime.spawned.cluster import formed
+from runtime.spawned.node import command
 from tests.bench import traffic
 from tests.bench.baseline import CREATE
 from tests.bench.clones import MODEL, clone, copy_replica, name_of_clone

@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 import trio
 
-from runtime.spawned import NodeDidNotStart, port_blocks
+from runtime.spawned.node import NodeDidNotStart, port_blocks
 from tests.bench.figures import Figure, Objective, as_json, broken
-from tests.runtime.leftovers import REPOSITORY, leftovers
+from tests.spawned.leftovers import REPOSITORY, leftovers
 
 
 async def bench(directory: Path, *arguments: str) -> tuple[int, Any]:

@@ -18,7 +18,7 @@ from typing import Any
 import pytest
 
 from runtime.cli.change_commands import SECRET, signature
-from runtime.spawned_cluster import node_rpc
+from runtime.spawned.cluster import node_rpc
 from tests.changes.mirror import Mirror
 from tests.cli.command import answer, torpor
 from tests.cluster.actions import die

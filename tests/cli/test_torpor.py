@@ -16,7 +16,7 @@ from click.testing import CliRunner
 from runtime.admin.control import LINE
 from runtime.admin.rpc import SOCKET, short
 from runtime.cli.torpor import main
-from runtime.spawned_cluster import node_rpc
+from runtime.spawned.cluster import node_rpc
 from tests.cli.command import answer, torpor
 from tests.launcher import APP, Node, cluster, event, single_node
 from tests.waits import until_named

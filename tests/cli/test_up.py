@@ -16,7 +16,7 @@ import pytest
 
 from runtime.node.store import FILE
 from runtime.settings.load import load
-from runtime.spawned import children
+from runtime.spawned.node import children
 from torpor import Client
 
 TORPOR = [str(Path(sys.executable).parent / "torpor")]

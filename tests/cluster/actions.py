@@ -11,7 +11,7 @@ from typing import Any
 import trio
 
 from runtime.rqlited.binary import find_binary
-from runtime.spawned_cluster import node_rpc
+from runtime.spawned.cluster import node_rpc
 from tests.launcher import POLL_INTERVAL, WAIT_TIMEOUT, Node
 from tests.waits import until_one
 

@@ -12,7 +12,7 @@ import trio
 from click.testing import CliRunner
 
 from runtime.cli.torpor import main
-from runtime.spawned_cluster import node_rpc
+from runtime.spawned.cluster import node_rpc
 from tests.cli.command import answer, torpor
 from tests.cluster.actions import die, lose_disk
 from tests.gateway.gateway_world import kind_of

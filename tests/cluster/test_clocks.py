@@ -14,7 +14,7 @@ import pytest
 import trio
 
 from runtime.rqlited import boltdb
-from runtime.spawned_cluster import formed, node_rpc
+from runtime.spawned.cluster import formed, node_rpc
 from tests.cli.command import answer
 from tests.clocks import DAY, wall_clocks
 from tests.history.bucket.backups import settings

@@ -15,8 +15,8 @@ import pytest
 import trio
 
 from runtime.admin.rpc import Rejected, Unreachable
-from runtime.spawned import NodeDidNotStart
-from runtime.spawned_cluster import node_rpc
+from runtime.spawned.cluster import node_rpc
+from runtime.spawned.node import NodeDidNotStart
 from tests.cluster.actions import die
 from tests.launcher import APP, POLL_INTERVAL, Node, action, cluster, merged
 from tests.waits import inspected

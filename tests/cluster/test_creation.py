@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from runtime.node.command import main
-from runtime.spawned_cluster import node_rpc
+from runtime.spawned.cluster import node_rpc
 from tests.cluster.actions import die
 from tests.launcher import cluster, is_live, joining, merged
 from tests.waits import inspected

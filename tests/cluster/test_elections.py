@@ -12,7 +12,7 @@ import psutil
 import pytest
 import trio
 
-from runtime.spawned_cluster import node_rpc
+from runtime.spawned.cluster import node_rpc
 from tests.bench.failover import leader_of
 from tests.cluster.actions import write_on
 from tests.launcher import APP, Node, cluster, event, outcome

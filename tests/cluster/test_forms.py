@@ -13,8 +13,8 @@ import trio
 from runtime.network.identity import DIRECTORY, SECRET, IdentityUnusable, cluster_id, load
 from runtime.node.command import found_cluster, join_cluster
 from runtime.node.store import FILE, Store
-from runtime.spawned import sections, write_settings
-from runtime.spawned_cluster import node_rpc
+from runtime.spawned.cluster import node_rpc
+from runtime.spawned.node import sections, write_settings
 from tests.launcher import cluster
 
 

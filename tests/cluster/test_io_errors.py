@@ -27,7 +27,7 @@ from runtime.machine.directories import ReplicaFiles
 from runtime.rqlited import credentials
 from runtime.rqlited.http import RqliteHttp
 from runtime.rqlited.snapshot_files import FULL_NEEDED
-from runtime.spawned_cluster import formed, node_rpc
+from runtime.spawned.cluster import formed, node_rpc
 from tests.history.bucket import backups
 from tests.history.bucket.backups import ROWS, eventually
 from tests.launcher import (

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 import trio
 
-from runtime.spawned_cluster import node_rpc
+from runtime.spawned.cluster import node_rpc
 from tests.launcher import APP, ELSE, Node, action, cluster, event
 from tests.waits import inspected, listening, until_asleep
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from runtime.spawned_cluster import node_rpc
+from runtime.spawned.cluster import node_rpc
 from tests.cluster.actions import until_written, write_on
 from tests.launcher import APP, cluster, event, merged
 from tests.ports import free_port

@@ -15,7 +15,7 @@ import trio
 
 from runtime.machine.directories import Directories
 from runtime.rqlited import raft_log
-from runtime.spawned_cluster import node_rpc
+from runtime.spawned.cluster import node_rpc
 from tests.launcher import APP, POLL_INTERVAL, WAIT_TIMEOUT, Node, action, cluster, event
 from tests.waits import inspected, until_all, until_asleep, until_leader, until_rows
 

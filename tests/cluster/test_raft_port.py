@@ -17,8 +17,8 @@ import trio
 from runtime.network import identity
 from runtime.rqlited import relay_server, tls
 from runtime.rqlited.raft import TIMEOUT_NOW
-from runtime.spawned import NodeDidNotStart, children
-from runtime.spawned_cluster import node_rpc
+from runtime.spawned.cluster import node_rpc
+from runtime.spawned.node import NodeDidNotStart, children
 from tests.cluster.actions import until_written, write_on
 from tests.harness.network import Cable, cable, switch
 from tests.launcher import APP, Node, cluster, single_node

@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from runtime.spawned import NodeDidNotStart
-from runtime.spawned_cluster import formed
+from runtime.spawned.cluster import formed
+from runtime.spawned.node import NodeDidNotStart
 from tests.cli.command import torpor
 from tests.cluster.actions import die
 from tests.fork_server import run_command

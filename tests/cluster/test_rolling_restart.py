@@ -13,7 +13,7 @@ import trio
 
 from runtime.machine.directories import Directories
 from runtime.rqlited import raft_log
-from runtime.spawned_cluster import node_rpc
+from runtime.spawned.cluster import node_rpc
 from tests.cli.command import torpor
 from tests.cluster.actions import holdable, starts_held
 from tests.launcher import APP, POLL_INTERVAL, WAIT_TIMEOUT, Node, cluster, event

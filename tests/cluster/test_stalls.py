@@ -14,7 +14,7 @@ import psutil
 import pytest
 import trio
 
-from runtime.spawned_cluster import node_rpc
+from runtime.spawned.cluster import node_rpc
 from tests.launcher import POLL_INTERVAL, Node, cluster, event
 from tests.waits import until_asleep, until_leader, until_rows
 

@@ -14,7 +14,7 @@ import trio
 
 from runtime.rqlited.binary import find_binary
 from runtime.rqlited.raft import TIMEOUT_NOW, client_context
-from runtime.spawned_cluster import node_rpc
+from runtime.spawned.cluster import node_rpc
 from tests.cli.command import torpor
 from tests.cluster.actions import die, write_on
 from tests.launcher import POLL_INTERVAL, Line, Node, cluster, event, joining

@@ -21,7 +21,7 @@ from protocol.wire.records import Attempt, Creation, Member, Record, Stamp, Vers
 from protocol.wire.rows import EpochPromise, ReplicaDirectory, Seen
 from runtime.machine.directories import Directories
 from runtime.node.store import Store
-from runtime.spawned_cluster import node_rpc
+from runtime.spawned.cluster import node_rpc
 from tests.launcher import Node
 
 CONFIGS = Path(__file__).parents[2] / "configs" / "monitoring"

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from runtime.admin.rpc import Rejected
-from runtime.node_names import with_names
-from runtime.spawned_cluster import node_rpc
+from runtime.encoding.node_names import with_names
+from runtime.spawned.cluster import node_rpc
 from tests.launcher import cluster
 from tests.waits import until_down, until_named
 

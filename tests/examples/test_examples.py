@@ -18,7 +18,7 @@ import httpx
 import mcp
 import pytest
 
-from runtime.spawned_cluster import node_rpc
+from runtime.spawned.cluster import node_rpc
 from tests.cluster.actions import die
 from tests.examples.project import Project, project
 from tests.launcher import Node, blocking

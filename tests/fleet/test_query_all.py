@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from runtime.spawned_cluster import node_rpc
+from runtime.spawned.cluster import node_rpc
 from tests.cli.command import answer, torpor
 from tests.cluster.actions import die
 from tests.launcher import APP, ELSE, Node, blocking, blocking_cluster, event

@@ -25,14 +25,14 @@ from tests.formats import ROOT
 
 LOCAL: Final = (
     "runtime.admin.metrics",
-    "runtime.calls",
+    "runtime.requests.calls",
     "runtime.channel",
     "runtime.cli",
     "runtime.client",
     "runtime.demo",
     "runtime.gateway",
     "runtime.migrations.sandbox",
-    "runtime.problems",
+    "runtime.requests.problems",
     "runtime.rqlited",
     "runtime.settings",
     "runtime.sql",

@@ -13,8 +13,8 @@ from typing import Final
 import trio
 
 from runtime.history import commands, segment
-from runtime.spawned import SpawnedNode, sections, spawned, write_settings
-from runtime.spawned_cluster import node_rpc
+from runtime.spawned.cluster import node_rpc
+from runtime.spawned.node import SpawnedNode, sections, spawned, write_settings
 from torpor import AsyncClient
 
 ARCHIVE: Final = "node.tar.gz"

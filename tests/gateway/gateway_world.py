@@ -39,7 +39,6 @@ from protocol.workers import (
     WorkerJoined,
     WorkerLeft,
 )
-from runtime.calls import public_path
 from runtime.channel.frames import (
     Answer,
     Audited,
@@ -54,7 +53,6 @@ from runtime.channel.frames import (
     worker_of,
 )
 from runtime.channel.worker_config import WorkerConfig
-from runtime.credentials import TokenKey
 from runtime.gateway.api.endpoint import Endpoint
 from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.api.management import Management
@@ -68,10 +66,12 @@ from runtime.gateway.node_side.public_tls import PublicTls
 from runtime.gateway.node_side.workers import GatewayHost
 from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.network.certificates import Certificate
+from runtime.requests.calls import public_path
 from runtime.rqlited import bootstrap
 from runtime.rqlited.binary import find_binary
 from runtime.rqlited.preparation import StartSpec
-from runtime.spawned import children
+from runtime.spawned.node import children
+from runtime.trust.credentials import TokenKey
 from tests.ports import free_port
 
 SLOW = (

@@ -11,9 +11,9 @@ from pathlib import Path
 from attrs import frozen
 
 from protocol.workers import Hop, TrustGateways
-from runtime.calls import Call, Caller
 from runtime.gateway.routing import link, messages
 from runtime.network.certificates import Certificate, provide
+from runtime.requests.calls import Call, Caller
 from runtime.sql.messages import Request, Statement
 from tests.gateway.gateway_world import World, gateway
 from tests.ports import free_port

@@ -19,7 +19,7 @@ from typing import Final, NoReturn
 import trio
 
 from runtime.rqlited.binary import RqlitedMissing, find_binary
-from runtime.spawned import until_interrupted
+from runtime.spawned.node import until_interrupted
 from tests.harness.chaos.checker import CheckerMissing, build
 from tests.harness.chaos.workload import Run
 from tests.harness.journal import Journal

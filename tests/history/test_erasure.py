@@ -17,7 +17,7 @@ import zstandard
 from runtime.history.bucket.objects import Missing, Stored
 from runtime.history.bucket.prefix import Prefix
 from runtime.machine.directories import matching
-from runtime.spawned_cluster import node_rpc
+from runtime.spawned.cluster import node_rpc
 from tests import waits
 from tests.cli.command import answer, torpor
 from tests.cluster.actions import die

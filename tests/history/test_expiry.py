@@ -9,7 +9,7 @@ from typing import Any
 
 from protocol.effects import Write
 from runtime.history.handlers.past import Past
-from tests.local_node import lone_node
+from tests.services.local_node import lone_node
 
 
 class Records(dict[str, Any]):

@@ -16,7 +16,7 @@ from protocol.wire.rows import Joining
 from runtime.machine.directories import Directories
 from runtime.node.store import FILE, Store
 from runtime.rqlited.raft_log import BATCH, end_of
-from runtime.spawned_cluster import node_rpc
+from runtime.spawned.cluster import node_rpc
 from tests.cli.command import answer, torpor
 from tests.cluster.actions import die, lose_disk
 from tests.launcher import APP, Node, cluster, event, joining, merged

@@ -10,7 +10,7 @@ import pytest
 
 from runtime.migrations import changes
 from runtime.migrations.operations import Fault
-from runtime.operations import Rejected
+from runtime.requests.operations import Rejected
 from runtime.sql.plans import Migration
 from runtime.sql.sets import MigrationSet
 

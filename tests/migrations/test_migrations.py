@@ -22,7 +22,7 @@ from attrs import frozen
 from click.testing import CliRunner
 
 from runtime.cli.torpor import main
-from runtime.spawned_cluster import node_rpc
+from runtime.spawned.cluster import node_rpc
 from tests.cluster.actions import die
 from tests.gateway.gateway_world import NO_TLS, kind_of
 from tests.launcher import Node, blocking, blocking_cluster

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from runtime.spawned_cluster import node_rpc
+from runtime.spawned.cluster import node_rpc
 from tests.cluster.actions import die
 from tests.launcher import APP, blocking, blocking_cluster
 from tests.migrations.sandbox import FOLDERS

@@ -16,7 +16,7 @@ from runtime.migrations.commands import Migrations
 from runtime.migrations.operations import CheckImport
 from runtime.migrations.sandbox.folders import FolderError, parse
 from runtime.migrations.sandbox.rehearsal import Rehearsal
-from runtime.operations import Rejected
+from runtime.requests.operations import Rejected
 from runtime.sql.plans import Finding, Plan, Squash, Task
 from runtime.sql.sets import MigrationSet
 from tests.migrations.sandbox import (

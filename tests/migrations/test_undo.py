@@ -19,7 +19,7 @@ import pytest
 import trio
 from attrs import define, field
 
-from runtime.spawned_cluster import node_rpc
+from runtime.spawned.cluster import node_rpc
 from tests.cli.command import answer, torpor
 from tests.cluster.actions import die
 from tests.gateway.gateway_world import NO_TLS, kind_of

@@ -27,7 +27,7 @@ from runtime.network.duplicates import SeenBroadcasts, new_series
 from runtime.network.framing import HEAD, Frames, FrameTooLong, framed
 from runtime.network.inbox import Bans
 from runtime.network.outbox import Outbox
-from runtime.rates import Rates
+from runtime.requests.rates import Rates
 from tests.network.transport_world import beat
 
 ME = "12D3KooW" + "m" * 44

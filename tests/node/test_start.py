@@ -27,7 +27,7 @@ from runtime.node import version_file
 from runtime.node.command import main
 from runtime.node.store import FILE, Store
 from runtime.rqlited.binary import VARIABLE
-from runtime.spawned import sections, spawned, write_settings
+from runtime.spawned.node import sections, spawned, write_settings
 from tests import formats
 from tests.formats import directory
 from tests.launcher import single_node

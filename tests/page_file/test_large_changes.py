@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from runtime.pages import convert, outer
 from runtime.pages.layout import PAGE, STORED, USABLE
-from runtime.problems import ApiError
+from runtime.requests.problems import ApiError
 from runtime.sql import batch
 from runtime.sql.messages import ChangeSet, Position, Run, encode
 from runtime.sql.stages import Stages

@@ -17,7 +17,7 @@ from typing import Final
 import trio
 from attrs import define, field
 
-from runtime.spawned import SpawnedNode
+from runtime.spawned.node import SpawnedNode
 from tests.launcher import POLL_INTERVAL
 from tests.pages.blocks import ROOT, Block
 from tests.ports import free_port

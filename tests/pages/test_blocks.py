@@ -14,7 +14,7 @@ import yaml
 from protocol import limits
 from protocol.replica.transitions import Subject
 from runtime.settings.load import load
-from runtime.spawned import write_settings
+from runtime.spawned.node import write_settings
 from sim.scenario import loader, play
 from tests.ablations.switches import replaced
 from tests.pages.blocks import ROOT, Block, blocks, files_in, settings_in_sentences

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from runtime.spawned_cluster import formed
+from runtime.spawned.cluster import formed
 from tests.pages.blocks import BUCKET_PAGE, EXTRACT_PAGE, MACHINES_PAGE, Block, blocks
 from tests.pages.machines import end, machines
 
@@ -25,7 +25,7 @@ pip install -c dist/constraints.txt dist/*.whl
 torpor up
 """
 NOT_HERE = {
-    STARTS: "tests/runtime/test_demo.py runs the first, and CI the second",
+    STARTS: "tests/demo/test_demo.py runs the first, and CI the second",
     INSTALLS: "tests/wheels/test_wheels.py runs it",
 }
 ELSEWHERE = (BUCKET_PAGE, EXTRACT_PAGE, MACHINES_PAGE)

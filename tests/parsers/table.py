@@ -23,7 +23,6 @@ import zstandard
 
 from protocol.wire import codec
 from protocol.wire.structure import CodecError
-from runtime.credentials import TokenKey
 from runtime.gateway.api import bodies, endpoint, statements
 from runtime.gateway.api.hrana import http, messages, stream
 from runtime.gateway.api.hrana import socket as hrana_socket
@@ -38,8 +37,8 @@ from runtime.history.errors import Damaged
 from runtime.network.cluster_ca import ClusterCa, ca_key
 from runtime.network.join.server import JoinServer
 from runtime.pages.layout import PAGE, AppliedMigration
-from runtime.problems import ApiError
-from runtime.registry import OPERATIONS
+from runtime.requests.problems import ApiError
+from runtime.requests.registry import OPERATIONS
 from runtime.sql import batch, write_lock
 from runtime.sql.messages import (
     ChangeSet,
@@ -54,6 +53,7 @@ from runtime.sql.messages import (
     encode,
 )
 from runtime.statistics.normalization import normalized
+from runtime.trust.credentials import TokenKey
 from tests.formats import samples
 from tests.parsers.cost import Parser
 from tests.parsers.worker import Worker

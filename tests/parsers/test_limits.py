@@ -13,11 +13,11 @@ from typing import Any
 import pytest
 import zstandard
 
-from runtime.compression import decompress
+from runtime.encoding.compression import decompress
 from runtime.gateway.api import bodies
 from runtime.gateway.callers import scheduler
 from runtime.pages.layout import PAGE
-from runtime.problems import ApiError
+from runtime.requests.problems import ApiError
 from runtime.sql import batch
 from runtime.sql.messages import STAGE_BYTES, Position, encode
 from tests.parsers.worker import Worker

@@ -13,7 +13,6 @@ from functools import partial
 from itertools import takewhile
 from typing import Any
 
-from runtime.calls import Call, Caller
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.api import sessions
 from runtime.gateway.api.endpoint import Bounds, Endpoint
@@ -22,6 +21,7 @@ from runtime.gateway.api.hrana import baton, http
 from runtime.gateway.api.hrana.runs import Runs
 from runtime.gateway.callers.scheduler import Scheduler
 from runtime.gateway.edge.exchange import Exchange
+from runtime.requests.calls import Call, Caller
 from runtime.sql import lexer
 from runtime.sql.messages import Failure, Outcome, Request, Result, State, encode
 

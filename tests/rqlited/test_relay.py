@@ -23,7 +23,7 @@ from runtime.network.bounds import PENDING
 from runtime.rqlited import relay_server, tls
 from runtime.rqlited.relay import Relay
 from runtime.rqlited.relay_server import Route
-from runtime.spawned import children
+from runtime.spawned.node import children
 from tests.ports import free_port, port_block
 from tests.rqlited.attacker import client
 

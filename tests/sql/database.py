@@ -19,7 +19,7 @@ import httpx
 from runtime.pages import convert, outer
 from runtime.pages.layout import State
 from runtime.pages.snapshot import FilesReplaced, SnapshotLost
-from runtime.spawned_cluster import node_rpc
+from runtime.spawned.cluster import node_rpc
 from runtime.sql.functions import add_functions
 from runtime.sql.lexer import quoted
 from tests.launcher import Node, blocking, event

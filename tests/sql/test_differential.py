@@ -16,7 +16,7 @@ from typing import Any
 import apsw
 import pytest
 
-from runtime.spawned_cluster import node_rpc
+from runtime.spawned.cluster import node_rpc
 from tests.launcher import blocking
 from tests.sql.database import (
     Database,

@@ -13,7 +13,7 @@ import pytest
 from runtime.gateway.api.hrana import baton
 from runtime.pages import convert
 from runtime.pages.layout import AppliedMigration
-from runtime.spawned_cluster import node_rpc
+from runtime.spawned.cluster import node_rpc
 from runtime.sql import lexer
 from tests.launcher import blocking
 from tests.sql import hrana

@@ -9,7 +9,7 @@ from functools import partial
 import psutil
 import pytest
 
-from runtime.spawned_cluster import node_rpc
+from runtime.spawned.cluster import node_rpc
 from tests.launcher import Node, blocking
 from tests.sql.database import Database, Problem, Session, query
 from tests.sql.scripts import ALL, COUNT, FAMILY, REBUILD, ROWS, T

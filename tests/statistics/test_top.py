@@ -7,7 +7,7 @@ from contextlib import closing
 
 import pytest
 
-from runtime.spawned_cluster import node_rpc
+from runtime.spawned.cluster import node_rpc
 from runtime.statistics.store import OF_DATABASE
 from runtime.statistics.top import CANDIDATES
 from tests import waits

@@ -9,13 +9,13 @@ from types import CodeType
 
 import pytest
 
-from runtime.calls import Call, Caller
 from runtime.channel import frames
 from runtime.channel.tally import Tally
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.api import metrics
 from runtime.gateway.api.metrics import STATEMENTS_OF_DATABASE, TALLIES, RequestMetrics
 from runtime.gateway.log import Log
+from runtime.requests.calls import Call, Caller
 from runtime.sql.messages import Statement
 
 CALL = Call(Caller("shop"), "0" * 16, "query", b"", 30, 30)

@@ -24,9 +24,9 @@ import pytest
 from runtime import __version__
 from runtime.gateway.callers.key_ring import new_key
 from runtime.rqlited.binary import BUNDLED, PINNED, VARIABLE, find_binary
-from runtime.spawned import sections
+from runtime.spawned.node import sections
 from tests.harness.network import unshare
-from tests.runtime.leftovers import REPOSITORY
+from tests.spawned.leftovers import REPOSITORY
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 

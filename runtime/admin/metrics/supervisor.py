@@ -16,12 +16,12 @@ import structlog
 import trio
 from attrs import frozen
 
-from runtime import logs
 from runtime.gateway.node_side.bind import reached_at
 from runtime.gateway.node_side.process import reap
-from runtime.loading import same_release
 from runtime.machine import priority
-from runtime.service import Service
+from runtime.machine.loading import same_release
+from runtime.observability import logs
+from runtime.services.service import Service
 
 PAUSE_S: Final = 1.0
 """Seconds between the end of the process and its next start."""

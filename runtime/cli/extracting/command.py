@@ -23,9 +23,9 @@ from runtime.history.errors import HistoryError
 from runtime.machine import clock
 from runtime.machine.directories import sync_directory
 from runtime.node.version_file import WrongRelease
-from runtime.operations import Rejected
 from runtime.pages.outer import Damaged
-from runtime.problems import ApiError
+from runtime.requests.operations import Rejected
+from runtime.requests.problems import ApiError
 from runtime.settings.kinds import InvalidValue, bucket_url
 from runtime.sql.sandbox.files import exported
 

@@ -17,7 +17,7 @@ import apsw.ext
 from attrs import Factory, define
 
 from runtime.cli.progress import progress
-from runtime.problems import ApiError
+from runtime.requests.problems import ApiError
 from runtime.sql import lexer
 from runtime.sql.sandbox import import_libsql
 from runtime.sql.sandbox.sqlite_file import connected, count

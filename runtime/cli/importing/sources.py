@@ -25,7 +25,7 @@ from runtime.cli.target import Failed
 from runtime.pages import outer
 from runtime.pages.convert import DamagedTrailer
 from runtime.pages.layout import is_outer_file
-from runtime.problems import ApiError
+from runtime.requests.problems import ApiError
 from runtime.rqlited.binary import RqlitedMissing, find_binary
 from runtime.rqlited.salvage import RAFT_LOG, SalvageFailed, replay, stopped
 from runtime.sql.lexer import quoted

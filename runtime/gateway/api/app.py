@@ -23,8 +23,6 @@ from msgspec.structs import replace
 from starlette.exceptions import HTTPException
 from starlette.routing import Route, Router
 
-from runtime import operations
-from runtime.calls import NO_APP, Call, Caller, checked, public_path
 from runtime.channel.frames import Audited, Submit, Submitted
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.api import bodies, console, platform
@@ -45,7 +43,9 @@ from runtime.gateway.edge.exchange import ClientRequest, Exchange, Handler, new_
 from runtime.gateway.log import Log
 from runtime.gateway.routing import schema_gate
 from runtime.gateway.routing.messages import Export, Migrate, Work
-from runtime.problems import LOST_NODE, PROBLEM, ApiError
+from runtime.requests import operations
+from runtime.requests.calls import NO_APP, Call, Caller, checked, public_path
+from runtime.requests.problems import LOST_NODE, PROBLEM, ApiError
 from runtime.sql.gates import Gates
 from runtime.sql.messages import EXPIRE_KEYS, ExpireKeys, Request
 from runtime.sql.sandboxes import Slots

@@ -16,8 +16,8 @@ import msgspec
 from msgspec import Meta, Struct
 
 from runtime.history.operations import Point
-from runtime.operations import Name, Named, Text
-from runtime.problems import ApiError
+from runtime.requests.operations import Name, Named, Text
+from runtime.requests.problems import ApiError
 from runtime.sql.messages import Failure, State
 
 Integer = Annotated[int, Meta(ge=-(2**63), le=2**63 - 1)]

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from runtime.gateway.edge.exchange import Exchange, Handler
-from runtime.problems import ApiError
+from runtime.requests.problems import ApiError
 
 PREFIX: Final = "/console/"
 FILES: Final = Path(__file__).parents[2] / "console"

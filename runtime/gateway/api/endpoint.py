@@ -18,10 +18,10 @@ from attrs import field, frozen
 from msgspec.structs import replace
 from starlette.datastructures import QueryParams
 
-from runtime.calls import IDEMPOTENCY_KEY, ByName, Call, Caller
 from runtime.gateway.callers.scheduler import Slots
 from runtime.gateway.edge.exchange import ClientRequest, Exchange, Headers
-from runtime.problems import NODE, RETRY_AFTER, ApiError
+from runtime.requests.calls import IDEMPOTENCY_KEY, ByName, Call, Caller
+from runtime.requests.problems import NODE, RETRY_AFTER, ApiError
 
 R = TypeVar("R", bound=ClientRequest)
 Identify = Callable[[R], Awaitable[tuple[Caller, Callable[[R], Awaitable[None]]]]]
@@ -115,7 +115,7 @@ class Endpoint:
     example: Mapping[str, Any] = field(factory=dict[str, Any])
     """A body or parameters for ``/docs``. The examples work in the order of the endpoints."""
     access: str = ""
-    """For a management endpoint, its :attr:`runtime.operations.Operation.access`."""
+    """For a management endpoint, its :attr:`runtime.requests.operations.Operation.access`."""
 
     def answer(self, exchange: Exchange) -> Awaitable[None]:
         """Read the request, run it, and send its response. Raises :class:`ApiError`."""

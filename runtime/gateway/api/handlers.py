@@ -15,9 +15,8 @@ import orjson
 from attrs import frozen
 from msgspec.structs import replace
 
-from runtime import durations
-from runtime.calls import Call, checked
 from runtime.channel.worker_config import WorkerConfig
+from runtime.encoding import durations
 from runtime.gateway.api import bodies, statements
 from runtime.gateway.api.past import Past
 from runtime.gateway.api.transfers import Exports
@@ -26,7 +25,8 @@ from runtime.gateway.callers.tokens import DROPPED, unauthorized
 from runtime.gateway.routing.executor import Executor
 from runtime.gateway.routing.messages import Ping, SetForeignKeys
 from runtime.gateway.routing.queues import Queues
-from runtime.problems import ApiError
+from runtime.requests.calls import Call, checked
+from runtime.requests.problems import ApiError
 from runtime.sql import lexer
 from runtime.sql.messages import Form, Outcome, Request, Statement, writes
 from runtime.sql.storage import Storage

@@ -24,13 +24,13 @@ import msgspec
 import orjson
 from attrs import evolve, frozen
 
-from runtime.calls import Call, Caller, checked
 from runtime.gateway.api import bodies
 from runtime.gateway.api.handlers import Handlers
 from runtime.history import operations
 from runtime.machine import uploads
-from runtime.operations import LOCAL, Operation
-from runtime.problems import ApiError
+from runtime.requests.calls import Call, Caller, checked
+from runtime.requests.operations import LOCAL, Operation
+from runtime.requests.problems import ApiError
 from runtime.sql.messages import BEHIND
 from runtime.sql.sandbox import files
 

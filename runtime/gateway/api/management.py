@@ -1,4 +1,4 @@
-"""The endpoints of the operations that features declare (:mod:`runtime.operations`).
+"""The endpoints of the operations that features declare (:mod:`runtime.requests.operations`).
 
 The gateway validates a request and passes it to its node with the caller's identity. The node
 authorizes, runs and audits it, as it does a request on its control socket. So no request is
@@ -16,16 +16,16 @@ from typing import Any, Final, TypeVar
 import msgspec
 import orjson
 
-from runtime.calls import Call, checked
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.api import bodies
 from runtime.gateway.api.endpoint import DATABASE, Bounds, Endpoint
 from runtime.gateway.callers.scheduler import Slots
 from runtime.gateway.callers.tokens import DROPPED, unauthorized
 from runtime.gateway.routing.queues import Queues
-from runtime.operations import A, Named, Operation, Target
-from runtime.problems import ApiError
-from runtime.registry import OPERATIONS
+from runtime.requests.calls import Call, checked
+from runtime.requests.operations import A, Named, Operation, Target
+from runtime.requests.problems import ApiError
+from runtime.requests.registry import OPERATIONS
 from runtime.sql.storage import Storage
 
 LONGEST_REST_S: Final = 0.25

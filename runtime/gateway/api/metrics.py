@@ -11,13 +11,13 @@ from collections import Counter, defaultdict
 from collections.abc import Callable
 from typing import Final
 
-from runtime.calls import Call
 from runtime.channel.frames import Served
 from runtime.channel.tally import NO_STATEMENT, DatabaseTallies, Tally
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.log import Log
-from runtime.histogram import Histogram
-from runtime.rates import Rates
+from runtime.observability.histogram import Histogram
+from runtime.requests.calls import Call
+from runtime.requests.rates import Rates
 from runtime.sql.messages import Statement
 from runtime.statistics.normalization import UNKNOWN, normalized
 

@@ -17,11 +17,11 @@ from typing import BinaryIO, Final
 import msgspec
 from attrs import define, field
 
-from runtime.calls import Call
 from runtime.gateway.api.management import Management
 from runtime.history import operations
-from runtime.operations import Named
-from runtime.problems import ApiError
+from runtime.requests.calls import Call
+from runtime.requests.operations import Named
+from runtime.requests.problems import ApiError
 from runtime.sql.sandbox import files
 from runtime.sql.sandboxes import Source
 

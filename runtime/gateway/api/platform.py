@@ -19,9 +19,8 @@ from msgspec import Struct
 from starlette.routing import Route, Router
 from starlette.types import Receive, Scope, Send
 
-from runtime import durations
-from runtime.calls import JSON, Call, Caller, checked
 from runtime.channel.worker_config import WorkerConfig
+from runtime.encoding import durations
 from runtime.gateway.api import bodies
 from runtime.gateway.api.endpoint import Endpoint, Run, begin_call, error_headers, query_as_json
 from runtime.gateway.api.imports import NODE_ITSELF
@@ -30,7 +29,8 @@ from runtime.gateway.edge import asgi
 from runtime.gateway.edge.exchange import Exchange, Handler
 from runtime.gateway.routing.queues import Queues
 from runtime.history.operations import CREATE_NEW, NOW
-from runtime.problems import ApiError
+from runtime.requests.calls import JSON, Call, Caller, checked
+from runtime.requests.problems import ApiError
 
 PREFIX: Final = "/v1/organizations/"
 GROUP: Final = "default"

@@ -9,10 +9,10 @@ from __future__ import annotations
 import msgspec
 import orjson
 
-from runtime.calls import Call, checked
 from runtime.changes import operations
 from runtime.gateway.api import bodies, statements
 from runtime.gateway.api.handlers import Handlers
+from runtime.requests.calls import Call, checked
 from runtime.sql import lexer
 from runtime.sql.messages import Request, Statement
 

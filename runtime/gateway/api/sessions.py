@@ -12,11 +12,11 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from runtime.calls import Call, checked
 from runtime.gateway.api import bodies, statements
 from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.routing.sessions import GONE
-from runtime.problems import ApiError
+from runtime.requests.calls import Call, checked
+from runtime.requests.problems import ApiError
 from runtime.sql import lexer
 from runtime.sql.messages import Outcome, Request, State, Statement, Step, writes
 

@@ -10,11 +10,11 @@ from typing import Any, Final
 
 import msgspec
 
-from runtime.calls import Call
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.api import bodies
 from runtime.gateway.callers.scheduler import Scheduler
-from runtime.problems import ApiError
+from runtime.requests.calls import Call
+from runtime.requests.problems import ApiError
 from runtime.sql import lexer
 from runtime.sql.messages import Failure, Form, Outcome, Request, Result, Statement
 

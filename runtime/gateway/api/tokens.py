@@ -13,15 +13,15 @@ import msgspec
 import orjson
 from attrs import frozen
 
-from runtime import durations
-from runtime.calls import Call, checked
 from runtime.channel.worker_config import WorkerConfig
+from runtime.encoding import durations
 from runtime.gateway.api import bodies
 from runtime.gateway.api.endpoint import DIRECTORY, Bounds, Endpoint
 from runtime.gateway.callers.authentication import Callers
 from runtime.gateway.callers.tokens import BY_TOKEN
 from runtime.gateway.routing.queues import Queues
-from runtime.problems import ApiError
+from runtime.requests.calls import Call, checked
+from runtime.requests.problems import ApiError
 
 LONGEST_S: Final = 100 * 365 * 86400.0
 

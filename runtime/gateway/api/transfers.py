@@ -13,14 +13,14 @@ from typing import BinaryIO, Final
 
 from attrs import define, field
 
-from runtime.calls import Call, checked
 from runtime.gateway.api import bodies
 from runtime.gateway.api.past import Past
 from runtime.gateway.callers.scheduler import Slots
 from runtime.gateway.routing.messages import Export
 from runtime.gateway.routing.router import Local, Router
 from runtime.gateway.routing.sealed import SealedReader
-from runtime.problems import ApiError, Retry
+from runtime.requests.calls import Call, checked
+from runtime.requests.problems import ApiError, Retry
 from runtime.sql.gates import Permit
 from runtime.sql.messages import Request, Statement
 from runtime.sql.sandbox import files

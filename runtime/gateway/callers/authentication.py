@@ -7,7 +7,7 @@
 - A key or a token is rejected as soon as its revocation arrives. A worker requests the token
   generation of a database once, and the node reports every later change (P24).
 - That also holds for requests that have begun: their caller is checked again whenever it acts
-  (:attr:`runtime.calls.Caller.check`).
+  (:attr:`runtime.requests.calls.Caller.check`).
 - In a worker that has just started, a request with an unknown key waits until the node has sent all
   keys, so that its client need not retry.
 """
@@ -26,9 +26,7 @@ from msgspec.structs import replace
 
 from protocol.ids import DatabaseName, InvalidName
 from protocol.workers import Described, Keys
-from runtime.calls import APPLICATION, NO_APP, ByName, Caller, Validity
 from runtime.channel.worker_config import WorkerConfig
-from runtime.credentials import TokenKey
 from runtime.gateway.callers.key_ring import KeyRing, digest_of, id_of, local_key
 from runtime.gateway.callers.tokens import (
     DROPPED,
@@ -38,9 +36,11 @@ from runtime.gateway.callers.tokens import (
     is_token,
     unauthorized,
 )
-from runtime.operations import LOCAL
-from runtime.problems import ApiError
+from runtime.requests.calls import APPLICATION, NO_APP, ByName, Caller, Validity
+from runtime.requests.operations import LOCAL
+from runtime.requests.problems import ApiError
 from runtime.sql.sets import SYSTEM_APP
+from runtime.trust.credentials import TokenKey
 
 KEYS_WITHIN_S: Final = 5.0
 """How long a new worker waits for its keys, on an unknown key or a readiness check."""

@@ -31,9 +31,9 @@ from typing import Final, Literal
 
 from attrs import Factory, define
 
-from runtime.calls import Call
-from runtime.problems import ApiError
-from runtime.rates import Rates
+from runtime.requests.calls import Call
+from runtime.requests.problems import ApiError
+from runtime.requests.rates import Rates
 
 ALONE_AFTER_S: Final = 2.0
 """An application is alone when no other has sent a request for this long."""

@@ -26,10 +26,10 @@ from attrs import evolve, frozen
 from protocol.ids import DatabaseName, InvalidName, check_pattern
 from protocol.wire.records import SCOPES
 from protocol.workers import Described
-from runtime.calls import Caller
 from runtime.channel.worker_config import Issuer
-from runtime.credentials import TokenKey
-from runtime.problems import ApiError
+from runtime.requests.calls import Caller
+from runtime.requests.problems import ApiError
+from runtime.trust.credentials import TokenKey
 
 if TYPE_CHECKING:
     import jwt

@@ -14,7 +14,7 @@ from starlette.routing import Router
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from runtime.gateway.edge.exchange import Exchange, Handler
-from runtime.problems import ApiError
+from runtime.requests.problems import ApiError
 
 EXCHANGE: Final = "torpor.exchange"
 """The key of the :class:`Exchange` in a scope."""

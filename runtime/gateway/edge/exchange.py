@@ -16,10 +16,10 @@ from functools import lru_cache, partial
 from http import HTTPStatus
 from typing import Final
 
-from runtime.calls import JSON, ByName, Call, Caller
 from runtime.gateway.callers.scheduler import Scheduler
 from runtime.gateway.edge.parse_budget import InputBuffer
-from runtime.problems import ApiError
+from runtime.requests.calls import JSON, ByName, Call, Caller
+from runtime.requests.problems import ApiError
 
 Headers = tuple[tuple[bytes, bytes], ...]
 """The headers of a response. Their names are in lower case."""

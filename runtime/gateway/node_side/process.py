@@ -17,7 +17,7 @@ from attrs import define, field
 
 from protocol.workers import SealedAck
 from runtime.channel.frames import ChannelBroken, FrameReader, Lease, SealedReplica, pack
-from runtime.loading import same_release
+from runtime.machine.loading import same_release
 
 QUEUE: Final = 10_000
 """How many frames may wait for one worker."""

@@ -9,7 +9,7 @@ from attrs import frozen
 from protocol.report.advice import Finding
 from runtime.gateway.node_side.workers import GatewayHost
 from runtime.network.cluster_ca import IssuedTls
-from runtime.service import Service
+from runtime.services.service import Service
 
 
 @frozen

@@ -53,7 +53,6 @@ from runtime.channel.frames import (
     pack,
 )
 from runtime.channel.worker_config import WorkerConfig
-from runtime.credentials import TokenKey
 from runtime.gateway.callers.key_ring import new_key
 from runtime.gateway.node_side.bind import bound
 from runtime.gateway.node_side.process import (
@@ -69,9 +68,10 @@ from runtime.gateway.node_side.public_tls import PublicTls
 from runtime.machine.clock import Estimate
 from runtime.machine.quota import AppLimits, Full
 from runtime.network.cluster_ca import IssuedTls
-from runtime.problems import ApiError
+from runtime.requests.problems import ApiError
 from runtime.settings.load import Address
 from runtime.settings.tls_pair import Pair
+from runtime.trust.credentials import TokenKey
 
 
 @define(eq=False)

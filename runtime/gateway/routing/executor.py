@@ -20,7 +20,6 @@ from functools import partial
 from attrs import frozen
 from msgspec.structs import replace
 
-from runtime.calls import Call
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.routing.messages import Migrate, Ping, SetForeignKeys
 from runtime.gateway.routing.queues import Queues
@@ -28,7 +27,8 @@ from runtime.gateway.routing.router import Local, Router
 from runtime.gateway.routing.schema_gate import SchemaGate
 from runtime.gateway.routing.sealed import SealedReader
 from runtime.gateway.routing.sessions import Sessions
-from runtime.problems import ApiError, Retry
+from runtime.requests.calls import Call
+from runtime.requests.problems import ApiError, Retry
 from runtime.sql.gates import Permit
 from runtime.sql.messages import ExpireKeys, Outcome, Request, Statement, writes
 from runtime.sql.sandboxes import Sandboxes, Source

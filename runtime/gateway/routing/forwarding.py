@@ -22,11 +22,11 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from protocol.workers import Hop
-from runtime.calls import Call
 from runtime.gateway.routing.link import Abandoned, Link, interrupted
 from runtime.gateway.routing.messages import Work
 from runtime.gateway.tls import fingerprint_of
-from runtime.problems import ApiError, Retry
+from runtime.requests.calls import Call
+from runtime.requests.problems import ApiError, Retry
 from runtime.sql.upstream.connection import Broken, NotSent
 
 AVOID_S: Final = 15.0

@@ -26,10 +26,10 @@ from typing import Any, Final, cast
 import msgspec
 from attrs import define
 
-from runtime.calls import Call, Sink
 from runtime.gateway.routing import messages
 from runtime.gateway.routing.messages import Export, Problem, Work
-from runtime.problems import IN_DOUBT, ApiError
+from runtime.requests.calls import Call, Sink
+from runtime.requests.problems import IN_DOUBT, ApiError
 from runtime.sql.messages import encode
 from runtime.sql.upstream.connection import Broken, NotSent
 

@@ -11,8 +11,8 @@ from typing import Any, Final
 import msgspec
 from msgspec import Struct
 
-from runtime.calls import Call, Caller, Validity
 from runtime.migrations.operations import Fault
+from runtime.requests.calls import Call, Caller, Validity
 from runtime.sql.messages import ExpireKeys, Outcome, Request, encode
 
 
@@ -80,7 +80,7 @@ class Forwarded(Struct, array_like=True):
 
 
 class Problem(Struct, array_like=True):
-    """The fields of an :class:`~runtime.problems.ApiError`."""
+    """The fields of an :class:`~runtime.requests.problems.ApiError`."""
 
     type: str
     detail: str

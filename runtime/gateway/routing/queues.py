@@ -17,7 +17,6 @@ from typing import Any, Final
 from attrs import define, field
 
 from protocol.workers import DatabaseRequest, Described, DescribeDatabase, Hop, RevokeTokens, Route
-from runtime.calls import Call
 from runtime.channel.frames import (
     Answer,
     DropDatabase,
@@ -30,8 +29,9 @@ from runtime.channel.frames import (
 )
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.routing.routes import Routes
-from runtime.operations import Operation
-from runtime.problems import LOST_NODE, ApiError
+from runtime.requests.calls import Call
+from runtime.requests.operations import Operation
+from runtime.requests.problems import LOST_NODE, ApiError
 from runtime.sql.gates import Gates, Permit
 
 _UNKNOWN: Final = ("stopping", "query-timeout", "members-unheard")

@@ -28,7 +28,6 @@ import msgspec
 from attrs import evolve, frozen
 
 from protocol.workers import Hop, LeaderSuspected, ReadConfirmed, ResumeNeeded
-from runtime.calls import Call
 from runtime.channel.frames import Gate, ReplicaDamaged
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.callers.tokens import DROPPED, unauthorized
@@ -38,7 +37,8 @@ from runtime.gateway.routing.queues import Queues
 from runtime.gateway.routing.routes import ROUTES, Routes
 from runtime.gateway.routing.siblings import Siblings
 from runtime.gateway.routing.suspicion import Suspicion
-from runtime.problems import NODE, ApiError, Retry
+from runtime.requests.calls import Call
+from runtime.requests.problems import NODE, ApiError, Retry
 from runtime.sql.gates import Permit
 from runtime.sql.messages import Outcome
 from runtime.sql.replica import Replica

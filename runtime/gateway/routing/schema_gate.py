@@ -21,14 +21,14 @@ import msgspec
 from attrs import evolve
 from msgspec.structs import replace
 
-from runtime.calls import Call, Caller
 from runtime.channel.frames import MigrationSets
 from runtime.gateway.routing.messages import Migrate, Migrated
 from runtime.gateway.routing.queues import Queues
 from runtime.gateway.routing.router import Local, Router
 from runtime.migrations.operations import FAILED, Fault, MigrationFailed
-from runtime.operations import LOCAL
-from runtime.problems import ApiError
+from runtime.requests.calls import Call, Caller
+from runtime.requests.operations import LOCAL
+from runtime.requests.problems import ApiError
 from runtime.sql import sets
 from runtime.sql.gates import Permit
 from runtime.sql.messages import BEHIND, Outcome, Request, Statement

@@ -29,13 +29,13 @@ from attrs import define, field
 
 from protocol import limits
 from protocol.workers import ReadSealed, SealedAck, SealedReadServed
-from runtime.calls import Call
 from runtime.channel.frames import SealedReplica
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.routing.routes import Routes
 from runtime.machine import clock as since_boot
 from runtime.machine.file_stat import is_sealed
-from runtime.problems import ApiError, Retry
+from runtime.requests.calls import Call
+from runtime.requests.problems import ApiError, Retry
 from runtime.sql.gates import Gates
 from runtime.sql.messages import Reply
 from runtime.sql.sandbox import files

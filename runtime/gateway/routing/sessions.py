@@ -24,12 +24,12 @@ from typing import Final
 import msgspec
 from attrs import define, evolve, field, frozen
 
-from runtime.calls import Call
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.routing.router import Local, Router
 from runtime.gateway.routing.siblings import Siblings
 from runtime.machine import clock
-from runtime.problems import IN_DOUBT, ApiError, Retry
+from runtime.requests.calls import Call
+from runtime.requests.problems import IN_DOUBT, ApiError, Retry
 from runtime.sql import lexer
 from runtime.sql.gates import Permit
 from runtime.sql.messages import (

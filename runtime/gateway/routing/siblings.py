@@ -16,10 +16,10 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
-from runtime.calls import Call
 from runtime.gateway.routing.link import Answer, IncomingLink, Link, interrupted
 from runtime.gateway.routing.messages import Work
-from runtime.problems import ApiError, Retry
+from runtime.requests.calls import Call
+from runtime.requests.problems import ApiError, Retry
 from runtime.sql.upstream.connection import Broken, NotSent
 
 _CREDENTIALS: Final = struct.Struct("3i")

@@ -29,7 +29,7 @@ from protocol.wire.records import (
     join_limits,
 )
 from protocol.wire.versions import Since
-from runtime.credentials import Credentials
+from runtime.trust.credentials import Credentials
 
 T = TypeVar("T")
 

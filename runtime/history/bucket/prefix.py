@@ -19,7 +19,7 @@ import msgspec
 import zstandard
 
 from protocol.wire.records import Origin, Position
-from runtime.compression import decompress
+from runtime.encoding.compression import decompress
 from runtime.history.bucket.catalog import Catalog
 from runtime.history.bucket.encryption import BLOCK, Damaged, WrongSecret
 from runtime.history.bucket.objects import Missing, Objects, Stored, Unavailable, timestamp

@@ -40,10 +40,10 @@ from runtime.history.locks import Locks
 from runtime.history.segment import Segment
 from runtime.history.service import Histories
 from runtime.history.timeline import Timeline
-from runtime.local_node import LocalNode
 from runtime.machine import clock
 from runtime.machine.directories import write_atomic
-from runtime.service import Erased, Service
+from runtime.services.local_node import LocalNode
+from runtime.services.service import Erased, Service
 
 T = TypeVar("T")
 

@@ -18,10 +18,10 @@ from protocol.wire.records import UNSET, AppLimit
 from runtime.history import operations
 from runtime.history.bucket.service import Bucket
 from runtime.history.operations import Backup, NodeBackup, WaiveBackup
-from runtime.local_node import LocalNode
 from runtime.network.peer_query import PeerQuery
-from runtime.operations import Arguments, Rejected
-from runtime.service import Service, handles
+from runtime.requests.operations import Arguments, Rejected
+from runtime.services.local_node import LocalNode
+from runtime.services.service import Service, handles
 from runtime.sql.sets import SYSTEM_APP
 
 MISSING: Final = "no-backup"

@@ -29,13 +29,13 @@ from runtime.history import operations, segment
 from runtime.history.errors import HistoryError
 from runtime.history.handlers.origins import Contents, Origins, internal_of
 from runtime.history.service import Histories
-from runtime.local_node import LocalNode
 from runtime.machine import clock
 from runtime.machine.directories import Directories, ReplicaFiles, write_atomic
 from runtime.network.peer_query import PeerQuery
-from runtime.operations import OfApp, Rejected
+from runtime.requests.operations import OfApp, Rejected
 from runtime.rqlited import wal
-from runtime.service import Service, handles
+from runtime.services.local_node import LocalNode
+from runtime.services.service import Service, handles
 
 NOTE: Final = "dropped.json"
 """The name of the note's file in the directory of a history."""

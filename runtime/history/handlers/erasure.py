@@ -20,12 +20,12 @@ from runtime.history.errors import HistoryError
 from runtime.history.handlers.dropped import STAGED_FOR, Dropped, latest, origins_of
 from runtime.history.handlers.origins import internal_of
 from runtime.history.service import Histories
-from runtime.local_node import LocalNode
 from runtime.machine import clock, state_files, uploads
 from runtime.machine.directories import Directories
 from runtime.network.peer_query import PeerQuery
-from runtime.operations import OneDatabase, Rejected
-from runtime.service import Erased, Request, Service, handles
+from runtime.requests.operations import OneDatabase, Rejected
+from runtime.services.local_node import LocalNode
+from runtime.services.service import Erased, Request, Service, handles
 
 FILE: Final = "erasures.json"
 _REPEAT_S: Final = 2.0

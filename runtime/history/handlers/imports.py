@@ -11,10 +11,10 @@ from runtime.history import operations
 from runtime.history.handlers.dropped import STAGED_FOR
 from runtime.history.handlers.origins import Contents, Origins, explained, internal_of
 from runtime.history.service import Histories
-from runtime.local_node import LocalNode
 from runtime.machine import uploads
 from runtime.migrations.operations import CHECK_IMPORT, CheckImport
-from runtime.service import Request, Service, handles
+from runtime.services.local_node import LocalNode
+from runtime.services.service import Request, Service, handles
 
 
 @frozen

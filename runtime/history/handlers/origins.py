@@ -16,9 +16,9 @@ from protocol.wire.records import EMPTY, Origin, Position
 from runtime.history import operations
 from runtime.history.errors import HistoryError
 from runtime.history.handlers.reconfiguration import restore
-from runtime.local_node import LocalNode
-from runtime.operations import OneDatabase, Rejected
-from runtime.service import Service, handles
+from runtime.requests.operations import OneDatabase, Rejected
+from runtime.services.local_node import LocalNode
+from runtime.services.service import Service, handles
 
 _BUSY_S: Final = 5.0
 """How long a creation waits for another one of the same name, which may still fail."""

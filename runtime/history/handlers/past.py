@@ -28,17 +28,17 @@ import trio
 from protocol import limits
 from protocol.inputs import CreateFrom, DropDatabase, SetBookmark
 from protocol.wire.records import Origin, Position, Record
-from runtime import durations
-from runtime.audit import AuditLog
+from runtime.encoding import durations
 from runtime.history import errors, operations, search
 from runtime.history.handlers.reconfiguration import restore
 from runtime.history.operations import NOW
 from runtime.history.service import Histories
-from runtime.local_node import LocalNode
 from runtime.machine import clock
 from runtime.network.peer_query import WITHIN, PeerQuery
-from runtime.operations import PAGE, Identity, Named, Rejected
-from runtime.service import Erased, Request, Service, handles
+from runtime.requests.operations import PAGE, Identity, Named, Rejected
+from runtime.services.audit import AuditLog
+from runtime.services.local_node import LocalNode
+from runtime.services.service import Erased, Request, Service, handles
 
 DIRECTORY: Final = ".past"
 """The folder in the data directory for files on their way to a gateway worker. It is emptied at

@@ -36,10 +36,10 @@ from runtime.history.bucket.prefix import Prefix
 from runtime.history.bucket.source import thread
 from runtime.history.handlers import reconfiguration
 from runtime.history.handlers.backups import SUPERSEDED, WAIVER
-from runtime.local_node import LocalNode
 from runtime.machine.directories import Directories
-from runtime.operations import Rejected
-from runtime.service import Service
+from runtime.requests.operations import Rejected
+from runtime.services.local_node import LocalNode
+from runtime.services.service import Service
 from runtime.sql.sets import SYSTEM_APP
 
 _POLL_S: Final = 0.2

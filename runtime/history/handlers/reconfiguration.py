@@ -12,8 +12,8 @@ from protocol.effects import Answer
 from protocol.inputs import Recover, Restore
 from protocol.state.node import NodeState
 from protocol.wire.records import Origin, Position, Receipt, Record
-from runtime.local_node import LocalNode
-from runtime.operations import Rejected
+from runtime.requests.operations import Rejected
+from runtime.services.local_node import LocalNode
 
 
 async def restore(

@@ -16,6 +16,7 @@ from protocol.cluster import directory
 from protocol.cluster.known_nodes import quorum_lost
 from protocol.report import advice
 from protocol.wire.records import Record
+from runtime.encoding.node_names import with_names
 from runtime.history import operations
 from runtime.history.bucket.catalog import Catalog
 from runtime.history.bucket.service import Bucket
@@ -23,11 +24,10 @@ from runtime.history.errors import HistoryError
 from runtime.history.handlers import reconfiguration
 from runtime.history.handlers.origins import internal_of
 from runtime.history.operations import Recovered
-from runtime.local_node import LocalNode
 from runtime.network.peer_query import PeerQuery
-from runtime.node_names import with_names
-from runtime.operations import PAGE, Rejected
-from runtime.service import Service, handles
+from runtime.requests.operations import PAGE, Rejected
+from runtime.services.local_node import LocalNode
+from runtime.services.service import Service, handles
 
 _AT_ONCE: Final = 8
 _CATALOG_S: Final = 60.0

@@ -14,10 +14,11 @@ from urllib.parse import urlsplit
 import msgspec
 
 from protocol.wire import versions
-from runtime import __version__, pins
+from runtime import __version__
 from runtime.network.addresses import parse
 from runtime.network.join.server import PATH, PROOF, Welcome
 from runtime.network.join.tokens import Token
+from runtime.trust import pins
 
 _BODY_BYTES: Final = 1 << 20
 _WHICH_URL: Final = "use the URL that `torpor node token` prints"

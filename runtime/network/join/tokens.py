@@ -23,8 +23,8 @@ _FORM: Final = re.compile(r"torpor_join_([0-9a-f]{64})_([0-9]{1,12})_([0-9a-f]{3
 
 @frozen
 class Token:
-    """A join token. ``ca_hash`` pins the cluster's CA (see :mod:`runtime.pins`), and ``expires`` is
-    in Unix seconds."""
+    """A join token. ``ca_hash`` pins the cluster's CA (see :mod:`runtime.trust.pins`), and
+    ``expires`` is in Unix seconds."""
 
     ca_hash: str
     expires: int

@@ -12,7 +12,7 @@ from typing import BinaryIO, Final
 from runtime.machine.directories import TEMPORARY
 from runtime.machine.file_stat import FileStat
 from runtime.machine.uploads import INNER
-from runtime.problems import ApiError
+from runtime.requests.problems import ApiError
 from runtime.sql.sandbox.child import Child, Ended
 from runtime.sql.sandbox.framing import TOO_LARGE
 

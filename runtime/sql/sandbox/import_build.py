@@ -18,7 +18,7 @@ import apsw
 from runtime.machine.uploads import INNER, UPLOADED
 from runtime.pages import convert, outer
 from runtime.pages.layout import PAGE, is_outer_file
-from runtime.problems import ApiError
+from runtime.requests.problems import ApiError
 from runtime.sql.lexer import literal, quoted
 from runtime.sql.sandbox import import_libsql, import_wrap
 from runtime.sql.sandbox.framing import send

@@ -15,7 +15,7 @@ from typing import Final
 
 from attrs import frozen
 
-from runtime.problems import ApiError
+from runtime.requests.problems import ApiError
 from runtime.sql import lexer
 from runtime.sql.functions import MODULES
 from runtime.sql.sandbox.sqlite_file import HEADER, MAGIC, Database, page_size

@@ -23,16 +23,16 @@ import pytest
 from attrs import frozen
 from starlette.routing import Route
 
-from runtime.calls import public_path
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.api.hrana import http as hrana_http
 from runtime.gateway.callers.key_ring import new_key
 from runtime.gateway.log import Log
 from runtime.gateway.main import Components
 from runtime.gateway.routing.schema_gate import KnownSets
-from runtime.operations import PREFIX
-from runtime.registry import OPERATIONS
-from runtime.spawned_cluster import node_rpc
+from runtime.requests.calls import public_path
+from runtime.requests.operations import PREFIX
+from runtime.requests.registry import OPERATIONS
+from runtime.spawned.cluster import node_rpc
 from runtime.sql.storage import Storage
 from tests.gateway.gateway_world import endpoints
 from tests.launcher import APP, ELSE, Node, blocking, blocking_cluster

@@ -16,7 +16,6 @@ import trio
 import uvloop
 
 from protocol.workers import Used
-from runtime.calls import Call, Caller
 from runtime.gateway.callers import scheduler as module
 from runtime.gateway.callers.scheduler import (
     ANONYMOUS,
@@ -29,7 +28,8 @@ from runtime.gateway.callers.scheduler import (
 )
 from runtime.gateway.edge.exchange import Exchange
 from runtime.machine.saturation import CpuSaturation
-from runtime.problems import ApiError
+from runtime.requests.calls import Call, Caller
+from runtime.requests.problems import ApiError
 from tests.gateway.gateway_world import gateway, kind_of, post, rqliteds
 from tests.gateway.pair_world import certificate, pair
 

@@ -14,7 +14,6 @@ from attrs import evolve
 from hypothesis import given, settings
 
 from protocol import inputs, workers
-from runtime import problems
 from runtime.channel import frames
 from runtime.channel.frames import (
     FRAME_BYTES,
@@ -28,8 +27,9 @@ from runtime.channel.frames import (
     worker_of,
 )
 from runtime.channel.worker_config import Issuer
-from runtime.credentials import TokenKey
 from runtime.gateway.callers.key_ring import KeyRing, digest_of, id_of, local_key, new_key
+from runtime.requests import problems
+from runtime.trust.credentials import TokenKey
 
 NUMBERS = st.integers(0, 2**31)
 TEXTS = st.text(max_size=20)

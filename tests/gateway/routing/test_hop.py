@@ -16,12 +16,12 @@ import trio
 from attrs import evolve
 
 from protocol.workers import DatabaseRequest, TrustGateways, Used, WorkerLeft
-from runtime.calls import Call
 from runtime.gateway import tls
 from runtime.gateway.edge.member_port import MemberConnection, MemberPort
 from runtime.gateway.routing.messages import Work
 from runtime.network import identity
 from runtime.network.certificates import Certificate
+from runtime.requests.calls import Call
 from tests.gateway.gateway_world import (
     SLOW,
     Problem,

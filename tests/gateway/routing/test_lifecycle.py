@@ -26,7 +26,7 @@ from runtime.gateway.node_side import process
 from runtime.gateway.node_side.bind import GatewayFailed
 from runtime.gateway.node_side.workers import GatewayHost
 from runtime.gateway.routing.messages import Migrate
-from runtime.problems import ApiError
+from runtime.requests.problems import ApiError
 from runtime.sql.sets import MigrationSet
 from tests.gateway.gateway_world import (
     ENDLESS,

@@ -12,11 +12,11 @@ import pytest
 import uvloop
 from msgspec.structs import replace
 
-from runtime.calls import Call, Caller
 from runtime.gateway.routing import link as link_module
 from runtime.gateway.routing.link import PIECE, Abandoned, Answer, IncomingLink, Link
 from runtime.gateway.routing.messages import Export, Work
-from runtime.problems import ApiError
+from runtime.requests.calls import Call, Caller
+from runtime.requests.problems import ApiError
 from runtime.sql.messages import Outcome, Request, Result, Statement
 from runtime.sql.upstream.connection import Broken, NotSent
 

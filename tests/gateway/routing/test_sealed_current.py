@@ -9,12 +9,12 @@ import pytest
 from attrs import define, evolve, field
 
 from protocol.workers import ReadSealed
-from runtime.calls import Call, Caller
 from runtime.channel.frames import SealedReplica
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.routing import sealed
 from runtime.gateway.routing.routes import Routes
 from runtime.machine import clock as since_boot
+from runtime.requests.calls import Call, Caller
 from runtime.sql.gates import Gates
 from runtime.sql.messages import Outcome, Reply
 from runtime.sql.sandboxes import Source

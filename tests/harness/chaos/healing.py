@@ -16,7 +16,7 @@ import trio
 
 from runtime.admin.rpc import Rejected, Unreachable
 from runtime.pages import convert, outer
-from runtime.spawned_cluster import node_rpc
+from runtime.spawned.cluster import node_rpc
 from tests.harness.chaos.clients import Database, ballast_of
 from tests.harness.journal import Journal
 from tests.harness.machines import Machine, Machines, until

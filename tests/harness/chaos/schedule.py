@@ -16,7 +16,7 @@ import trio
 from attrs import define, field, frozen
 
 from runtime.admin.rpc import Rejected, Unreachable
-from runtime.spawned_cluster import node_rpc
+from runtime.spawned.cluster import node_rpc
 from tests.harness import faults
 from tests.harness.faults import Target
 from tests.harness.journal import Journal

@@ -10,7 +10,7 @@ import pytest
 
 from runtime.history.bucket.restore_test import SCRATCH
 from runtime.history.bucket.service import DIRECTORY
-from runtime.spawned_cluster import node_rpc
+from runtime.spawned.cluster import node_rpc
 from tests.cli.command import torpor
 from tests.clocks import DAY, WallClocks, wall_clocks
 from tests.history.bucket.backups import ROWS, eventually, fill, settings, sleep, until_backed_up

@@ -22,7 +22,7 @@ from runtime.history.directory import last_entry
 from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.rqlited.boltdb import backwards
 from runtime.rqlited.snapshot_files import SNAPSHOTS, snapshot_file
-from runtime.spawned_cluster import node_rpc
+from runtime.spawned.cluster import node_rpc
 from tests import formats
 from tests.cli.command import torpor
 from tests.cluster.actions import die

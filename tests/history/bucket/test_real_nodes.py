@@ -29,8 +29,8 @@ from runtime.history.bucket.prefix import Prefix
 from runtime.history.directory import History
 from runtime.history.timeline import Timeline
 from runtime.machine.directories import Directories
-from runtime.spawned import sections, write_settings
-from runtime.spawned_cluster import formed, node_rpc
+from runtime.spawned.cluster import formed, node_rpc
+from runtime.spawned.node import sections, write_settings
 from tests.cli.command import torpor
 from tests.cluster.actions import die
 from tests.history.bucket.backups import (

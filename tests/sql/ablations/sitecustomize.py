@@ -75,7 +75,7 @@ def in_worker() -> None:
 def between_gateways() -> None:
     from runtime.gateway.routing.forwarding import Forwarding
     from runtime.gateway.routing.messages import pack
-    from runtime.problems import ApiError, Retry
+    from runtime.requests.problems import ApiError, Retry
 
     send, lost, late = Forwarding.send, set(), set()
 

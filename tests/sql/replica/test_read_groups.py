@@ -13,8 +13,8 @@ import pytest
 import trio
 import uvloop
 
-from runtime.calls import Call, Caller
 from runtime.channel.worker_config import WorkerConfig
+from runtime.requests.calls import Call, Caller
 from runtime.sql import lexer
 from runtime.sql.messages import Form, Reply, Request, Run, State, Statement
 from runtime.sql.reads import Reads

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from runtime.problems import ApiError
+from runtime.requests.problems import ApiError
 from runtime.sql.responses import results_of
 from runtime.sql.upstream.connection import Response
 

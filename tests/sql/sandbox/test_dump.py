@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from runtime.cli.importing import scripts
-from runtime.problems import ApiError
+from runtime.requests.problems import ApiError
 from runtime.sql import lexer
 from runtime.sql.sandbox import files
 from tests.page_file.replica import replica_with_sandbox, request, rows_of, stored

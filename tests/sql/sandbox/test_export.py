@@ -17,7 +17,7 @@ from runtime.machine import uploads
 from runtime.pages import convert, layout, outer
 from runtime.pages.convert import Metadata
 from runtime.pages.layout import PAGE, AppliedMigration
-from runtime.problems import ApiError
+from runtime.requests.problems import ApiError
 from runtime.sql.batch import Batch, Key
 from runtime.sql.sandbox import files
 from runtime.sql.sandbox.import_build import build

@@ -22,7 +22,7 @@ import trio
 
 from runtime.machine.directories import matching
 from runtime.pages import convert, outer
-from runtime.problems import TYPES
+from runtime.requests.problems import TYPES
 from runtime.sql.sandbox.sqlite_file import connected
 from tests.gateway.gateway_world import (
     Rqlited,

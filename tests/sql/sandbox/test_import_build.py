@@ -14,7 +14,7 @@ import pytest
 
 from runtime.machine import uploads
 from runtime.pages import outer
-from runtime.problems import ApiError
+from runtime.requests.problems import ApiError
 from runtime.sql.sandbox import files
 from runtime.sql.sandbox.export import export
 from runtime.sql.sandbox.import_build import build, copy

@@ -16,7 +16,7 @@ import orjson
 from msgspec import Meta, Struct
 
 from runtime.gateway.api.bodies import check_allocations
-from runtime.problems import IN_DOUBT, ApiError, status_and_title
+from runtime.requests.problems import IN_DOUBT, ApiError, status_and_title
 
 T = TypeVar("T")
 Id = Annotated[int, Meta(ge=-(2**31), lt=2**31)]

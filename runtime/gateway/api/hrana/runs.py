@@ -19,11 +19,11 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from runtime.calls import Call, Doubt
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.callers.scheduler import Scheduler
 from runtime.gateway.routing.executor import Executor
-from runtime.problems import ApiError
+from runtime.requests.calls import Call, Doubt
+from runtime.requests.problems import ApiError
 from runtime.sql.messages import Outcome, Request
 
 _BACKOFF_S: Final = 0.5

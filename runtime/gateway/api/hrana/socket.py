@@ -25,7 +25,6 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 from wsproto.frame_protocol import CloseReason
 
-from runtime.calls import APPLICATION, SCHEMA, ByName, Call, Caller, checked
 from runtime.gateway.api.endpoint import Identify, SendError
 from runtime.gateway.api.hrana import http, messages
 from runtime.gateway.api.hrana.messages import Error, Id, decode, violation
@@ -40,7 +39,8 @@ from runtime.gateway.api.hrana.stream import (
 from runtime.gateway.callers.authentication import Callers, check_application
 from runtime.gateway.edge.exchange import ClientRequest
 from runtime.gateway.edge.websocket import WebSocket
-from runtime.problems import ApiError
+from runtime.requests.calls import APPLICATION, SCHEMA, ByName, Call, Caller, checked
+from runtime.requests.problems import ApiError
 from runtime.sql.sandboxes import Slots
 
 REQUESTS: Final = 128

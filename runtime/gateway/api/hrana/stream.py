@@ -23,14 +23,14 @@ from attrs import define, evolve
 from msgspec import Raw, Struct
 from msgspec.structs import replace
 
-from runtime.calls import Call
 from runtime.gateway.api.hrana import messages
 from runtime.gateway.api.hrana.messages import Condition, Error, holds, violation
 from runtime.gateway.api.hrana.runs import Runs
 from runtime.gateway.api.routes import ROWS, SQL
 from runtime.gateway.api.statements import PER_TEXT, error_of, is_longer
 from runtime.gateway.routing.sessions import GONE
-from runtime.problems import ApiError, shortened
+from runtime.requests.calls import Call
+from runtime.requests.problems import ApiError, shortened
 from runtime.sql import lexer
 from runtime.sql.messages import (
     FORBIDDEN,

@@ -38,7 +38,7 @@ def lean() -> Generator[None]:
 def same_release() -> dict[str, str]:
     """Return an environment in which a child process imports the same Torpor release as this one,
     and nothing from the working directory."""
-    root = str(Path(__file__).resolve().parents[1])
+    root = str(Path(__file__).resolve().parents[2])
     path = os.environ.get("PYTHONPATH")
     path = f"{root}{os.pathsep}{path}" if path else root
     return os.environ | {"PYTHONPATH": path, "PYTHONSAFEPATH": "1"}

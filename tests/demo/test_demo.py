@@ -16,8 +16,8 @@ import psutil
 import pytest
 import trio
 
-from tests.runtime.leftovers import REPOSITORY, leftovers
 from tests.sim.command import in_new_process
+from tests.spawned.leftovers import REPOSITORY, leftovers
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 import psutil
 import pytest
 
-from runtime.spawned import children
+from runtime.spawned.node import children
 
 SLEEPS = (sys.executable, "-c", "import time; time.sleep(600)", "a-sleeper")
 

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from runtime import audit
 from runtime.admin.operations import ReadAudit
-from runtime.operations import OPERATOR, Identity
-from tests.local_node import lone_node
+from runtime.requests.operations import OPERATOR, Identity
+from runtime.services import audit
+from tests.services.local_node import lone_node
 
 
 def log_in(directory: Path) -> audit.AuditLog:

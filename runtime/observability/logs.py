@@ -16,7 +16,7 @@ import structlog
 from structlog.typing import EventDict, WrappedLogger
 
 from protocol.ids import label_of
-from runtime.node_names import with_names
+from runtime.encoding.node_names import with_names
 from runtime.settings.file import Location
 from runtime.settings.load import SettingsError
 from runtime.settings.sections import LoggingSettings

@@ -16,8 +16,8 @@ import structlog
 from attrs import evolve
 from libp2p.utils.logging import setup_logging
 
-from runtime import logs
 from runtime.gateway.log import Log
+from runtime.observability import logs
 from runtime.settings.load import SettingsError
 from runtime.settings.sections import LoggingSettings
 
@@ -148,7 +148,7 @@ def test_R60_importing_libp2p_does_not_override_the_logging_settings(
     configured."""
     file = tmp_path / "torpor.log"
     program = (
-        "import logging; from pathlib import Path; from runtime import logs; from "
+        "import logging; from pathlib import Path; from runtime.observability import logs; from "
         "runtime.settings.sections import LoggingSettings; "
         f"logs.configure(LoggingSettings(format='json', level={level!r}, "
         f"file=Path({str(file)!r}))); "

@@ -1,4 +1,5 @@
-"""The operations of all features, by name. :mod:`runtime.operations` says what an operation is."""
+"""The operations of all features, by name. :mod:`runtime.requests.operations` says what an
+operation is."""
 
 from __future__ import annotations
 
@@ -9,7 +10,7 @@ from runtime.changes import operations as changes
 from runtime.fleet import operations as fleet
 from runtime.history import operations as history
 from runtime.migrations import operations as migrations
-from runtime.operations import Operation
+from runtime.requests.operations import Operation
 from runtime.statistics import operations as statistics
 
 OPERATIONS: Final[dict[str, Operation[Any]]] = {

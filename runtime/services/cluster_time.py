@@ -26,7 +26,7 @@ from protocol.state.node import NodeState
 from runtime.machine.clock import Clock, Estimate
 from runtime.network.network import Network
 from runtime.network.peer_query import PeerQuery
-from runtime.service import Service
+from runtime.services.service import Service
 
 TOLERANCE_NS: Final = 10**9
 """Clocks that differ by no more than this agree."""

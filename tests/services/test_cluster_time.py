@@ -15,9 +15,9 @@ from trio.testing import MockClock
 from protocol.inputs import Input, PeerConnected
 from protocol.node import Config, Node
 from runtime.machine.clock import Clock
-from runtime.network import cluster_time
-from runtime.network.cluster_time import AWAITED_S, INTERVAL_S, ClusterTime
 from runtime.network.rpc import Handler, PeerUnreachable
+from runtime.services import cluster_time
+from runtime.services.cluster_time import AWAITED_S, INTERVAL_S, ClusterTime
 
 MONTH = 30 * 86400
 DELAY_S = 0.02

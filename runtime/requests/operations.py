@@ -1,10 +1,10 @@
 """How an operation is declared, and who may call it (R70).
 
 An operation is a request that the node itself answers, such as a fork or the creation of a key.
-Each feature declares its own in its ``operations.py``, and :mod:`runtime.registry` collects them.
-The HTTP endpoint, its OpenAPI description, the request on the control socket and the entry in the
-audit log all derive from that one :class:`Operation`. The method that runs it is marked with
-:func:`runtime.service.handles`.
+Each feature declares its own in its ``operations.py``, and :mod:`runtime.requests.registry`
+collects them. The HTTP endpoint, its OpenAPI description, the request on the control socket and the
+entry in the audit log all derive from that one :class:`Operation`. The method that runs it is
+marked with :func:`runtime.services.service.handles`.
 
 Gateway workers and the ``torpor`` command load all declarations, so those import only this module.
 The docstrings of arguments and results appear in the OpenAPI document.
@@ -42,12 +42,12 @@ Name = Annotated[
         }
     ),
 ]
-"""This only describes a name. :mod:`runtime.calls` checks it."""
+"""This only describes a name. :mod:`runtime.requests.calls` checks it."""
 
 
 class Rejected(Exception):
     """The request cannot be done. The text is one line that names the cause. ``problem`` is its
-    type in :mod:`runtime.problems`."""
+    type in :mod:`runtime.requests.problems`."""
 
     def __init__(self, detail: str, problem: str = "rejected") -> None:
         super().__init__(detail)
@@ -149,7 +149,7 @@ class Operation(Struct, Generic[A], frozen=True, kw_only=True):
     example: dict[str, Any] = {}
     """Arguments for ``/docs``, where the examples must work in the order of their declarations."""
     problems: tuple[str, ...] = ()
-    """The types of :mod:`runtime.problems` that it has beside those of all operations."""
+    """The types of :mod:`runtime.requests.problems` that it has beside those of all operations."""
     body_bytes: int = 16 << 10
     keyed: bool = False
     """Whether it takes an ``Idempotency-Key``."""

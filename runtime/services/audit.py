@@ -25,11 +25,11 @@ import structlog
 import trio
 
 from runtime.admin.operations import AUDIT, AuditEntry, AuditPage, ReadAudit
-from runtime.local_node import LocalNode
 from runtime.machine import clock
 from runtime.network.peer_query import PeerQuery
-from runtime.operations import PAGE, Identity
-from runtime.service import Service, handles
+from runtime.requests.operations import PAGE, Identity
+from runtime.services.local_node import LocalNode
+from runtime.services.service import Service, handles
 
 FILE: Final = "audit.db"
 KEPT: Final = 100_000

@@ -17,7 +17,7 @@ from attrs import define, evolve
 
 from protocol.ids import DatabaseName, InvalidName
 from protocol.wire.records import SCOPES
-from runtime.problems import ApiError
+from runtime.requests.problems import ApiError
 
 APPLICATION: Final = b"x-torpor-application"
 """The header in which a client names its application."""
@@ -99,7 +99,7 @@ class Caller(msgspec.Struct, frozen=True):
 
     @property
     def who(self) -> tuple[str, str, str, str]:
-        """The fields of its :class:`runtime.operations.Identity`."""
+        """The fields of its :class:`runtime.requests.operations.Identity`."""
         if self.operator:
             return self.key_id, "", "operator", "*"
         return self.key_id, self.app, self.scope, self.databases

@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any, cast
 
-from runtime.local_node import LocalNode
 from runtime.network.rpc import Rpc
+from runtime.services.local_node import LocalNode
 from tests.protocol.solo import Solo
 
 

@@ -16,7 +16,7 @@ from msgspec import Struct
 
 from protocol.report.advice import Finding
 from protocol.wire.records import Record
-from runtime.operations import A, Identity, Operation
+from runtime.requests.operations import A, Identity, Operation
 
 _S = TypeVar("_S", bound="Service")
 _P = ParamSpec("_P")
@@ -98,7 +98,7 @@ class handles(Generic[A]):  # noqa: N801 (a decorator)
 
     The method gets the validated and authorized arguments, and also the :class:`Request` if it has
     a second parameter. It may be asynchronous. It returns the operation's result as a struct or in
-    JSON's types, or raises :class:`~runtime.operations.Rejected`.
+    JSON's types, or raises :class:`~runtime.requests.operations.Rejected`.
     """
 
     operation: Operation[A]

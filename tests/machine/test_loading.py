@@ -12,11 +12,11 @@ import pytest
 
 from runtime.cli.torpor import DATA_DIR, main
 from runtime.settings.load import load
-from tests.runtime.leftovers import REPOSITORY
+from tests.spawned.leftovers import REPOSITORY
 
 LEAN = """
 import gc
-from runtime.loading import lean
+from runtime.machine.loading import lean
 with lean():
     import {module}
 said = [gc.isenabled(), gc.get_freeze_count()]

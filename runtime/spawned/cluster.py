@@ -12,7 +12,7 @@ import trio
 
 from runtime.admin.rpc import request
 from runtime.network.identity import DIRECTORY, SECRET
-from runtime.spawned import (
+from runtime.spawned.node import (
     NodeDidNotStart,
     PortBlock,
     SpawnedNode,
@@ -42,7 +42,7 @@ async def spawned_cluster(
         directory: Gets ``node1``, ``node2``, …, each with ``node.yaml``, ``node.log`` and ``data``.
         size: The number of nodes.
         keys: The application of each API key, by the key's SHA-256.
-        settings: Overrides for :func:`runtime.spawned.sections`.
+        settings: Overrides for :func:`runtime.spawned.node.sections`.
         hibernation_timeout: A duration such as ``"60s"``.
         blocks: Ports for the databases of each node. Defaults to free ones.
 

@@ -8,10 +8,10 @@ import pytest
 
 from protocol.state.node import PeerView
 from runtime.admin import operations
-from runtime.local_node import LocalNode
-from runtime.operations import OPERATOR, Arguments
-from runtime.service import Request, Service, handles
-from tests.local_node import lone_node
+from runtime.requests.operations import OPERATOR, Arguments
+from runtime.services.local_node import LocalNode
+from runtime.services.service import Request, Service, handles
+from tests.services.local_node import lone_node
 
 LONG_AGO = -(10**9)
 
