@@ -44,10 +44,7 @@ nav:
       - guide/production.md
       - guide/settings-file.md
       - guide/connecting.md
-      - guide/typescript.md
-      - guide/prisma.md
-      - guide/go.md
-      - guide/python-libsql.md
+      - guide/libsql-clients.md
       - guide/console.md
       - guide/mcp.md
       - guide/security.md
@@ -57,10 +54,9 @@ nav:
       - guide/migrations.md
       - guide/query-all.md
       - guide/changes.md
-      - guide/mirror.md
       - guide/undo.md
       - guide/fork.md
-      - guide/backup.md
+      - guide/export.md
       - guide/cluster-backup.md
       - guide/extract.md
       - guide/machine-down.md

@@ -1,4 +1,4 @@
-# Prometheus for the three machines of specs/guide/operating.md. The alerts expect this name of the job.
+# Prometheus for the three machines of specs/guide/three-machines.md. The alerts expect this name of the job.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

@@ -41,8 +41,8 @@ def client(three: list[Node]) -> Iterator[Client]:
         yield connected
 
 
-def of_page(name: str) -> list[Block]:
-    return [block for block in blocks("example") if block.page.endswith(name)]
+def of_section(heading: str) -> list[Block]:
+    return [block for block in blocks("example") if block.section == heading]
 
 
 def url_of(node: Node, database: str, scheme: str) -> str:
@@ -62,7 +62,7 @@ def test_the_typescript_of_the_readme_runs(here: Project, client: Client) -> Non
 def test_a_drizzle_service_signs_up_tenants_and_migrates_them(
     here: Project, client: Client
 ) -> None:
-    installs, starts, uses, migrates = of_page("typescript.md")
+    installs, starts, uses, migrates = of_section("TypeScript and Drizzle")
     assert "npm ci" in installs.text  # as `make test-tools` has done
 
     drizzle_kit = "cd drizzle && DATABASE_URL=$TORPOR_URL/db/{}/ DATABASE_TOKEN=$TORPOR_KEY npx drizzle-kit {}"
@@ -113,7 +113,7 @@ def test_a_drizzle_service_signs_up_tenants_and_migrates_them(
 
 
 def test_the_prisma_example_runs_and_all_typescript_has_the_right_types(here: Project) -> None:
-    migrates, runs = of_page("prisma.md")
+    migrates, runs = of_section("Prisma")
     here.follow(migrates)
     assert here.follow(runs).splitlines()[-4:] == [
         "Notes, written at 2024-01-02T03:04:05.000Z",
@@ -125,19 +125,19 @@ def test_the_prisma_example_runs_and_all_typescript_has_the_right_types(here: Pr
 
 
 def test_the_go_example_runs(here: Project) -> None:
-    (runs,) = of_page("/go.md")
+    (runs,) = of_section("Go")
     output = here.follow(runs)
     assert "CHECK constraint failed" in output
     assert output.endswith("ada 30\ngrace 70\n")
 
 
 def test_the_python_example_runs(here: Project) -> None:
-    (runs,) = of_page("python-libsql.md")
+    (runs,) = of_section("Python with libsql")
     assert here.follow(runs) == "one 01\ntwo ff\n"
 
 
 def test_the_typescript_consumer_resumes_from_its_cursor(here: Project, client: Client) -> None:
-    runs, _ = of_page("mirror.md")
+    runs, _ = of_section("Mirror your data")
     shop = client.database("watched")
     shop.execute("CREATE TABLE users (id INTEGER PRIMARY KEY, email TEXT)")
     with here.start(runs.text.strip()) as consumer:
@@ -154,7 +154,7 @@ def test_the_typescript_consumer_resumes_from_its_cursor(here: Project, client: 
 
 
 def test_all_tenants_are_mirrored_into_duckdb(here: Project, client: Client) -> None:
-    _, runs = of_page("mirror.md")
+    _, runs = of_section("Mirror your data")
     first, second = client.database("store-1"), client.database("store-2")
     for store in (first, second):
         store.execute("CREATE TABLE orders (id INTEGER PRIMARY KEY, item TEXT, cents INTEGER)")

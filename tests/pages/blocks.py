@@ -17,10 +17,16 @@ PAGES: Final = [
     *sorted(page for page in (ROOT / "specs").rglob("*.md") if "node_modules" not in page.parts),
 ]
 
-EXAMPLES: Final = [
-    f"specs/guide/{name}.md" for name in ("typescript", "prisma", "go", "python-libsql", "mirror")
-]
-"""The pages about the programs in ``specs/examples``."""
+EXAMPLES: Final = {
+    "specs/guide/libsql-clients.md": (
+        "TypeScript and Drizzle",
+        "Prisma",
+        "Go",
+        "Python with libsql",
+    ),
+    "specs/guide/changes.md": ("Mirror your data",),
+}
+"""The sections about the programs in ``specs/examples``, by page."""
 BUCKET_PAGE: Final = "specs/guide/cluster-backup.md"
 """This page's commands need a bucket, and a cluster to lose, so
 ``tests/history/bucket/test_real_nodes.py`` runs them."""
@@ -31,16 +37,19 @@ MACHINES_PAGE: Final = "specs/guide/three-machines.md"
 """This page's commands need four machines, which ``tests/wheels/hosts.py`` provides."""
 
 _FENCED: Final = re.compile(r"^( *)```(\S*)[^\n]*\n(.*?)^\1```$", re.MULTILINE | re.DOTALL)
+_SECTION: Final = re.compile(r"^## (.+)$", re.MULTILINE)
 _SETTING: Final = re.compile(r"`([a-z]+)\.([a-z_]+): ([^`\n]+)`")
 _YAML_FILE: Final = re.compile(r"<<END\n(.*?)^END$", re.MULTILINE | re.DOTALL)
 
 
 @frozen
 class Block:
-    """A code block of a page. ``line`` is the line on which it begins."""
+    """A code block of a page. ``line`` is the line on which it begins, and ``section`` is the last
+    heading of the second level before it, if any."""
 
     page: str
     line: int
+    section: str
     language: str
     text: str
 
@@ -50,9 +59,9 @@ class Block:
     @property
     def kind(self) -> str:
         """The kind of the block, which is usually its language. YAML is a scenario or settings, and
-        Python may be a test. On a page about an example, a block either runs the example or quotes
-        it."""
-        if self.page in EXAMPLES:
+        Python may be a test. In a section about an example, a block either runs the example or
+        quotes it."""
+        if self.section in EXAMPLES.get(self.page, ()):
             return "example" if self.language == "sh" else "excerpt"
         if self.language == "yaml":
             return "scenario" if self.text.startswith("title:") else "settings"
@@ -70,7 +79,9 @@ def _of(page: Path) -> Iterator[Block]:
     text = page.read_text("utf-8")
     for found in _FENCED.finditer(text):
         line = text.count("\n", 0, found.start()) + 1
-        yield Block(str(page.relative_to(ROOT)), line, found[2], textwrap.dedent(found[3]))
+        headings = _SECTION.findall(text, 0, found.start())
+        section = headings[-1] if headings else ""
+        yield Block(str(page.relative_to(ROOT)), line, section, found[2], textwrap.dedent(found[3]))
 
 
 def settings_in_sentences() -> list[tuple[str, str]]:
