@@ -75,7 +75,7 @@ lint: $(VENV)/.dev ## Check style, terms, import rules, and that generated pages
 	$(PY) -c "from importlinter.cli import lint_imports_command; lint_imports_command()" --no-cache
 	$(PY) -m protocol.report.describe --check
 	$(PY) -m runtime.settings --markdown --check
-	$(PY) configs/terms.py
+	$(PY) configs/tools/terms.py
 
 types: $(VENV)/.dev ## Type-check protocol, sim and runtime
 	$(PY) -m pyright
@@ -93,7 +93,7 @@ pages: $(VENV)/.run ## Regenerate the generated pages in specs/
 	$(PY) specs/shown.py
 
 client: $(VENV)/.dev ## Regenerate the blocking Python client from the asynchronous one
-	$(PY) configs/blocking_client.py
+	$(PY) configs/tools/blocking_client.py
 
 docs: $(VENV)/.docs ## Build the documentation site into dist/site; a broken link fails (ARGS=serve: serve it instead)
 	$(VENV)/docs/bin/mkdocs $(or $(ARGS),build) --strict --config-file configs/docs/mkdocs.yml
@@ -173,8 +173,8 @@ rqlited: $(UV)
 	@configs/rqlited/provide.sh $(VENV)
 
 test-tools: $(VENV)/.dev
-	@configs/test-tools.sh $(VENV)
-	@configs/example-tools.sh $(VENV)
+	@configs/tools/test-tools.sh $(VENV)
+	@configs/tools/example-tools.sh $(VENV)
 
 django-tests: $(UV)
-	@configs/django-tests.sh $(VENV)
+	@configs/tools/django-tests.sh $(VENV)

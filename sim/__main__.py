@@ -162,7 +162,7 @@ def _fuzz(arguments: argparse.Namespace) -> int:
 
 
 def _corpus(_arguments: argparse.Namespace) -> int:
-    kept = sorted((*loader.SCENARIOS.glob("*.yaml"), *loader.CORPUS.glob("*.yaml")))
+    kept = list(loader.stored().values())
     failures = 0
     for path in kept:
         outcome = play.play(loader.load(path))

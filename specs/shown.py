@@ -2,8 +2,8 @@
 tests and scenarios that cite each number.
 
 A test cites a number by its name (``test_P32_…``), a scenario or script by its text. ``python
-specs/shown.py`` writes the pages. ``tests/test_documents.py`` fails when one is stale, so that no
-page claims what nobody checks.
+specs/shown.py`` writes the pages. ``tests/docs/test_documents.py`` fails when one is stale, so
+that no page claims what nobody checks.
 """
 
 from __future__ import annotations

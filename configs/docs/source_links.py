@@ -9,7 +9,7 @@ _LINK = re.compile(r"\[([^\]]*)\]\((\.\./[^)\s]+)\)")
 def on_page_markdown(markdown, page, **_):
     """Replace links to source files by their text, and rank design pages lower in the search.
 
-    The site has no source files. ``tests/test_documents.py`` checks those links instead.
+    The site has no source files. ``tests/docs/test_documents.py`` checks those links instead.
     """
     path = page.file.src_uri
     if path.startswith("design/"):

@@ -31,6 +31,7 @@ from sim.scenario.scenario import (
 from sim.world import moments
 
 SCENARIOS: Final = Path(__file__).resolve().parents[2] / "configs" / "scenarios"
+"""The folder of the scenarios that were written by hand, with a subfolder for each subject."""
 CORPUS: Final = SCENARIOS.parent / "corpus"
 """The folder of the regression scenarios that the fuzzer has found."""
 
@@ -52,14 +53,27 @@ class _Bad(Exception):
         self.line = node.start_mark.line + 1 if node.start_mark else 1
 
 
+def stored() -> dict[str, Path]:
+    """Return the files below ``SCENARIOS`` and ``CORPUS`` by their bare names, which have neither a
+    folder nor a suffix. Raises ScenarioError if two files have the same name."""
+    files: dict[str, Path] = {}
+    for path in sorted((*SCENARIOS.rglob("*.yaml"), *CORPUS.rglob("*.yaml"))):
+        if path.stem in files:
+            raise ScenarioError(f"{path}: {files[path.stem]} has the same name; rename one of them")
+        files[path.stem] = path
+    return files
+
+
 def find(name: str) -> Path:
-    """Return the file of a scenario. ``name`` is a path, or a bare name in ``SCENARIOS`` or
-    ``CORPUS``. Raises ScenarioError if there is no such file."""
-    given = Path(name)
-    for path in (given, SCENARIOS / name, SCENARIOS / f"{name}.yaml", CORPUS / f"{name}.yaml"):
-        if path.is_file():
-            return path
-    known = ", ".join(sorted(path.stem for path in SCENARIOS.glob("*.yaml")))
+    """Return the file of a scenario. ``name`` is a path, or the name of a stored scenario, with or
+    without ``.yaml``. Raises ScenarioError if there is no such file, or if the names of the stored
+    scenarios are not unique."""
+    if Path(name).is_file():
+        return Path(name)
+    files = stored()
+    if path := files.get(name.removesuffix(".yaml")):
+        return path
+    known = ", ".join(sorted(path.stem for path in SCENARIOS.rglob("*.yaml")))
     raise ScenarioError(f"{name}: no such scenario; there are {known}")
 
 

@@ -58,38 +58,48 @@ BENEATH: Final[tuple[Ablation, ...]] = (
         "P10",
         "a drop that was overtaken by a request costs an answer",
         never_send(CreateRequest),
-        UnitTest("test_several", "test_P10_creation_request_that_overtakes_a_drop_is_retried"),
+        UnitTest(
+            "replica/test_lifecycle_across_nodes",
+            "test_P10_creation_request_that_overtakes_a_drop_is_retried",
+        ),
     ),
     Ablation(
         "P33",
         "a member that runs without a quorum wakes no others",
         replaced(wake, "insist", nothing),
-        UnitTest("test_several_sleep", "test_P33_member_running_without_a_quorum_wakes_the_others"),
+        UnitTest(
+            "hibernate/test_sleep_under_faults",
+            "test_P33_member_running_without_a_quorum_wakes_the_others",
+        ),
     ),
     Ablation(
         "P5",
         "a fenced epoch is written in",
         replaced(promises, "next_version", version_in),
-        UnitTest("test_promises", "test_P5_epoch_superseded_during_its_promise_round_is_not_used"),
+        UnitTest(
+            "cluster/test_promises", "test_P5_epoch_superseded_during_its_promise_round_is_not_used"
+        ),
     ),
     Ablation(
         "P5",
         "an epoch below the record's is written in",
         version_below,
-        UnitTest("test_promises", "test_P5_epoch_below_that_of_the_record_is_not_used"),
+        UnitTest("cluster/test_promises", "test_P5_epoch_below_that_of_the_record_is_not_used"),
     ),
     Ablation(
         "P3",
         "no epoch is fenced",
         replaced(promises, "fence", nothing),
-        UnitTest("test_lifecycle", "test_query_during_the_drain_vetoes_and_is_served_at_once"),
+        UnitTest(
+            "replica/test_lifecycle", "test_query_during_the_drain_vetoes_and_is_served_at_once"
+        ),
     ),
     Ablation(
         "P11",
         "a creation is stored beside a live database",
         replaced(coordinator, "living_other", nothing),
         UnitTest(
-            "test_promises",
+            "cluster/test_promises",
             "test_P11_P10_node_that_knows_a_live_database_stores_no_other_creation_of_its_name",
         ),
     ),
@@ -98,7 +108,7 @@ BENEATH: Final[tuple[Ablation, ...]] = (
         "what a lost store has promised counts",
         replaced(known_nodes, "counts", always),
         UnitTest(
-            "test_creation",
+            "create/test_creation",
             "test_P62_creation_stored_by_a_lost_store_no_longer_counts",
         ),
     ),
@@ -106,14 +116,16 @@ BENEATH: Final[tuple[Ablation, ...]] = (
         "P11",
         "a coordinator that lost its disk reuses an attempt",
         replaced(coordinator, "_unused", as_requested),
-        UnitTest("test_creation", "test_P11_coordinator_that_lost_its_disk_reuses_no_attempt"),
+        UnitTest(
+            "create/test_creation", "test_P11_coordinator_that_lost_its_disk_reuses_no_attempt"
+        ),
     ),
     Ablation(
         "H6",
         "a creation is stored before a majority holds its origin",
         replaced(coordinator, "_origin_held", always),
         UnitTest(
-            "test_bootstrap",
+            "create/test_bootstrap",
             "test_H6_creation_leaves_nothing_if_only_a_minority_fetches_its_origin",
         ),
     ),
@@ -122,7 +134,7 @@ BENEATH: Final[tuple[Ablation, ...]] = (
         "a node that got a sync response does not count as joined",
         replaced(known_nodes, "may_join", nothing),
         UnitTest(
-            "test_creation",
+            "create/test_creation",
             "test_P61_joining_node_counts_peers_that_may_have_joined_unnoticed",
         ),
     ),
@@ -131,7 +143,7 @@ BENEATH: Final[tuple[Ablation, ...]] = (
         "the first round counts as the whole directory",
         handled_by(SyncDone, done_after_one_round),
         UnitTest(
-            "test_many_databases",
+            "cluster/test_many_databases",
             "test_P61_directory_counts_after_its_last_round_and_only_whole_stores_move_the_cursor",
         ),
     ),
@@ -140,21 +152,25 @@ BENEATH: Final[tuple[Ablation, ...]] = (
         "a coordinator that has promised above commits",
         replaced(voting, "commit", commit_with_any_promise),
         UnitTest(
-            "test_promises", "test_P32_P5_coordinator_that_promised_a_higher_epoch_does_not_commit"
+            "cluster/test_promises",
+            "test_P32_P5_coordinator_that_promised_a_higher_epoch_does_not_commit",
         ),
     ),
     Ablation(
         "P34",
         "an acknowledgement of an earlier closing counts",
         of_any_closing,
-        UnitTest("test_sealed", "test_P34_acknowledgement_of_an_earlier_closing_does_not_count"),
+        UnitTest(
+            "serve/test_sealed_reads",
+            "test_P34_acknowledgement_of_an_earlier_closing_does_not_count",
+        ),
     ),
     Ablation(
         "read-during-wake",
         "a second start says that nothing was written since the seal",
         replaced(sealed, "revoke", sealed.suspend),
         UnitTest(
-            "test_large",
+            "hibernate/test_large_databases",
             "test_member_stops_confirming_its_sleep_after_its_first_run_has_exited",
         ),
     ),
@@ -162,14 +178,14 @@ BENEATH: Final[tuple[Ablation, ...]] = (
         "P15",
         "a later record ends a quarantine",
         replaced(directory, "join", later_phase),
-        UnitTest("test_quarantine", "test_P15_only_a_later_generation_ends_a_quarantine"),
+        UnitTest("drop/test_quarantine", "test_P15_only_a_later_generation_ends_a_quarantine"),
     ),
     Ablation(
         "missing-data",
         "a client that waits at a member without data is rejected",
         replaced(requests, "reroute_waiters", nothing),
         UnitTest(
-            "test_routing", "test_P54_member_without_its_data_sends_its_clients_to_the_others"
+            "serve/test_routing", "test_P54_member_without_its_data_sends_its_clients_to_the_others"
         ),
     ),
     Ablation(
@@ -177,7 +193,7 @@ BENEATH: Final[tuple[Ablation, ...]] = (
         "a record of its own betrays no rollback",
         replaced(rollback, "on_record", never),
         UnitTest(
-            "test_rollback",
+            "cluster/test_rollback",
             "test_P62_P5_own_newer_record_reveals_a_rollback_that_heartbeats_missed",
         ),
     ),
@@ -186,7 +202,8 @@ BENEATH: Final[tuple[Ablation, ...]] = (
         "a member that once had no data never counts again",
         handled_by(ReplicaStatusRequest, only_send_status),
         UnitTest(
-            "test_absent", "test_database_sleeps_again_after_an_absent_member_regains_its_data"
+            "membership/test_absent_data",
+            "test_database_sleeps_again_after_an_absent_member_regains_its_data",
         ),
     ),
     Ablation(
@@ -194,7 +211,7 @@ BENEATH: Final[tuple[Ablation, ...]] = (
         "a member that has not joined yet is waited for",
         replaced(epochs, "present", all_members),
         UnitTest(
-            "rules/nodes/test_rules_of_epochs",
+            "cluster/test_epoch_rules",
             "test_P2_lowest_eligible_member_with_a_replica_coordinates_first",
         ),
     ),
@@ -203,7 +220,7 @@ BENEATH: Final[tuple[Ablation, ...]] = (
         "a creation that a response reports is only merged",
         replaced(coordinator, "_learn", directory.merge),
         UnitTest(
-            "test_several",
+            "replica/test_lifecycle_across_nodes",
             "test_chosen_member_that_learns_of_its_creation_from_a_response_takes_part",
         ),
     ),

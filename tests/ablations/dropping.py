@@ -131,7 +131,8 @@ DROPPING: Final[tuple[Ablation, ...]] = (
         "data goes to the trash that no node knows",
         replaced(orphans, "_useless", of_no_use),
         UnitTest(
-            "test_leftovers", "test_data_that_no_node_knows_is_kept_until_an_operator_drops_it"
+            "replica/test_leftovers",
+            "test_data_that_no_node_knows_is_kept_until_an_operator_drops_it",
         ),
     ),
     Ablation(
@@ -139,7 +140,7 @@ DROPPING: Final[tuple[Ablation, ...]] = (
         "members without a vote drop what the others still serve",
         replaced(drop_quorum, "none_could_serve", always),
         UnitTest(
-            "test_dropping_half_way",
+            "drop/test_dropping_half_way",
             "test_drop_does_not_start_while_unreachable_members_could_serve",
         ),
     ),
@@ -148,7 +149,7 @@ DROPPING: Final[tuple[Ablation, ...]] = (
         "a member that runs without a vote counts as a voter",
         replaced(epochs, "voteless", nobody),
         UnitTest(
-            "test_dropping_half_way",
+            "drop/test_dropping_half_way",
             "test_member_that_runs_without_a_vote_is_not_relied_on_when_a_voter_leaves",
         ),
     ),
@@ -157,7 +158,7 @@ DROPPING: Final[tuple[Ablation, ...]] = (
         "data of a dropped database waits for the next scan",
         replaced(orphans, "on_dropped", never),
         UnitTest(
-            "test_leftovers",
+            "replica/test_leftovers",
             "test_orphaned_data_is_removed_at_once_when_its_database_is_dropped",
         ),
     ),
@@ -165,7 +166,7 @@ DROPPING: Final[tuple[Ablation, ...]] = (
         "only-member-drop",
         "a member without its store believes an old record",
         replaced(dropping, "_unmerged", nobody),
-        UnitTest("test_dropping", "test_member_that_wrongly_believes_it_is_alone_cannot_drop"),
+        UnitTest("drop/test_dropping", "test_member_that_wrongly_believes_it_is_alone_cannot_drop"),
     ),
 )
 """No scenario has data that nobody knows, disks of a size, or most nodes with an old record."""

@@ -33,20 +33,20 @@ OVERLOAD: Final[tuple[Ablation, ...]] = (
         "start-limit",
         "everything that clients request starts at once",
         replaced(Config, "starts", property(many, nothing)),
-        UnitTest("test_admission", "test_concurrent_starts_are_limited"),
+        UnitTest("replica/test_admission", "test_concurrent_starts_are_limited"),
     ),
     Ablation(
         "start-limit",
         "a node that lags runs as many starts as ever",
         replaced(overload, "start_slots", all_starts),
-        UnitTest("test_overload", "test_node_that_lags_runs_one_start_at_a_time"),
+        UnitTest("replica/test_overload", "test_node_that_lags_runs_one_start_at_a_time"),
     ),
     Ablation(
         "running-limit",
         "a strained node wakes further databases",
         replaced(overload, "strained", nothing),
         UnitTest(
-            "test_overload",
+            "replica/test_overload",
             "test_strained_node_rejects_wakes_of_a_heavy_application_and_evicts_nothing",
         ),
     ),
@@ -54,13 +54,17 @@ OVERLOAD: Final[tuple[Ablation, ...]] = (
         "running-limit",
         "a strained node resumes further databases",
         replaced(overload, "strained", nothing),
-        UnitTest("test_pause", "test_resume_waits_while_the_node_is_strained_and_reads_go_on"),
+        UnitTest(
+            "replica/test_pause", "test_resume_waits_while_the_node_is_strained_and_reads_go_on"
+        ),
     ),
     Ablation(
         "running-limit",
         "a node that lags resumes databases in order to hibernate them",
         replaced(overload, "lags", nothing),
-        UnitTest("test_pause", "test_paused_database_does_not_hibernate_while_its_nodes_lag"),
+        UnitTest(
+            "replica/test_pause", "test_paused_database_does_not_hibernate_while_its_nodes_lag"
+        ),
     ),
     Ablation(
         "rejoin-slot",
@@ -90,6 +94,9 @@ OVERLOAD: Final[tuple[Ablation, ...]] = (
         "wake-cost",
         "a wake that was slow on a strained node keeps its database awake",
         replaced(overload, "strained", nothing),
-        UnitTest("test_large", "test_restore_on_a_strained_node_does_not_extend_the_idle_time"),
+        UnitTest(
+            "hibernate/test_large_databases",
+            "test_restore_on_a_strained_node_does_not_extend_the_idle_time",
+        ),
     ),
 )

@@ -90,7 +90,8 @@ PAUSES: Final[tuple[Ablation, ...]] = (
         "a strong read uses a confirmation that is older than the read",
         given_to(ReadPaused, read_by_lease),
         UnitTest(
-            "test_pause", "test_P80_strong_read_needs_a_confirmation_that_is_newer_than_the_read"
+            "replica/test_pause",
+            "test_P80_strong_read_needs_a_confirmation_that_is_newer_than_the_read",
         ),
     ),
     Ablation(
@@ -122,7 +123,7 @@ PAUSES: Final[tuple[Ablation, ...]] = (
         "a boot forgets the promise",
         replaced(pause, "on_boot", nothing),
         UnitTest(
-            "test_rollback",
+            "cluster/test_rollback",
             "test_P80_checked_store_still_keeps_the_pause_promise_of_its_previous_process",
         ),
     ),
@@ -136,7 +137,9 @@ PAUSES: Final[tuple[Ablation, ...]] = (
         "P80",
         "an order from an earlier pause ends the promise",
         replaced(pause, "_ends_promise", of_any_age),
-        UnitTest("test_pause", "test_P80_order_from_an_earlier_pause_waits_for_the_promise"),
+        UnitTest(
+            "replica/test_pause", "test_P80_order_from_an_earlier_pause_waits_for_the_promise"
+        ),
     ),
     Ablation(
         "election",
@@ -154,7 +157,7 @@ PAUSES: Final[tuple[Ablation, ...]] = (
         "election",
         "a late response lets a member continue before its turn",
         replaced(pause, "_release", order_at_once),
-        UnitTest("test_pause", "test_campaign_resumes_a_bare_majority_first"),
+        UnitTest("replica/test_pause", "test_campaign_resumes_a_bare_majority_first"),
     ),
     Ablation(
         "resume",
@@ -190,7 +193,9 @@ PAUSES: Final[tuple[Ablation, ...]] = (
         "stuck-pause",
         "a member stays paused when the members have changed",
         replaced(pause, "_members_changed", nothing),
-        UnitTest("test_pause", "test_paused_member_continues_when_the_members_have_changed"),
+        UnitTest(
+            "replica/test_pause", "test_paused_member_continues_when_the_members_have_changed"
+        ),
     ),
     Ablation(
         "stuck-pause",

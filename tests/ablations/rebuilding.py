@@ -116,7 +116,7 @@ REBUILDING: Final[tuple[Ablation, ...]] = (
         "a replica starts before a witness that has just returned has checked its store",
         replaced(rollback, "await_again", nothing),
         UnitTest(
-            "test_rollback",
+            "cluster/test_rollback",
             "test_P71_wake_by_a_returning_witness_starts_no_replica_before_its_check",
         ),
     ),
@@ -230,7 +230,8 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
         "a replaced member keeps its replica",
         replaced(reconcile, "leave", no_waiters),
         UnitTest(
-            "test_replacement", "test_P53_replaced_member_sets_its_replica_aside_when_it_returns"
+            "membership/test_replacement",
+            "test_P53_replaced_member_sets_its_replica_aside_when_it_returns",
         ),
     ),
     Ablation(
@@ -363,14 +364,17 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
         "failure-during-join",
         "a database stalls if a member fails while another one joins beside it",
         replaced(rollback, "_half", never),
-        UnitTest("test_maintenance", "test_decommission_survives_a_member_failure_during_the_join"),
+        UnitTest(
+            "cluster/test_maintenance",
+            "test_decommission_survives_a_member_failure_during_the_join",
+        ),
     ),
     Ablation(
         "epoch-contention",
         "two members wait for the answer of a dead one",
         replaced(epochs, "_lost", all_have_answered),
         UnitTest(
-            "test_replacement",
+            "membership/test_replacement",
             "test_rivals_for_one_epoch_do_not_wait_for_a_dead_third_member",
         ),
     ),
@@ -379,7 +383,7 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
         "a database falls asleep before it has its missing replica",
         replaced(observe, "copy_due", never),
         UnitTest(
-            "test_replacement",
+            "membership/test_replacement",
             "test_database_stays_awake_while_a_replacement_replica_is_due",
         ),
     ),
@@ -387,26 +391,35 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
         "P53",
         "an incomplete replica starts by itself",
         write_nothing("joining/"),
-        UnitTest("test_rebuild", "test_P53_partial_copy_always_starts_with_join_addresses"),
+        UnitTest(
+            "membership/test_rebuild", "test_P53_partial_copy_always_starts_with_join_addresses"
+        ),
     ),
     Ablation(
         "P53",
         "a member that was admitted twice follows the first order",
         replaced(join, "follow", nothing),
-        UnitTest("test_rebuild", "test_P53_member_admitted_twice_concurrently_follows_the_record"),
+        UnitTest(
+            "membership/test_rebuild",
+            "test_P53_member_admitted_twice_concurrently_follows_the_record",
+        ),
     ),
     Ablation(
         "P6",
         "a member joins before a majority has stored the new list",
         replaced(change, "enough", always),
-        UnitTest("test_rebuild", "test_P6_member_joins_only_after_a_majority_stored_the_new_list"),
+        UnitTest(
+            "membership/test_rebuild",
+            "test_P6_member_joins_only_after_a_majority_stored_the_new_list",
+        ),
     ),
     Ablation(
         "P54",
         "a replica serves before it has what the leader had",
         complete_at_once,
         UnitTest(
-            "test_rebuild", "test_rebuilt_replica_serves_once_it_has_caught_up_with_the_leader"
+            "membership/test_rebuild",
+            "test_rebuilt_replica_serves_once_it_has_caught_up_with_the_leader",
         ),
     ),
     Ablation(
@@ -414,7 +427,7 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
         "one replica after the other is rebuilt and set aside",
         replaced(limits, "SET_ASIDE_PAUSE", 0),
         UnitTest(
-            "test_seal",
+            "hibernate/test_seal",
             "test_P38_database_sleeps_without_a_member_whose_replicas_keep_diverging",
         ),
     ),
@@ -423,7 +436,7 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
         "a node offers room for a replica of any size",
         replaced(unhealthy, "promise_space", always),
         UnitTest(
-            "test_replacement",
+            "membership/test_replacement",
             "test_node_offers_no_room_for_a_copy_that_would_fill_its_disk",
         ),
     ),
@@ -431,7 +444,9 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
         "replica-size",
         "a member begins to rebuild a replica of any size",
         replaced(join, "too_large", never),
-        UnitTest("test_replacement", "test_member_whose_new_disk_is_too_small_waits_for_room"),
+        UnitTest(
+            "membership/test_replacement", "test_member_whose_new_disk_is_too_small_waits_for_room"
+        ),
     ),
 )
 """Second lines of defence. No scenario gets to them, but a test of the engine alone notices

@@ -130,7 +130,7 @@ RECONFIGURATION: Final[tuple[Ablation, ...]] = (
         "a node that joins a restored cluster takes over its recoveries",
         replaced(orders, "recoverer", lowest_node),
         UnitTest(
-            "test_restored_cluster",
+            "reconfigure/test_restored_cluster",
             "test_only_the_founder_recovers_although_a_lower_node_has_joined",
         ),
     ),
@@ -151,7 +151,7 @@ RECONFIGURATION: Final[tuple[Ablation, ...]] = (
         "a member that has forgotten its acceptance counts again",
         replaced(rollback, "_reports", always),
         UnitTest(
-            "test_reconfiguration",
+            "reconfigure/test_reconfiguration",
             "test_H4_fenced_member_does_not_help_another_to_recover_its_promises",
         ),
     ),
@@ -159,14 +159,17 @@ RECONFIGURATION: Final[tuple[Ablation, ...]] = (
         "P66",
         "a fenced generation is dropped",
         replaced(epochs, "_admits", always),
-        UnitTest("test_reconfiguration", "test_P66_fenced_member_promises_no_epoch_for_a_drop"),
+        UnitTest(
+            "reconfigure/test_reconfiguration",
+            "test_P66_fenced_member_promises_no_epoch_for_a_drop",
+        ),
     ),
     Ablation(
         "failed-restore",
         "a failure is answered while a lease still runs",
         replaced(orders, "_await_leases", answer_at_once),
         UnitTest(
-            "test_reconfiguration",
+            "reconfigure/test_reconfiguration",
             "test_lease_that_arrives_after_a_failed_restore_starts_no_new_one",
         ),
     ),
@@ -175,7 +178,7 @@ RECONFIGURATION: Final[tuple[Ablation, ...]] = (
         "a conditional restore overwrites a later write",
         replaced(successor, "overtaken", never),
         UnitTest(
-            "test_reconfiguration",
+            "reconfigure/test_reconfiguration",
             "test_conditional_restore_keeps_an_entry_that_its_requester_has_not_seen",
         ),
     ),

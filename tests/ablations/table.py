@@ -98,7 +98,8 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         "a promise under older members counts",
         off.under_any_members,
         UnitTest(
-            "test_promises", "test_P1_member_with_a_newer_member_list_rejects_a_promise_request"
+            "cluster/test_promises",
+            "test_P1_member_with_a_newer_member_list_rejects_a_promise_request",
         ),
     ),
     Ablation(
@@ -152,7 +153,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         "a coordinator ignores the nodes that responses name",
         off.replaced(known_nodes, "add_known", count_nobody),
         UnitTest(
-            "test_creation",
+            "create/test_creation",
             "test_P11_coordinator_counts_the_nodes_named_in_a_response_despite_a_lost_heartbeat",
         ),
         explored=True,
@@ -367,7 +368,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         "offer-slots",
         "nothing counts against max_databases",
         off.replaced(NodeState, "load", off.zero),
-        UnitTest("test_lifecycle", "test_offers_in_flight_count_against_max_databases"),
+        UnitTest("replica/test_lifecycle", "test_offers_in_flight_count_against_max_databases"),
     ),
     Ablation(
         "direct-clients",
@@ -409,7 +410,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         "forwarding",
         "a forwarded query is sent on",
         off.replaced(NodeState, "forwarded", property(off.not_forwarded, off.nothing)),
-        UnitTest("test_routing", "test_forwarded_query_is_never_forwarded_again"),
+        UnitTest("serve/test_routing", "test_forwarded_query_is_never_forwarded_again"),
     ),
     Ablation(
         "forwarding",
@@ -433,7 +434,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         "R3",
         "underscores are not doubled",
         off.replaced(ids.DatabaseName, "internal", property(off.one_underscore)),
-        UnitTest("test_names", "test_R3_underscores_in_names_do_not_cause_a_collision"),
+        UnitTest("create/test_names", "test_R3_underscores_in_names_do_not_cause_a_collision"),
     ),
     Ablation(
         "sleep-deadlines",

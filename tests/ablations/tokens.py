@@ -39,7 +39,7 @@ TOKENS: Final[tuple[Ablation, ...]] = (
         "a generation is published without a reservation",
         replaced(tokens, "NEXT", {"read": "publish"}),
         UnitTest(
-            "test_tokens",
+            "cluster/test_tokens",
             "test_P24_tokens_issued_after_a_failed_revocation_are_revoked_by_the_next",
         ),
     ),
@@ -47,20 +47,20 @@ TOKENS: Final[tuple[Ablation, ...]] = (
         "P24",
         "a revocation needs no majority",
         replaced(tokens, "has_majority", always),
-        UnitTest("test_tokens", "test_P24_tokens_are_not_revoked_without_a_majority"),
+        UnitTest("cluster/test_tokens", "test_P24_tokens_are_not_revoked_without_a_majority"),
     ),
     Ablation(
         "P24",
         "a revocation waits for no live node",
         replaced(tokens, "awaited", never),
-        UnitTest("test_tokens", "test_P24_revocation_waits_for_every_live_node"),
+        UnitTest("cluster/test_tokens", "test_P24_revocation_waits_for_every_live_node"),
     ),
     Ablation(
         "P24",
         "a later record undoes a revocation",
         replaced(directory, "join", generation_of_later),
         UnitTest(
-            "test_tokens",
+            "cluster/test_tokens",
             "test_P24_later_record_of_nodes_that_missed_a_revocation_does_not_undo_it",
         ),
     ),
@@ -69,7 +69,7 @@ TOKENS: Final[tuple[Ablation, ...]] = (
         "a syncing node vouches for tokens",
         replaced(lookup, "may_be_behind", never),
         UnitTest(
-            "test_tokens",
+            "cluster/test_tokens",
             "test_P24_restarted_node_describes_no_database_until_it_has_synced",
         ),
     ),
@@ -77,6 +77,6 @@ TOKENS: Final[tuple[Ablation, ...]] = (
         "P24",
         "workers keep an old generation",
         replaced(directory, "notify_workers", nothing),
-        UnitTest("test_tokens", "test_P24_workers_are_notified_of_a_revocation_and_a_drop"),
+        UnitTest("cluster/test_tokens", "test_P24_workers_are_notified_of_a_revocation_and_a_drop"),
     ),
 )

@@ -45,7 +45,8 @@ def unchanged(member: Member, _offers: object) -> Member:
 
 
 TAKEN_ADDRESS: Final = UnitTest(
-    "test_unhealthy", "test_P79_member_at_the_former_address_of_another_is_never_taken_for_it"
+    "membership/test_unhealthy",
+    "test_P79_member_at_the_former_address_of_another_is_never_taken_for_it",
 )
 UNHEALTHY: Final[tuple[Ablation, ...]] = (
     Ablation(
@@ -101,7 +102,7 @@ UNHEALTHY: Final[tuple[Ablation, ...]] = (
         "a node that is short of disk campaigns",
         replaced(election, "_others_can_elect", never),
         UnitTest(
-            "test_unhealthy",
+            "membership/test_unhealthy",
             "test_node_below_its_reserve_campaigns_only_without_a_healthy_majority",
         ),
     ),
@@ -116,7 +117,7 @@ UNHEALTHY: Final[tuple[Ablation, ...]] = (
         "a wake on exhausted disks breaks the seal",
         replaced(wake, "_keeps_seal", never),
         UnitTest(
-            "test_unhealthy",
+            "membership/test_unhealthy",
             "test_P37_rejected_write_leaves_a_database_readable_on_exhausted_disks",
         ),
     ),
@@ -131,7 +132,7 @@ UNHEALTHY: Final[tuple[Ablation, ...]] = (
         "clients wait for the queue of starts although other members serve",
         replaced(requests, "bypass_queue", nothing),
         UnitTest(
-            "test_admission",
+            "replica/test_admission",
             "test_clients_of_a_restarted_node_do_not_wait_for_its_queue_of_starts",
         ),
     ),
@@ -140,7 +141,7 @@ UNHEALTHY: Final[tuple[Ablation, ...]] = (
         "forwarded requests wait for the queue of starts although other members serve",
         replaced(requests, "_is_bypassed", never),
         UnitTest(
-            "test_admission",
+            "replica/test_admission",
             "test_R68_no_request_waits_for_a_restarted_replica_while_another_member_serves",
         ),
     ),

@@ -27,7 +27,7 @@ from tests.bench.clones import MODEL, clone, copy_replica, name_of_clone
 from tests.bench.figures import BenchFailed, Figure, Objective
 from tests.bench.measured import Measured, authorization, eventually, measured
 from tests.launcher import APP, Node
-from tests.page_file.replica import replica_with_sandbox, request
+from tests.pages.replica import replica_with_sandbox, request
 from tests.waits import until_leader
 from torpor import AsyncClient
 

@@ -21,7 +21,7 @@ from runtime.sql import lexer
 from runtime.sql.messages import Counts, Effect, Reply, Request, Statement
 from runtime.sql.session.effects import from_json
 from tests.changes.mirror import Mirror
-from tests.page_file.replica import Sandbox, replica_with_sandbox, request, rows_of
+from tests.pages.replica import Sandbox, replica_with_sandbox, request, rows_of
 from tests.sql.database import plain
 from torpor import Change
 

@@ -13,11 +13,11 @@ from typing import Final
 
 from attrs import frozen
 
+from tests.docs.blocks import ROOT, Block
 from tests.launcher import Node
-from tests.pages.blocks import ROOT, Block
 
 TOOLS: Final = Path(sys.prefix) / "examples"
-"""The folder in which ``configs/example-tools.sh`` installs the examples' packages."""
+"""The folder in which ``configs/tools/example-tools.sh`` installs the examples' packages."""
 GO: Final = {"GOTOOLCHAIN": "local", "GOFLAGS": "-mod=readonly -buildvcs=false"}
 
 

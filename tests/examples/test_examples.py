@@ -20,9 +20,9 @@ import pytest
 
 from runtime.spawned.cluster import node_rpc
 from tests.cluster.actions import die
+from tests.docs.blocks import Block, blocks
 from tests.examples.project import Project, project
 from tests.launcher import Node, blocking
-from tests.pages.blocks import Block, blocks
 from tests.waits import inspected, until_asleep, until_leader, until_live
 from torpor import Client, SQLError
 

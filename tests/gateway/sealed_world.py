@@ -10,7 +10,7 @@ from runtime.channel.frames import SealedReplica
 from runtime.machine import clock as since_boot
 from runtime.machine.file_stat import FileStat
 from tests.gateway.gateway_world import Problem
-from tests.page_file.replica import stored
+from tests.pages.replica import stored
 
 ASLEEP = Problem("wake-timeout", "it would have been woken")
 """The error of a query that takes the normal path."""

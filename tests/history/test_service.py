@@ -43,7 +43,7 @@ from tests.history.places import (
     upto,
     write,
 )
-from tests.page_file.replica import replica_with_sandbox, request, rows_of, stored
+from tests.pages.replica import replica_with_sandbox, request, rows_of, stored
 
 __all__ = ["cluster"]
 

@@ -24,7 +24,7 @@ from runtime.pages.layout import AppliedMigration
 from runtime.sql.messages import Outcome, Request, Statement
 from runtime.sql.plans import Finding, Plan, Task
 from runtime.sql.sandbox import import_build
-from tests.page_file.replica import LIMITS, Replica, replica_with_sandbox
+from tests.pages.replica import LIMITS, Replica, replica_with_sandbox
 from torpor.managed import migration_files
 
 FOLDERS = Path(__file__).with_name("folders")

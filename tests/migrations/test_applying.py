@@ -31,7 +31,7 @@ from tests.migrations.sandbox import (
     run,
     script,
 )
-from tests.page_file.replica import Replica, replica_with_sandbox
+from tests.pages.replica import Replica, replica_with_sandbox
 
 UNMARKED = ("golang-migrate", "sqlx")
 """The tools that cannot be recognized from their files. The table of such a tool is kept only where

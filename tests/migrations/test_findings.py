@@ -20,7 +20,7 @@ from tests.migrations.sandbox import (
     rehearsed,
     script,
 )
-from tests.page_file.replica import replica_with_sandbox
+from tests.pages.replica import replica_with_sandbox
 from tests.sql.scripts import COUNT
 
 

@@ -29,7 +29,7 @@ from tests.migrations.sandbox import (
     rows,
     script,
 )
-from tests.page_file.replica import LIMITS
+from tests.pages.replica import LIMITS
 
 CREATE = "CREATE TABLE IF NOT EXISTS prices (cents)"
 CONVERT = "UPDATE prices SET cents = cents * 100"

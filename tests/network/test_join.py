@@ -35,7 +35,7 @@ from runtime.node import setup
 from runtime.settings import saved, tls_pair
 from runtime.settings.load import SAVED, load
 from runtime.settings.tls_pair import Pair
-from tests.pages.blocks import ROOT
+from tests.docs.blocks import ROOT
 from tests.ports import free_port
 
 PEER = "12D3KooWBtg3aaRMjxwedh83aGiUkwSxDwUZkzuJcfaqUmo7R3pq"

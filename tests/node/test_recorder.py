@@ -27,7 +27,7 @@ from runtime.node.driver import Driver, EngineFailed
 from runtime.node.recorder import LAST_FLUSH, PAUSE, Recorder
 from runtime.node.store import Store
 from tests.launcher import action, event, single_node
-from tests.protocol.rules.nodes.bench import replica_rows
+from tests.protocol.bench import replica_rows
 from tests.sim.command import command, in_new_process
 
 KIB = 1024

@@ -22,7 +22,7 @@ API_KEYS = st.builds(
     st.text(max_size=20),
     st.booleans(),
 )
-"""Only valid keys are generated, because others are rejected (``tests/protocol/test_keys.py``)."""
+"""Only valid keys are generated, because others are rejected (``tests/protocol/cluster/test_keys.py``)."""
 
 
 INTEGERS = st.integers(-(2**63), 2**63 - 1)

@@ -15,7 +15,7 @@ from runtime.rqlited import contents, verification
 from runtime.rqlited.bootstrap import OriginMissing
 from runtime.rqlited.snapshot_files import META, snapshot_file
 from runtime.rqlited.supervisor import Exit, StartSpec
-from tests.page_file.replica import stored
+from tests.pages.replica import stored
 from tests.rqlited.rqlited_world import World, world
 
 pytestmark = pytest.mark.real

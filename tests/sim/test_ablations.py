@@ -94,7 +94,7 @@ def test_disabled_guard_is_detected(ablation: Ablation) -> None:
 
 @pytest.mark.parametrize(
     "proof",
-    ["first_access", UnitTest("test_promises", "test_P1_promise_survives_a_node_restart")],
+    ["first_access", UnitTest("cluster/test_promises", "test_P1_promise_survives_a_node_restart")],
     ids=["scenario", "unit test"],
 )
 @pytest.mark.parametrize("error", [KeyError, AssertionError])

@@ -10,7 +10,7 @@ from sim.scenario import loader, report
 from sim.scenario.play import play
 from sim.world.trace import NoTrace
 
-STORED = sorted((*loader.SCENARIOS.glob("*.yaml"), *loader.CORPUS.glob("*.yaml")))
+STORED = list(loader.stored().values())
 LONG = ("storm", "storm_of_thousands")
 
 

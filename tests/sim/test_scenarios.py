@@ -137,6 +137,21 @@ def test_unknown_scenario_lists_the_known_ones() -> None:
     assert "failover" in done.stderr
 
 
+def test_two_scenarios_of_one_name_are_rejected(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(loader, "SCENARIOS", tmp_path)
+    for subject in ("drop", "wake"):
+        (tmp_path / subject).mkdir()
+    (tmp_path / "drop" / "late.yaml").touch()
+    assert loader.find("late") == loader.find("late.yaml") == tmp_path / "drop" / "late.yaml"
+    (tmp_path / "wake" / "late.yaml").touch()
+    with pytest.raises(
+        loader.ScenarioError, match=r"wake/late.yaml: .*drop/late.yaml has the same"
+    ):
+        loader.find("late")
+
+
 def test_pinned_digest_is_checked_against_the_run() -> None:
     scenario = loader.load(loader.find("first_access"))
     digest = play(scenario).digest

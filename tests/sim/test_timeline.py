@@ -19,8 +19,8 @@ from sim.__main__ import main
 from sim.timeline import command, page
 from sim.timeline.story import Row, Story
 from tests.console.console_world import program
-from tests.protocol.rules import stories
-from tests.protocol.rules.moments import played
+from tests.protocol import stories
+from tests.protocol.moments import played
 
 STEPS = 40
 """The number of steps in each recorded file."""

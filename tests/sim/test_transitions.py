@@ -22,9 +22,7 @@ def test_every_declared_transition_is_taken_by_a_stored_scenario() -> None:
     }
     taken = Counter[str]()
     scenarios = [
-        loader.load(path)
-        for path in sorted(loader.SCENARIOS.parent.glob("*/*.yaml"))
-        if path.parent.name in ("corpus", "scenarios") and not path.stem.startswith("storm")
+        loader.load(path) for name, path in loader.stored().items() if not name.startswith("storm")
     ]
     for scenario in sorted(
         scenarios, key=lambda stored: stored.lasts

@@ -14,7 +14,7 @@ import pytest
 
 from runtime.sql import batch
 from runtime.sql.batch import Sql
-from tests.page_file.replica import Replica, Sandbox, replica_with_sandbox, request, rows_of
+from tests.pages.replica import Replica, Sandbox, replica_with_sandbox, request, rows_of
 from tests.sql.scripts import COUNTER, INCREMENT, INCREMENT_TWIN
 
 pytestmark = pytest.mark.parametrize("ablated", [False, True], ids=["with", "without"])

@@ -11,7 +11,7 @@ import pytest
 
 from runtime.sql import lexer
 from runtime.sql.messages import Reply, Request, Statement
-from tests.page_file.replica import replica_with_sandbox
+from tests.pages.replica import replica_with_sandbox
 from tests.sql import hrana
 from tests.sql.database import Database, Problem, Session
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.page_file.replica import Sandbox, replica_with_sandbox, request, rows_of
+from tests.pages.replica import Sandbox, replica_with_sandbox, request, rows_of
 from tests.sql.database import plain
 from tests.sql.scripts import COUNT
 

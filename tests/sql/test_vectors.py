@@ -14,7 +14,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.page_file.replica import Sandbox, replica_with_sandbox, request, rows_of
+from tests.pages.replica import Sandbox, replica_with_sandbox, request, rows_of
 from tests.sql.database import plain
 from tests.sql.movies import MOVIES
 

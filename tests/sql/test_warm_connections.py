@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from runtime.sql.messages import Outcome, Request, Run, State
 from runtime.sql.session import pragmas
 from runtime.sql.session.connection import Connection
-from tests.page_file.replica import Replica, Sandbox, request, stored
+from tests.pages.replica import Replica, Sandbox, request, stored
 
 SCHEMA = (
     "CREATE TABLE parent (id INTEGER PRIMARY KEY, v TEXT CHECK (v <> 'bad'))",

@@ -31,9 +31,9 @@ from runtime.network.join import client as joining
 from runtime.network.join.client import NotJoined
 from runtime.network.join.tokens import Token
 from runtime.rqlited.binary import VARIABLE
+from tests.docs.blocks import MACHINES_PAGE, ROOT, blocks
 from tests.examples.project import GO, TOOLS
 from tests.harness.network import Cable, cable, switch
-from tests.pages.blocks import MACHINES_PAGE, ROOT, blocks
 
 WITHIN_S: Final = 90.0
 UP: Final = "this node is ready"

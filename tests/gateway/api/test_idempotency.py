@@ -22,7 +22,7 @@ from tests.gateway.gateway_world import (
     prepare,
     rqliteds,
 )
-from tests.page_file.replica import Replica
+from tests.pages.replica import Replica
 
 pytestmark = pytest.mark.real
 

@@ -13,7 +13,7 @@ from attrs import astuple
 from runtime.channel.frames import SealedReplica
 from runtime.gateway.routing.sealed import exported
 from runtime.machine.file_stat import FileStat
-from tests.page_file.replica import stored
+from tests.pages.replica import stored
 
 
 def test_export_of_a_sealed_file_is_not_used_after_a_write(tmp_path: Path) -> None:

@@ -26,12 +26,12 @@ from runtime.spawned.cluster import node_rpc
 from tests import formats
 from tests.cli.command import torpor
 from tests.cluster.actions import die
+from tests.docs.blocks import EXTRACT_PAGE, blocks
 from tests.fork_server import run_command
 from tests.formats.directory import unpack
 from tests.history.bucket.backups import fill, settings, sleep, until_backed_up
 from tests.launcher import APP, single_node
-from tests.page_file.replica import Replica
-from tests.pages.blocks import EXTRACT_PAGE, blocks
+from tests.pages.replica import Replica
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 

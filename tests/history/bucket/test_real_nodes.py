@@ -33,6 +33,7 @@ from runtime.spawned.cluster import formed, node_rpc
 from runtime.spawned.node import sections, write_settings
 from tests.cli.command import torpor
 from tests.cluster.actions import die
+from tests.docs.blocks import BUCKET_PAGE, ROOT, blocks
 from tests.history.bucket.backups import (
     ROWS,
     eventually,
@@ -47,7 +48,6 @@ from tests.history.bucket.backups import (
 from tests.history.bucket.conftest import S3
 from tests.history.bucket.seaweed import Seaweed
 from tests.launcher import APP, Node, cluster, event, is_live, joining, merged, single_node
-from tests.pages.blocks import BUCKET_PAGE, ROOT, blocks
 from tests.ports import free_port
 from tests.waits import inspected, until_all, until_leader, until_rows
 

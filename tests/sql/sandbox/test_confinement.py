@@ -29,7 +29,7 @@ from runtime.sql.messages import Run
 from runtime.sql.plans import Plan, Task
 from runtime.sql.sandbox import files, limits, processes
 from runtime.sql.sandboxes import Sandboxes, Source
-from tests.page_file.replica import request, rows_of, stored
+from tests.pages.replica import request, rows_of, stored
 
 pytestmark = pytest.mark.slow
 

@@ -13,7 +13,7 @@ from runtime.cli.importing import scripts
 from runtime.requests.problems import ApiError
 from runtime.sql import lexer
 from runtime.sql.sandbox import files
-from tests.page_file.replica import replica_with_sandbox, request, rows_of, stored
+from tests.pages.replica import replica_with_sandbox, request, rows_of, stored
 from tests.sql.database import contents, plain
 from tests.sql.movies import MOVIES
 

@@ -21,7 +21,7 @@ from runtime.requests.problems import ApiError
 from runtime.sql.batch import Batch, Key
 from runtime.sql.sandbox import files
 from runtime.sql.sandbox.import_build import build
-from tests.page_file.replica import Replica, replica_with_sandbox, rows_of, stored
+from tests.pages.replica import Replica, replica_with_sandbox, rows_of, stored
 
 SCHEMA = (
     "CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, v UNIQUE)",

@@ -24,7 +24,7 @@ from tests.gateway.gateway_world import (
     post,
 )
 from tests.gateway.sealed_world import sealed_copy
-from tests.page_file.replica import LIMITS, replica_with_sandbox, request, rows_of
+from tests.pages.replica import LIMITS, replica_with_sandbox, request, rows_of
 
 pytestmark = pytest.mark.real
 

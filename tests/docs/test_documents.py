@@ -1,0 +1,333 @@
+"""The pages are true, as far as a program can tell: each number that the code cites is explained,
+each file, test, command and link that a page names is there, nothing counts as done that no test
+shows, and nothing in the project points to the machine it was written on."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Iterator
+from functools import cache
+from pathlib import Path
+
+import apsw
+import pytest
+
+from protocol.wire import messages
+from runtime import __version__
+from runtime.requests.problems import TYPES, status_and_title
+from runtime.requests.registry import OPERATIONS
+from runtime.settings.load import fields_of
+from runtime.settings.sections import GatewaySettings
+from specs import commands, shown
+from torpor import dbapi
+
+ROOT = Path(__file__).resolve().parents[2]
+CODE = ("protocol", "runtime", "sim", "tests", "configs")
+PAGES = sorted(
+    [
+        ROOT / "README.md",
+        ROOT / "CONTRIBUTING.md",
+        ROOT / "CHANGELOG.md",
+        *(page for page in (ROOT / "specs").rglob("*.md") if "node_modules" not in page.parts),
+    ]
+)
+STATES = {"here", "partly", "kept", "impossible", "next", "later"}
+TEXTS = {".py", ".md", ".toml", ".yaml", ".yml", ".json", ".txt", ".sh", ".cddl", ".cfg", ""}
+LEFT_BY_TOOLS = {"node_modules", "__pycache__", "dist", "data", "demo-data"}
+
+_QUOTED = re.compile(r"`([^`\n]+)`")
+_PATH = re.compile(r"(?:protocol|runtime|sim|specs|tests|configs)/[\w./*-]*")
+_LINK = re.compile(r"(?<!!)\[[^\]]*\]\(([^)\s]+)\)")
+_MODULE = re.compile(r"python -m ((?:protocol|runtime|sim)(?:\.\w+)*)")
+_FAILURE_NUMBER = re.compile(r"(?<![A-Za-z0-9])F\d{1,3}(?!\w)")
+_TARGET = re.compile(r"(?<![\w-])make ([a-z][a-z-]*)")
+
+
+def _files() -> Iterator[Path]:
+    """Every file of the project that a person wrote, and no directory of a tool."""
+    todo = [ROOT]
+    while todo:
+        for path in sorted(todo.pop().iterdir()):
+            hidden = path.name.startswith(".") and path.name not in (".ci", ".gitignore")
+            if hidden or path.name in LEFT_BY_TOOLS:
+                continue
+            if path.is_dir():
+                todo.append(path)
+            else:
+                yield path
+
+
+@cache
+def _rows() -> dict[str, re.Match[str]]:
+    """Return the row of each rule, by the rule's number."""
+    rows: dict[str, re.Match[str]] = {}
+    for page in shown.PAGES:
+        for line in page.read_text("utf-8").splitlines():
+            row = shown.ROW.fullmatch(line)
+            assert row or not re.match(r"\| ?[RPH]\d", line), (
+                f"{page.name}: a row that shown.py cannot read: {line}"
+            )
+            if row:
+                assert row["number"] not in rows, f"{page.name}: {row['number']} has two rows"
+                rows[row["number"]] = row
+    return rows
+
+
+@cache
+def _tests() -> frozenset[str]:
+    found: set[str] = set()
+    for path in (ROOT / "tests").rglob("*.py"):
+        found.update(
+            re.findall(r"^\s*(?:async )?def (test_\w+)", path.read_text("utf-8"), re.MULTILINE)
+        )
+    return frozenset(found)
+
+
+def _prose(page: Path) -> str:
+    """A page without its fenced blocks: those hold examples."""
+    return re.sub(r"^```.*?^```", "", page.read_text("utf-8"), flags=re.MULTILINE | re.DOTALL)
+
+
+def test_each_number_that_is_cited_is_explained() -> None:
+    unknown: dict[str, set[str]] = defaultdict(set)
+    for path in _files():
+        inside = path.relative_to(ROOT)
+        locked = inside.parts[:2] == ("configs", "lock") or path.name == "package-lock.json"
+        if (
+            (inside.parts[0] not in (*CODE, "specs") and path.suffix != ".md")
+            or path.suffix not in TEXTS
+            or locked
+        ):
+            continue
+        for number in shown.NUMBER.findall(path.read_text("utf-8")):
+            if number not in _rows():
+                unknown[number].add(str(inside))
+    assert not unknown, f"cited, and no row in specs/ explains them: {dict(unknown)}"
+
+
+def test_no_file_cites_a_failure_by_number() -> None:
+    """Failures once had numbers, like requirements and rules. No page explains those any more, so a
+    comment or a scenario has to name the failure in words."""
+    found: list[str] = []
+    for path in _files():
+        inside = path.relative_to(ROOT)
+        written_by_hand = path.suffix in (*TEXTS, ".js") and "vendor" not in inside.parts
+        if not written_by_hand or path.name == "package-lock.json":
+            continue
+        # The linter's codes have the same form. A script also passes it the one for unused imports.
+        text = re.sub(r"# noqa: [A-Z0-9, ]+|F401", "", path.read_text("utf-8"))
+        found += [f"{inside}: {number}" for number in _FAILURE_NUMBER.findall(text)]
+    assert not found, f"describe these failures in words: {found}"
+
+
+def test_states_are_those_that_the_reading_order_explains() -> None:
+    for number, row in _rows().items():
+        assert row["state"].partition(":")[0] in STATES, f"{number}: {row['state']}"
+
+
+def test_every_implemented_rule_is_cited_by_a_test_or_scenario() -> None:
+    citations = shown.cited()
+    unshown = [n for n, row in _rows().items() if row["state"] == "here" and not citations.get(n)]
+    assert not unshown, f"said to be here, and no test's name or scenario cites them: {unshown}"
+    shown_by_now = [n for n, row in _rows().items() if row["state"] == "kept" and citations.get(n)]
+    assert not shown_by_now, (
+        f"said to be shown by no test, and one cites them now (say `here`): {shown_by_now}"
+    )
+
+
+@pytest.mark.parametrize("page", shown.PAGES, ids=lambda page: page.name)
+def test_the_column_of_tests_is_fresh(page: Path) -> None:
+    assert page.read_text("utf-8") == shown.page(page, shown.cited()), (
+        f"run `python specs/shown.py`: {page.name} is stale"
+    )
+
+
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
+def test_tests_files_and_links_named_in_a_page_exist(page: Path) -> None:
+    missing: list[str] = []
+    generated = page.name == "settings.md"  # there, such a name is a setting's
+    for text in _QUOTED.findall(_prose(page)):
+        if re.fullmatch(r"test_\w+", text) and text not in _tests() and not generated:
+            missing.append(f"test {text}")
+        if _PATH.fullmatch(text) and not any(ROOT.glob(text.rstrip("/"))):
+            missing.append(f"file {text}")
+    for link in _LINK.findall(_prose(page)):
+        if "://" in link:
+            continue
+        file, _, anchor = link.partition("#")
+        target = page.parent / file if file else page
+        if not target.exists():
+            missing.append(f"link {link}")
+        elif anchor and anchor not in _anchors(target):
+            missing.append(f"heading {link}")
+    assert not missing, f"{page.name} names what is not there: {missing}"
+
+
+def _anchors(page: Path) -> set[str]:
+    headings = re.findall(r"^#+ (.+)$", page.read_text("utf-8"), re.MULTILINE)
+    return {
+        re.sub(r"[^\w\- ]", "", heading.lower()).strip().replace(" ", "-") for heading in headings
+    }
+
+
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
+def test_commands_that_a_page_shows_exist(page: Path) -> None:
+    text = page.read_text("utf-8")
+    targets = set(re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text("utf-8"), re.MULTILINE))
+    shell = "\n".join(
+        re.findall(r"`[^`\n]+`", text)
+        + re.findall(r"^```sh\n(.*?)^```", text, re.MULTILINE | re.DOTALL)
+    )
+    missing = [f"make {target}" for target in _TARGET.findall(shell) if target not in targets]
+    for module in _MODULE.findall(text):
+        place = ROOT.joinpath(*module.split("."))
+        if not place.with_suffix(".py").exists() and not (place / "__main__.py").exists():
+            missing.append(f"python -m {module}")
+    played = set(re.findall(r"python -m sim scenario ([\w.]+)", text)) - {"your_story"}
+    scenarios = ROOT / "configs" / "scenarios"
+    missing += [
+        f"scenario {name}"
+        for name in played
+        if not any(scenarios.glob(f"*/{Path(name).stem}.yaml"))
+    ]
+    assert not missing, f"{page.name} shows commands that do not exist: {missing}"
+
+
+def test_the_command_line_reference_is_fresh() -> None:
+    assert commands.PAGE.read_text("utf-8") == commands.page(), "run `make pages`"
+
+
+@pytest.mark.parametrize(
+    ("name", "kind"),
+    [
+        ("DATABASE_CREATE_REQUEST", messages.CreateRequest),
+        ("DATABASE_CREATE_RESPONSE", messages.CreateResponse),
+        ("DATABASE_CREATE_CONFIRM", messages.RecordUpdate),
+        ("DATABASE_WAKEUP_REQUEST", messages.WakeIntent),
+        ("NODE_REPLACEMENT_NEEDED", messages.ReplacementNeeded),
+    ],
+)
+def test_the_message_reference_gives_the_class_of_each_required_message(
+    name: str, kind: type
+) -> None:
+    page = (ROOT / "specs" / "reference" / "messages.md").read_text()
+    assert f"| `{name}` | `{kind.__name__}` |" in page
+    assert f" · {kind.__name__}\n" in page, "the class has no section"
+
+
+def test_invariants_that_end_a_simulated_run_are_on_the_page_of_invariants() -> None:
+    page = set(
+        shown.NUMBER.findall((ROOT / "specs" / "design" / "invariants.md").read_text("utf-8"))
+    )
+    files = [*(ROOT / "sim").rglob("*.py"), *(ROOT / "tests" / "explore").glob("*.py")]
+    code = "".join(path.read_text("utf-8") for path in files)
+    raised = set(re.findall(r'Violation\(\s*"([RPH]\d+)"', code))
+    checks = set(
+        re.findall(
+            r'\([^"()]*\b([RPH]\d+)\b[^"()]*\)"',
+            (ROOT / "protocol" / "invariants.py").read_text("utf-8"),
+        )
+    )
+    assert raised, "the simulator raises no violation: has the class another name?"
+    assert raised | checks <= page, (
+        f"specs/design/invariants.md does not list {sorted((raised | checks) - page)}"
+    )
+
+
+def test_decisions_are_numbered_listed_and_complete() -> None:
+    folder = ROOT / "specs" / "design" / "decisions"
+    records = sorted(path for path in folder.glob("*.md") if path.name != "README.md")
+    numbers = [path.name[:4] for path in records]
+    assert len(set(numbers)) == len(numbers), "two decisions have the same number"
+    index = (folder / "README.md").read_text("utf-8")
+    for path in records:
+        text = path.read_text("utf-8")
+        title = text.splitlines()[0].removeprefix(f"# {path.name[:4]} ")
+        assert f"[{path.name[:4]}]({path.name}) | {title} |" in index, (
+            f"{path.name} is not in the list under its title"
+        )
+        assert re.findall(r"^## (.+)$", text, re.MULTILINE) == [
+            "Context",
+            "Decision",
+            "Consequences",
+        ], path.name
+
+
+def test_the_changelog_covers_this_version() -> None:
+    assert re.search(
+        rf"^## \[{re.escape(__version__)}\]",
+        (ROOT / "CHANGELOG.md").read_text("utf-8"),
+        re.MULTILINE,
+    )
+
+
+def test_the_reference_and_the_client_name_the_sqlite_that_runs_statements() -> None:
+    version = apsw.sqlite_lib_version()
+    assert f"SQLite {version} " in (ROOT / "specs/reference/sql.md").read_text("utf-8")
+    assert dbapi.sqlite_version == version
+
+
+def test_no_file_refers_to_a_local_path_or_a_registry_host() -> None:
+    # Put together from halves, or this file would be the first to be found.
+    forbidden = [f"/{name}/" for name in ("work", "farm", "root", "home", "Users")] + [
+        "../" + "shared",
+        "tmp/" + "brief",
+    ]
+    forbidden += [
+        a + b
+        for a, b in (
+            ("npm", "js.org"),
+            ("pypi", ".org"),
+            ("pythonhos", "ted"),
+            ("crates", ".io"),
+            ("proxy.", "golang"),
+        )
+    ]
+    forbidden += ['"resolved": "' + "http", "registry = " + '"http']
+    found: list[str] = []
+    for path in _files():
+        if path.suffix not in TEXTS:
+            continue
+        text = path.read_text("utf-8")
+        found += [f"{path.relative_to(ROOT)}: {word}" for word in forbidden if word in text]
+    assert not found, found
+
+
+def test_http_reference_lists_every_problem_type() -> None:
+    page = (ROOT / "specs/reference/http.md").read_text("utf-8").partition("\n## Problems\n")[2]
+    rows = re.findall(r"^\| `([a-z-]+)` \| (\d+) \| (.+) \|$", page, re.MULTILINE)
+    listed = {kind: (int(status), title) for kind, status, title in rows}
+    assert listed == {kind: status_and_title(kind) for kind in TYPES}
+
+
+def test_http_reference_lists_every_gateway_limit() -> None:
+    page = (
+        (ROOT / "specs/reference/http.md")
+        .read_text("utf-8")
+        .partition("\n## Limits\n")[2]
+        .partition("\n## ")[0]
+    )
+    bounds = {
+        name
+        for name, *_ in fields_of(GatewaySettings)
+        if name.startswith("max_") or name.endswith("_timeout")
+    }
+    assert bounds - {"wake_timeout"} <= set(re.findall(r"`(\w+)`", page))
+
+
+def test_http_reference_lists_every_management_operation() -> None:
+    page = (ROOT / "specs/reference/http.md").read_text("utf-8")
+    assert set(re.findall(r"^\| `(\w+) /v1/admin/(\S+)` \| (\w+)", page, re.MULTILINE)) == {
+        (operation.method, operation.path, operation.access)
+        for operation in OPERATIONS.values()
+        if operation.path and operation.access != "database"
+    }
+
+
+def test_code_in_the_guide_for_contributors_is_quoted_from_the_files_that_it_names() -> None:
+    page = (ROOT / "CONTRIBUTING.md").read_text("utf-8")
+    excerpts = re.findall(r"^```python\n# (\S+)\n(.*?)^```$", page, re.MULTILINE | re.DOTALL)
+    assert excerpts
+    for file, excerpt in excerpts:
+        assert " ".join(excerpt.split()) in " ".join((ROOT / file).read_text("utf-8").split())

@@ -1,0 +1,252 @@
+"""No periodic work of a node scans all databases, and a joining node fetches each record once."""
+
+from __future__ import annotations
+
+import sys
+from collections import Counter
+from collections.abc import Callable
+from types import FrameType
+from typing import Any
+
+import pytest
+from attrs import evolve
+from hypothesis import given
+from hypothesis import strategies as st
+
+from protocol import limits
+from protocol.limits import MILLISECOND, SECOND
+from protocol.report import views
+from protocol.state.catalog import Catalog, SortedSet
+from protocol.wire import codec, rows
+from protocol.wire import messages as ms
+from protocol.wire.records import Attempt, Record
+from runtime.admin import health
+from tests.protocol.bench import JOINING, Bench, record, replica_rows
+from tests.protocol.several import Several
+
+MANY = 120
+ROUND = 10
+
+
+def numbered(number: int, digits: str = "123", **fields: Any) -> Record:
+    return record(digits, f"s9-{number + 1}-00", name=f"d{number:04d}", **fields)
+
+
+# --- walks ----------------------------------------------------------------------------------------
+
+
+def calls(work: Callable[[], object]) -> Counter[str]:
+    """Run ``work``, and count for each function its calls, its own calls and its yielded items."""
+    count = Counter[str]()
+
+    def seen(frame: FrameType, *_: object) -> None:
+        module = str(frame.f_globals.get("__name__"))
+        # The digest's work grows with its leaves, of which there are at most 256.
+        if module.startswith(("protocol", "runtime")) and module != "protocol.cluster.digest":
+            count[frame.f_code.co_qualname] += 1
+
+    sys.setprofile(seen)
+    try:
+        work()
+    finally:
+        sys.setprofile(None)
+    return count
+
+
+@pytest.mark.parametrize(
+    ("members", "reachable"), [("123", "2345"), ("123", "245"), ("123", ""), ("012", "0345")]
+)
+def test_heartbeats_status_and_metrics_cost_the_same_with_many_databases(
+    members: str, reachable: str
+) -> None:
+    """The cost also stays the same when a node is down, whether this node or another one
+    coordinates the repairs."""
+
+    def cost(databases: int) -> Counter[str]:
+        stored = [
+            row
+            for n in range(databases)
+            for row in replica_rows(members, f"s9-{n + 1}-00", name=f"d{n}")
+        ]
+        others = "02345" if "0" in members else "2345"
+        bench = Bench(*stored, others=others, replace_after=SECOND).synced()
+        node, state = bench.node, bench.state
+        everyone = tuple(f"p{n}" for n in f"1{others}")
+        for _ in range(5):
+            bench.waits(state.config.health_interval - 1).heartbeats(reachable, reachable=everyone)
+
+        def work() -> None:
+            now = bench.now + state.config.health_interval
+            node.step(evolve(bench.given, now=now))
+            views.node(state, now)
+            views.scarce(state, now)
+            health.of_cluster(state, now)
+            health.unfinished(state, now)
+            health.forgotten(state)
+
+        return calls(work)
+
+    grown = cost(300) - cost(30)
+    assert not grown
+
+
+# --- the catalog ----------------------------------------------------------------------------------
+
+WORDS = st.text("ab-", max_size=3)
+
+
+@given(st.sets(WORDS.filter(bool)), WORDS, st.integers(1, 4))
+def test_R35_pages_have_every_name_with_the_prefix_once(
+    names: set[str], prefix: str, limit: int
+) -> None:
+    index, listed, more = SortedSet(), list[str](), True
+    for name in names:
+        index.add(name)
+    while more:
+        page, more = index.page(prefix, listed[-1] if listed else "", limit)
+        assert len(page) == limit if more else len(page) <= limit
+        listed += page
+    assert listed == sorted(name for name in names if name.startswith(prefix))
+
+
+@given(
+    st.lists(
+        st.tuples(
+            st.integers(0, 5),
+            st.sampled_from(["123", "124", "12+4", ""]),
+            st.sampled_from(["active", "hibernating"]),
+        )
+    )
+)
+def test_catalog_indexes_stay_consistent_with_the_records(
+    changes: list[tuple[int, str, str]],
+) -> None:
+    """Two incarnations share each name. An empty member list stands for a drop."""
+    catalog, records = Catalog(), dict[int, Record]()
+    for number, members, phase in changes:
+        if members:
+            records[number] = record(
+                members, f"s9-{number}-00", name=f"d{number // 2}", phase=phase
+            )
+            catalog.put(records[number])
+        elif number in records:
+            catalog.remove(records.pop(number), last_of_name=number ^ 1 not in records)
+    names = sorted({f"myapp/{record.creation.name}" for record in records.values()})
+    assert (list(catalog.names), catalog.per_app["myapp"]) == (names, len(names))
+    assert catalog.per_node == Counter(peer for record in records.values() for peer in record.peers)
+    grouped = [
+        (group.example, record) for group in catalog.groups() for record in group.records.values()
+    ]
+    assert Counter(record for _, record in grouped) == Counter(records.values())
+    assert all((a.phase, a.membership) == (b.phase, b.membership) for a, b in grouped)
+
+
+def test_R35_page_of_names_has_one_application() -> None:
+    state = Bench(
+        numbered(0, "234"),
+        numbered(1, "234"),
+        numbered(2, "234"),
+        numbered(3, "234", app="myapp-2"),
+        numbered(4, "234", app="myapp2"),
+    ).state
+    assert views.names(state, "myapp", limit=2) == (("d0000", "d0001"), "d0001")
+    assert views.names(state, "myapp", cursor="d0001", limit=2) == (("d0002",), "")
+
+
+# --- joining --------------------------------------------------------------------------------------
+
+
+@pytest.fixture
+def world(monkeypatch: pytest.MonkeyPatch) -> Several:
+    """Three nodes with many databases, and a fourth that has not started."""
+    monkeypatch.setattr(limits, "SYNC_ROUND", ROUND)
+    world = Several(4, up=("p1", "p2", "p3"))
+    world.run(5 * SECOND)
+    for peer in ("p1", "p2", "p3"):
+        world.crash(peer)
+        for stored in map(numbered, range(MANY)):
+            promise = rows.NamePromise(stored.creation.internal, Attempt(2, "p2"))
+            world.machines[peer].rows[f"record/{stored.incarnation}"] = codec.encode(stored)
+            world.machines[peer].rows[f"name/{promise.internal}"] = codec.encode(promise)
+        world.boot(peer)
+    world.run(3 * SECOND)
+    return world
+
+
+def joined(world: Several, lose: Callable[[str, Any], bool], within: int) -> Counter[str]:
+    """Let p4 join. Returns how many records and promises reached it, and the most in one round."""
+    counts, rounds = Counter[str](), Counter[tuple[str, int]]()
+
+    def intercept(sender: str, to: str, message: Any) -> bool:
+        if to != "p4" or lose(sender, message):
+            return to == "p4"
+        counts["records"] += len(message.records) if isinstance(message, ms.SyncRecords) else 0
+        if isinstance(message, ms.SyncNames):
+            counts["names"] += len(message.promises)
+            rounds[sender, message.number] += len(message.promises)
+        return False
+
+    world.lose = intercept
+    world.boot("p4")
+    end = world.now + within
+    while world.state("p4").syncing:
+        assert world.now < end
+        world.run(MILLISECOND if within < 10 * SECOND else 100 * MILLISECOND)
+    new, old = world.state("p4"), world.state("p1")
+    assert (new.records, new.names) == (old.records, old.names)
+    counts["round"] = max(rounds.values())
+    return counts
+
+
+@pytest.mark.parametrize(
+    "delay", [MILLISECOND, pytest.param(500 * MILLISECOND, marks=pytest.mark.long)]
+)
+def test_P61_new_node_fetches_each_record_once_however_long_that_takes(
+    world: Several, delay: int
+) -> None:
+    world.delays = lambda: (delay,)
+    counts = joined(world, lambda *_: False, 2 * SECOND + 100 * delay)
+    assert counts["records"] <= MANY + 3 * ROUND, "only the first round comes from every peer"
+    assert counts["names"] <= 2 * MANY + 3 * ROUND, "those of a majority"
+    assert counts["round"] == ROUND
+
+
+def test_P20_one_step_writes_the_seen_row_of_a_store_once() -> None:
+    records = tuple(numbered(number, "234") for number in (6, 2, 4))
+    writes = Bench().gets(ms.SyncRecords(0, 0, records, (), ())).effects.writes
+    seen = [codec.decode_row(write.value or b"") for write in writes if write.key == "seen/s9"]
+    assert seen == [rows.Seen("s9", 0, (3, 3, 5, 5, 7, 7))]
+
+
+def test_P61_lost_sync_message_repeats_only_one_round(world: Several) -> None:
+    lost = list[Any]()
+
+    def lose(_sender: str, message: Any) -> bool:
+        late = isinstance(message, ms.SyncDone) and message.rest and message.rest.name > "myapp_d01"
+        return bool(late and not lost and not lost.append(message))
+
+    counts = joined(world, lose, 20 * SECOND)
+    assert lost
+    assert counts["names"] <= 3 * MANY + ROUND
+
+
+def test_P61_peer_that_stops_answering_does_not_keep_the_others_queued(world: Several) -> None:
+    first = list[str]()
+
+    def lose(sender: str, message: Any) -> bool:
+        if isinstance(message, ms.SyncDone) and message.rest and message.rest.name > "myapp_d003":
+            first[:] = first or [sender]
+            return sender == first[0]
+        return False
+
+    joined(world, lose, 20 * SECOND)
+    assert first[0] not in world.state("p4").synced
+
+
+def test_P61_directory_counts_after_its_last_round_and_only_whole_stores_move_the_cursor() -> None:
+    bench, rest = Bench(JOINING, others="2"), ms.SyncCursor(7, "myapp_d")
+    assert bench.merges("2", whole=False, life=2, rest=rest).state.syncing
+    assert bench.heartbeats("2").first(ms.SyncRequest).cursor == ms.SyncCursor()
+    assert bench.merges("2", rest=rest).first(ms.SyncRequest).cursor == rest
+    assert bench.state.syncing
+    assert not bench.merges("2").state.syncing
