@@ -236,7 +236,7 @@ def _parser() -> argparse.ArgumentParser:
     )
     commands = parser.add_subparsers(dest="command", required=True, metavar="COMMAND")
 
-    single = commands.add_parser("scenario", help="run a scenario and print each decision")
+    single = commands.add_parser("scenario", help="run a scenario and print what happens")
     single.add_argument("name", help="a file, or the bare name of one in configs/scenarios/")
     single.add_argument("--seed", type=int, help="instead of the scenario's own")
     single.add_argument("--trace", metavar="FILE", help="write every input and effect to FILE")

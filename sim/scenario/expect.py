@@ -97,8 +97,25 @@ class Expectations:
             and (expect.at is None or entry.at <= expect.at)
         ]
 
+    # These methods name the subject and the time of an expectation in its text.
+
     def _whose(self, expect: Expect) -> str:
-        return "".join(f" of {who}" for who in (expect.database, expect.node) if who)
+        """Return, for example, " of myapp/users on n1"."""
+        database = f" of {expect.database}" if expect.database else ""
+        return database + (f" on {expect.node}" if expect.node else "")
+
+    def _sent(self, expect: Expect) -> str:
+        """Return where queries were sent. All clients of a database share one history, so a node
+        only selects databases."""
+        if expect.database:
+            return f" to {expect.database}"
+        return f" to the databases that clients of {expect.node} use" if expect.node else ""
+
+    def _queries_were(self, expect: Expect) -> str:
+        return _were(expect.times, "query", "queries", self._sent(expect))
+
+    def _at(self, expect: Expect) -> str:
+        return " at the end" if expect.at is None else f" at {duration(expect.at)}"
 
     def _when(self, expect: Expect) -> str:
         after = f" after {duration(expect.after)}" if expect.after else ""
@@ -112,22 +129,27 @@ class Expectations:
         if len(found) > 1 and expect.text != "absent":
             # A node that is not a member has no state for the database, so ignore it.
             found = [state for state in found if state != "absent"]
-        at = f" at {duration(expect.at)}" if expect.at is not None else " at the end"
         held = found == [expect.text]
-        return Finding(
-            f"{expect.database} is {expect.text}{at}",
-            held,
-            "" if held else f"it is {', '.join(found)}",
-        )
+        nodes = f"node {expect.node}" if expect.node else "every node"
+        if expect.text == "down":
+            text = f"{nodes} was down"
+        elif expect.text == "absent" and expect.node:
+            text = f"{nodes} had no replica of {expect.database}"
+        elif expect.text == "absent":
+            text = f"no node had a replica of {expect.database}"
+        else:
+            replicas = "the replica" if expect.node else "every replica"
+            text = f"{replicas}{self._whose(expect)} was {expect.text}"
+        return Finding(text + self._at(expect), held, "" if held else f"found: {', '.join(found)}")
 
     def seen(self, expect: Expect) -> Finding:
         count = len(self._decisions(expect, expect.text))
         held = count == expect.times if expect.times is not None else count > 0
-        times = "" if expect.times is None else f" {expect.times} times"
+        times = "" if expect.times is None else f" {_times(expect.times)}"
         return Finding(
             f"“{expect.text}”{self._whose(expect)} was decided{times}{self._when(expect)}",
             held,
-            "" if held else f"{count} times",
+            "" if held else _times(count),
         )
 
     def never(self, expect: Expect) -> Finding:
@@ -142,11 +164,9 @@ class Expectations:
     def acknowledged(self, expect: Expect) -> Finding:
         count = sum(history.acknowledged for history in self._histories(expect))
         # Only the count is checked here. The client history checks that every write is still there.
-        text = (
-            f"at least {expect.times} writes{self._whose(expect)} were acknowledged, and "
-            "every one is there"
-        )
-        return Finding(text, count >= (expect.times or 0), f"{count} were")
+        writes_were = _were(expect.times, "write", "writes", self._sent(expect))
+        text = f"at least {writes_were} acknowledged, and none of them was lost"
+        return Finding(text, count >= (expect.times or 0), f"found: {count}")
 
     def answered(self, expect: Expect) -> Finding:
         histories = self._histories(expect)
@@ -156,11 +176,11 @@ class Expectations:
         )
         if expect.times == -1:
             return Finding(
-                f"every query{self._whose(expect)} was answered",
+                f"every query{self._sent(expect)} was answered",
                 answered == attempted > 0,
                 f"{answered} of {attempted}",
             )
-        text = f"at least {expect.times} queries{self._whose(expect)} were answered"
+        text = f"at least {self._queries_were(expect)} answered"
         return Finding(text, answered >= (expect.times or 0), f"{answered} of {attempted}")
 
     def stale(self, expect: Expect) -> Finding:
@@ -168,29 +188,27 @@ class Expectations:
         if expect.within:
             slowest = max((history.slowest_stale for history in self._histories(expect)), default=0)
             text = (
-                f"at least {expect.times} queries{self._whose(expect)} were answered from "
+                f"at least {self._queries_were(expect)} answered from "
                 f"sealed copies, each in {duration(expect.within)}"
             )
             held = count >= (expect.times or 0) and slowest <= expect.within
-            return Finding(text, held, f"{count} were, the slowest in {slowest / 1000:.1f} ms")
+            return Finding(text, held, f"found: {count}, the slowest in {slowest / 1000:.1f} ms")
         if expect.times == 0:
             return Finding(
-                f"no query{self._whose(expect)} was answered from a sealed copy",
+                f"no query{self._sent(expect)} was answered from a sealed copy",
                 not count,
-                f"{count} were",
+                f"found: {count}",
             )
-        text = (
-            f"at least {expect.times} queries{self._whose(expect)} were answered from sealed copies"
-        )
-        return Finding(text, count >= (expect.times or 0), f"{count} were")
+        text = f"at least {self._queries_were(expect)} answered from sealed copies"
+        return Finding(text, count >= (expect.times or 0), f"found: {count}")
 
     def failed(self, expect: Expect) -> Finding:
         failed = [query for history in self._histories(expect) for query in history.failed]
-        found = f"{len(failed)} were" + (
+        found = f"found: {len(failed)}" + (
             f", the first: {failed[0][1].verdict} {failed[0][1].detail}" if failed else ""
         )
         return Finding(
-            f"{expect.times} queries{self._whose(expect)} were not answered",
+            f"{self._queries_were(expect)} left unanswered",
             len(failed) == expect.times,
             found,
         )
@@ -201,14 +219,14 @@ class Expectations:
         )
         held = any(expect.text in detail for detail in details)
         return Finding(
-            f"a client{self._whose(expect)} got the error “{expect.text}”",
+            f"a query{self._sent(expect)} got the error “{expect.text}”",
             held,
             "" if held else f"errors: {details}",
         )
 
     def slowest(self, expect: Expect) -> Finding:
         slowest = max((history.slowest for history in self._histories(expect)), default=0)
-        text = f"no answer{self._whose(expect)} took longer than {duration(expect.within)}"
+        text = f"no answered query{self._sent(expect)} took longer than {duration(expect.within)}"
         return Finding(text, slowest <= expect.within, f"the slowest {slowest / 1000:.1f} ms")
 
     def max_wait(self, expect: Expect) -> Finding:
@@ -218,7 +236,7 @@ class Expectations:
             + [ended - query.begun for history in histories for ended, query in history.failed],
             default=0,
         )
-        text = f"no client{self._whose(expect)} waited longer than {duration(expect.within)}"
+        text = f"no query{self._sent(expect)} waited longer than {duration(expect.within)}"
         return Finding(text, longest <= expect.within, f"the longest {longest / 1000:.1f} ms")
 
     def processes(self, expect: Expect) -> Finding:
@@ -228,12 +246,12 @@ class Expectations:
             for machine in self._machines(expect)
             for process in machine.processes.values()
         )
-        at = f" at {duration(expect.at)}" if expect.at is not None else " at the end"
         held = count == expect.times
+        were = _were(expect.times, "rqlited process", "rqlited processes", self._whose(expect))
         return Finding(
-            f"{expect.times} rqlited run{self._whose(expect)}{at}",
+            f"{were} running{self._at(expect)}",
             held,
-            "" if held else f"{count} do",
+            "" if held else f"found: {count}",
         )
 
     def requests(self, expect: Expect) -> Finding:
@@ -257,9 +275,11 @@ class Expectations:
             any(machine.disk.has_files(incarnation) for incarnation in known)
             for machine in machines
         )
-        at = f" at {duration(expect.at)}" if expect.at is not None else " at the end"
-        text = f"{expect.times} disks have files{self._whose(expect)}{at}"
-        return Finding(text, count == expect.times, "" if count == expect.times else f"{count} do")
+        disks = "1 disk" if expect.times == 1 else f"{expect.times or 'no'} disks"
+        text = f"{disks} had files{self._whose(expect)}{self._at(expect)}"
+        return Finding(
+            text, count == expect.times, "" if count == expect.times else f"found: {count}"
+        )
 
     def starts(self, expect: Expect) -> Finding:
         internal = internal_of(expect.database)
@@ -270,12 +290,12 @@ class Expectations:
             if internal in ("", name)
         )
         held = count == expect.times
-        text = f"rqlited{self._whose(expect)} was started {expect.times} times"
-        return Finding(text, held, "" if held else f"{count} times")
+        text = f"rqlited{self._whose(expect)} was started {_times(expect.times)}"
+        return Finding(text, held, "" if held else _times(count))
 
     def between(self, expect: Expect) -> Finding:
         text = (
-            f"from “{expect.text}” to “{expect.other}”{self._whose(expect)} in "
+            f"“{expect.other}”{self._whose(expect)} followed “{expect.text}” within "
             f"{duration(expect.within)}"
         )
         first = self._decisions(expect, expect.text)
@@ -293,7 +313,6 @@ class Expectations:
         """Check whether the gateway workers accept an API key. This examines the keys that the
         workers themselves hold, regardless of what the engines know."""
         digest, wanted = key_of(expect.text)[1], expect.kind == "accepts"
-        at = f" at {duration(expect.at)}" if expect.at is not None else " at the end"
         machines = self._machines(expect)
         accepted = {
             machine.name: [worker.keys.get(digest, False) for worker in machine.accepting]
@@ -304,8 +323,20 @@ class Expectations:
             for name, answers in accepted.items()
             if not answers or any(answer != wanted for answer in answers)
         ]
-        text = f"every worker{self._whose(expect)} {expect.kind} the key {expect.text}{at}"
+        verb = "accepted" if wanted else "rejected"
+        text = f"every worker{self._whose(expect)} {verb} the key {expect.text}{self._at(expect)}"
         return Finding(text, not other, f"not those of {', '.join(other)}" if other else "")
+
+
+def _times(count: int | None) -> str:
+    return "once" if count == 1 else f"{count} times"
+
+
+def _were(count: int | None, singular: str, plural: str, which: str) -> str:
+    """Return the beginning of a sentence, such as "2 queries to myapp/users were"."""
+    if count in (0, 1):
+        return f"{count or 'no'} {singular}{which} was"
+    return f"{count} {plural}{which} were"
 
 
 KINDS: Final[dict[str, Callable[[Expectations, Expect], Finding]]] = {

@@ -389,6 +389,7 @@ def _scenario(root: yaml.Node) -> Scenario:
         {
             "title": _text,
             "story": _text,
+            "show": _one_of(("decisions", "states")),
             "seed": _number,
             "lasts": _duration,
             "nodes": _machines,

@@ -43,6 +43,7 @@ from sim.scenario import preload, writer
 from sim.scenario.expect import Expectations, Finding
 from sim.scenario.faults import Faults
 from sim.scenario.scenario import Fault, Machines, Scenario, Traffic
+from sim.scenario.states import StateRecorder, StateRow
 from sim.scenario.workload import Workload
 from sim.streams import Streams
 from sim.timings import QUERY_TIMEOUT
@@ -92,6 +93,8 @@ class Outcome:
     """Whether ``broken`` is an exception of the engine or the simulator, which no check raised."""
     unfired: tuple[Fault | Traffic, ...] = ()
     """The faults and clients that had no effect, including the optional ones."""
+    states: dict[str, list[StateRow]] = field(factory=dict[str, list[StateRow]], repr=False)
+    """The states of each database until the scenario's end, if it has ``show: states``."""
 
     @property
     def held(self) -> bool:
@@ -216,7 +219,9 @@ def play(
         trace,
         paths=paths,
     )
-    world.on_step = on_step
+    if on_step is not None:
+        world.on_step.append(on_step)
+    states = StateRecorder(world).rows if scenario.show == "states" else {}
     rollbacks.watch(world)
     for cluster in world.clusters.values():
         preload.put(world, cluster, scenario.machines.asleep)
@@ -234,6 +239,7 @@ def play(
         findings = [] if early else expectations.findings()
         if not early and (not fail_fast or all(finding.held for finding in findings)):
             length = len(world.story)
+            states = {database: [*rows] for database, rows in states.items()}
             workload.stopped = True
             _heal(world, scenario, faults)
             nothing_left = quiescence.quiet(world)
@@ -275,6 +281,7 @@ def play(
         early,
         crashed,
         () if early else (*faults.unfired(), *workload.unfired()),
+        states,
     )
 
 

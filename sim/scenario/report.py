@@ -1,7 +1,8 @@
 """Formats the outcome of a scenario for the terminal.
 
 Each line is an engine's decision with its reason and invariant, a fault, or something that clients
-noticed. Decisions read exactly as in a real node's log.
+noticed. Decisions read exactly as in a real node's log. A scenario with ``show: states`` gets a
+table of its replicas' states instead, unless an invariant was violated.
 """
 
 from __future__ import annotations
@@ -10,11 +11,14 @@ from collections.abc import Iterator
 
 from attrs import evolve
 
+from protocol.cluster.replica_status import RUNNING
 from sim.scenario.play import Outcome
+from sim.scenario.states import StateRow
 from sim.world.environment import StoryLine
 
 TOGETHER = 100_000
 """Equal lines of clients are merged if they come within this many µs of the first one."""
+_STATE_WIDTH = len("hibernating  ")
 
 
 def grouped(story: list[StoryLine]) -> Iterator[tuple[StoryLine, int]]:
@@ -60,6 +64,33 @@ def line(entry: StoryLine, count: int = 1, node_width: int = 0, database_width: 
     )
 
 
+def _decisions(story: list[StoryLine]) -> Iterator[str]:
+    node_width = max((len(entry.node) for entry in story), default=1)
+    database_width = max((len(entry.database) for entry in story), default=1)
+    for entry, count in grouped(story):
+        yield line(entry, count, node_width, database_width).rstrip()
+
+
+def _state_table(database: str, rows: list[StateRow]) -> Iterator[str]:
+    """Yield a table with a column for each node."""
+    if not rows:
+        yield f"No node has had a replica of {database}."
+        return
+    yield f"The state of {database} on each node (* is the Raft leader, - has no replica):"
+    yield f"{'time':>10}  " + "".join(node.ljust(_STATE_WIDTH) for node in rows[0].states).rstrip()
+    for row in rows:
+        cells = "".join(_cell(row, node).ljust(_STATE_WIDTH) for node in row.states)
+        yield f"{row.at / 1e6:9.3f}s  {cells}{row.event}"
+
+
+def _cell(row: StateRow, node: str) -> str:
+    state = row.states[node]
+    if state == "absent":
+        return "-"
+    # The rqlited of a replica that has begun to hibernate takes a moment to end.
+    return f"{state}*" if node in row.leaders and state in RUNNING else state
+
+
 def lines(outcome: Outcome) -> Iterator[str]:
     """Yield the lines of the whole report: title, story, events, expectations, verdict and
     digest."""
@@ -68,17 +99,21 @@ def lines(outcome: Outcome) -> Iterator[str]:
     if scenario.story:
         yield from (f"  {text}".rstrip() for text in scenario.story.strip().splitlines())
     yield ""
-    node_width = max((len(entry.node) for entry in outcome.story), default=1)
-    database_width = max((len(entry.database) for entry in outcome.story), default=1)
-    for entry, count in grouped(outcome.story):
-        yield line(entry, count, node_width, database_width).rstrip()
-    yield ""
+    if outcome.states and not outcome.broken:
+        for database, rows in outcome.states.items():
+            yield from _state_table(database, rows)
+            yield ""
+    else:
+        yield from _decisions(outcome.story)
+        yield ""
     if outcome.stopped_early:
         yield f"stopped at {outcome.now / 1e6:.3f} s, as requested, without final checks"
     else:
         yield from (f"  {finding}" for finding in outcome.findings)
         yield from (f"  {text}" for text in outcome.missed)
-        passed = "no invariant was violated; every database recovered and hibernated"
+        passed = (
+            "no invariant was violated, and every database recovered once the faults were healed"
+        )
         yield f"  ✗ {outcome.broken}" if outcome.broken else f"  ✓ {passed}"
         yield f"verdict: {'held' if outcome.held else 'FAILED'}"
     yield f"digest:  {outcome.digest}  ({outcome.events} events)"

@@ -280,6 +280,9 @@ class Scenario:
     nodes, and ``nobody`` means none."""
     digest: str = ""
     """The digest that the trace must have. If this is empty, the digest is not checked."""
+    show: str = "decisions"
+    """What the report lists: all ``decisions``, or only the lifecycle ``states`` of the
+    replicas."""
 
     def all_optional(self) -> Scenario:
         """Return the same scenario, in which no fault or client is required to fire. This suits

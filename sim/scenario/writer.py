@@ -145,6 +145,8 @@ def dumps(scenario: Scenario) -> str:
     lines = [f"title: {json.dumps(scenario.title)}"]
     if scenario.story:
         lines.append(f"story: {json.dumps(scenario.story)}")
+    if scenario.show != "decisions":
+        lines.append(f"show: {scenario.show}")
     lines.append(f"seed: {scenario.seed}")
     if scenario.lasts:
         lines.append(f"lasts: {duration(scenario.lasts)}")

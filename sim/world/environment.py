@@ -57,7 +57,7 @@ class Environment:
         self.on_decision: Callable[[str, Decision], None] | None = None
         """An optional callback, which gets the name of a node and each decision that the node
         makes."""
-        self.on_step: OnStep | None = None
+        self.on_step: list[OnStep] = []
         self.paths = paths
         """How often each rare path was taken (``sim.world.paths``), when a search counts them."""
         self.queries = 0

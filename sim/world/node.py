@@ -196,8 +196,8 @@ class NodeProcess:
         if machine.world.paths is not None:
             paths.taken(machine.world.paths, given, self.engine.transitions)
         machine.trace.step(machine.name, given, output)
-        if machine.world.on_step is not None:
-            machine.world.on_step(self._schedule.now, machine.peer, given, output)
+        for on_step in machine.world.on_step:
+            on_step(self._schedule.now, machine.peer, given, output)
         if output is not NOTHING:
             machine.checks.stepped(machine, self.engine.state, output)
         return output

@@ -298,7 +298,7 @@ def test_each_node_of_a_simulated_cluster_replays(
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(Node, "step", step)
-        outcome = play(loader.load(loader.find("failover")))
+        outcome = play(loader.load(loader.find("failover_without_spare_node")))
     assert outcome.held, outcome.broken
     assert len(engines) > 3  # one machine came back
     for recorder in recorders.values():

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from pathlib import Path
 
 import pytest
@@ -10,7 +11,7 @@ from attrs import evolve
 
 from protocol.limits import SECOND
 from sim import bench
-from sim.scenario import loader
+from sim.scenario import loader, report, writer
 from sim.scenario.play import play
 from sim.search import determinism
 from sim.world.trace import NoTrace
@@ -28,6 +29,7 @@ SEVERAL = (
     "all_restart",
     "two_founders",
     "failover",
+    "failover_without_spare_node",
 )
 """The main scenarios of several nodes. The others are regression tests, whose faults may have no
 visible effect on a correct engine."""
@@ -42,12 +44,38 @@ def test_digest_is_the_same_in_every_process_with_any_hash_seed_from_any_directo
     assert json.loads(in_new_process(*arguments, cwd=tmp_path).stdout) == here
 
 
+def test_failover_shows_the_whole_lifecycle_on_one_screen() -> None:
+    done = command("scenario", "failover.yaml")
+    assert done.returncode == 0, done.stdout
+    lines = done.stdout.splitlines()
+    assert len(lines) <= 45
+    assert max(map(len, lines)) <= 100
+
+    rows = [line.split()[1:5] for line in lines if re.match(r" +[\d.]+s ", line)]
+    states = {cell.rstrip("*") for row in rows for cell in row}
+    assert states >= {"creating", "active", "idle", "hibernating", "waking", "replacing"}
+    crash = [row[0] for row in rows].index("down")
+    assert rows[crash - 1] == ["active*", "active", "active", "-"]
+    assert [cell.rstrip("*") for cell in rows[-1]] == ["down", "active", "active", "active"]
+    assert "  ✓ node n1 was down at the end" in lines
+    assert "  ✓ the replica of myapp/users on n4 was active at the end" in lines
+
+
+def test_any_scenario_can_show_states_without_a_change_to_its_run() -> None:
+    scenario = loader.load(loader.find("sleep_and_wake"))
+    outcome = play(loader.loads(writer.dumps(evolve(scenario, show="states"))))
+    assert outcome.digest == play(scenario).digest
+    assert "only the files remain" in "\n".join(report.lines(outcome))
+    violated = evolve(outcome, broken="a violation")
+    assert "sleep committed" in "\n".join(report.lines(violated)), "the decisions explain it"
+
+
 def test_story_gives_each_decision_with_its_reason_and_invariant_and_the_verdict() -> None:
     done = command("scenario", "sleep_and_wake")
     assert done.returncode == 0
     assert "sleep committed — every member voted for it [P31]" in done.stdout
     assert "client" in done.stdout
-    assert "✓ every query of myapp/users was answered" in done.stdout
+    assert "✓ every query to myapp/users was answered" in done.stdout
     assert "verdict: held" in done.stdout
 
 
@@ -61,7 +89,7 @@ def test_scenario_whose_expectation_does_not_hold_says_what_it_found_and_exits_1
     )
     done = command("scenario", str(wrong))
     assert done.returncode == 1
-    assert "✗ a/b is hibernating at the end (it is active)" in done.stdout
+    assert "✗ every replica of a/b was hibernating at the end (found: active)" in done.stdout
     assert "✗ “database created” was never decided" in done.stdout
     assert "verdict: FAILED" in done.stdout
 

@@ -125,7 +125,7 @@ def test_R65_browser_shows_a_scenario_and_a_long_hostile_recording(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     scenario, long = tmp_path / "scenario.html", tmp_path / "long.html"
-    assert main(["scenario", "failover", "--html", str(scenario)]) == 0
+    assert main(["scenario", "failover_without_spare_node", "--html", str(scenario)]) == 0
     evil = "</script><img src=x onerror=alert(1)><!-- $data"
     start = Row(0, "n", "start", "rqlited starts", "a/b")
     many = [Row(at, "n", "decision", f"event {at}", f"a/{at % 2}", evil) for at in range(1, 701)]

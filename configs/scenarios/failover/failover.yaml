@@ -1,22 +1,33 @@
-title: The machine of the Raft leader dies, and the rest serve, sleep and wake
+title: The leader dies, and a fourth node takes its place
 story: |
-  A busy database on three nodes loses a machine: within two heartbeats another member leads,
-  clients that went through the dead node go to another one, and no acknowledged write is lost. The
-  two sleep and wake without the third.
-seed: 20
-lasts: 80s
-nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s}
+  A database has three replicas in a cluster of four nodes. It is created by its first query,
+  hibernates when its clients leave, and wakes when they return. Then its leader's machine fails.
+  The other two elect a leader at once, and n4 gets a replica when n1 has stayed away for too long.
+show: states  # Without this line, every decision of every node is printed, with its reason.
+seed: 1  # The same seed always gives the same run.
+lasts: 40s
+nodes:
+  count: 4  # They are called n1 to n4.
+  replication_factor: 3
+  leader: n1  # Its rqlited starts first, and so it wins the elections while it lives.
+  health_interval: 1s  # The time between two heartbeats.
+  hibernation_timeout: 5s  # A database hibernates after so long without a query.
+  replace_after: 5s  # The replicas of a dead node are replaced after so long.
 workload:
-  - {database: myapp/users, node: n2, at: 4s, until: 12s, every: 20ms, writes: 0.8}
-  - {database: myapp/users, node: n1, at: 5s, until: 12s, every: 50ms, writes: 0.8}
-  - {database: myapp/users, node: n3, at: 60s, until: 62s, every: 50ms, writes: 0.8}
+  # Each line is a client that sends its queries to one node. 80 % of them are writes.
+  - {database: myapp/users, node: n2, at: 4s, until: 6s, every: 200ms, writes: 0.8}
+  - {database: myapp/users, node: n3, at: 5s, until: 6s, every: 200ms, writes: 0.8}
+  - {database: myapp/users, node: n2, at: 20s, until: 39s, every: 200ms, writes: 0.8}
+  - {database: myapp/users, node: n3, at: 21s, until: 39s, every: 200ms, writes: 0.8}
+  - {database: myapp/users, node: n4, at: 21s, until: 39s, every: 200ms, writes: 0.8}
 faults:
-  - {crash: machine, node: n1, at: 8s, back: never}
+  - {crash: machine, node: n1, at: 25s, back: never}
 expect:
-  - {state: hibernating, database: myapp/users, node: n2, at: 58s}
-  - {processes: 0, at: 58s}
-  - {state: active, database: myapp/users, node: n3, at: 62s}
-  - {acknowledged: 300, database: myapp/users}
-  - {state: down, database: myapp/users, node: n1, at: 62s}
-  - {never: hibernated, node: n1}
-  - {seen: database created, times: 1}
+  - {state: hibernating, database: myapp/users, at: 19s}
+  - {processes: 0, at: 19s}
+  - {state: absent, database: myapp/users, node: n4, at: 24s}
+  - {state: down, database: myapp/users, node: n1}  # Without `at`, this is checked at the end.
+  - {state: active, database: myapp/users, node: n4}
+  - {answered: all, database: myapp/users}
+  - {slowest: 1s, database: myapp/users}
+  - {acknowledged: 200, database: myapp/users}
