@@ -234,7 +234,7 @@ LEASE: Final = 2 * SECOND
 longer if ``Config.leader_lease`` requires that."""
 ORPHAN_GRACE: Final = 1800 * SECOND
 """Data that belongs to no replica is checked again after this time, before it is given up."""
-HURRY: Final = 500 * MILLISECOND
+KILL_GRACE: Final = 500 * MILLISECOND
 """The time from SIGTERM to SIGKILL once a client waits for the next start."""
 
 DOUBT: Final = 5 * SECOND
@@ -244,7 +244,7 @@ starts."""
 
 # These constants concern wakes, which must take under 8 s (R43), and the admission of starts.
 WAKE_DEADLINE: Final = 8 * SECOND
-HUNG: Final = 10
+MAX_TIMEOUT_DOUBLINGS: Final = 10
 """How often the timeout of a hanging start may double. With the default settings, it can grow to
 over two hours."""
 QUORUM_POLL: Final = 2 * SECOND
@@ -276,7 +276,7 @@ ROOM_WAITING: Final = 64
 once."""
 LEAST_AWAKE: Final = 1 * SECOND
 """A database that was used within this time is not put to sleep to make room for another one."""
-WISH: Final = 3 * SECOND
+SLEEP_REQUEST_TTL: Final = 3 * SECOND
 """How long a request to sleep early is valid. Then another database is chosen."""
 SLEEP_ORDER: Final = 8 * SECOND
 """How long an operator's request to sleep is valid. An attempt takes up to two seconds, and the
@@ -300,7 +300,7 @@ CREATION_WAIT: Final = 6 * SECOND
 left."""
 RESTART_BACKOFF: Final = 200 * MILLISECOND
 RESTART_BACKOFF_MAX: Final = 10 * SECOND
-YOUNG: Final = 5 * SECOND
+MIN_HEALTHY_UPTIME: Final = 5 * SECOND
 """If an rqlited dies before this age, its start counts as failed for the backoff."""
 
 # These constants concern the rebuilding of a replica, uploads and evictions.

@@ -171,5 +171,7 @@ def _crashed(turn: Turn, replica: Replica, exited: ProcessExited, lived: int) ->
     """Restart a crashed rqlited at once. If it keeps dying soon after its start, back off as after
     a failed start."""
     turn.decide("rqlited died", replica, f"{exited.cause}: {exited.detail}")
-    replica.process.failures = replica.process.failures + 1 if lived < limits.YOUNG else 1
+    replica.process.failures = (
+        replica.process.failures + 1 if lived < limits.MIN_HEALTHY_UPTIME else 1
+    )
     fire(turn, replica, "exited")

@@ -86,7 +86,7 @@ def forget_generation(replica: Replica) -> None:
 def request(turn: Turn, replica: Replica, idle_after: int | None = None) -> None:
     """Note that an eviction or an operator wants the database to hibernate, once it has been unused
     for ``idle_after`` µs. That time is 0 only for an operator."""
-    valid = limits.SLEEP_ORDER if idle_after == 0 else limits.WISH
+    valid = limits.SLEEP_ORDER if idle_after == 0 else limits.SLEEP_REQUEST_TTL
     replica.sleep.requested_until = turn.now + valid
     if idle_after is not None:
         replica.sleep.idle_after = idle_after

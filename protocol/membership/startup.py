@@ -79,7 +79,7 @@ def _still_due(turn: Turn, replica: Replica) -> bool:
     if replica.process.state != "starting":
         return False
     if replica.process.overdue >= 1 << replica.process.hung:
-        replica.process.hung = min(replica.process.hung + 1, limits.HUNG)
+        replica.process.hung = min(replica.process.hung + 1, limits.MAX_TIMEOUT_DOUBLINGS)
         replica.process.overdue = 0
         return False
     set_error(

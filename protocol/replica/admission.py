@@ -281,7 +281,10 @@ def _yielding(turn: Turn, young_too: bool) -> list[Replica]:
     """Return the databases whose slots a new one can count on."""
     found = {replica.incarnation: replica for replica in (*_leaving(turn), *_idle(turn))}
     for other in _awake(turn) if young_too else ():
-        young = turn.now < other.process.woken_at + limits.YOUNG and other.process.queued is None
+        young = (
+            turn.now < other.process.woken_at + limits.MIN_HEALTHY_UPTIME
+            and other.process.queued is None
+        )
         if young and not other.process.created_at and other.sleeps_after(turn.state.config):
             found[other.incarnation] = other
     return list(found.values())

@@ -277,7 +277,7 @@ def kill_soon(turn: Turn, replica: Replica) -> None:
     milliseconds, but rqlited may hang on a member whose machine is down. Killing rqlited loses
     nothing, since every write that it has acknowledged is on disk."""
     if replica.process.state == "stopping":
-        kill_after = max(limits.HURRY, _promise_left(turn, replica))
+        kill_after = max(limits.KILL_GRACE, _promise_left(turn, replica))
         turn.act(Terminate(replica.incarnation, replica.process.run, kill_after))
 
 

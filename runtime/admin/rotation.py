@@ -58,7 +58,7 @@ keep the old secret valid for ever."""
 _EXCHANGE: Final = "secret"
 _EXCHANGE_S: Final = 5.0
 _POLL_S: Final = 1.0
-_STOP_S: Final = limits.HURRY / limits.SECOND
+_STOP_S: Final = limits.KILL_GRACE / limits.SECOND
 _STARTED_S: Final = 10.0
 """How long the next restart waits for this one to serve."""
 _AT_ONCE: Final = 2

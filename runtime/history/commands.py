@@ -44,7 +44,7 @@ def request(command: bytes) -> Request:
 class LoggedBatch(NamedTuple):
     """A batch in the log, with the fencing token and the count of batches that its writer had."""
 
-    epoch: int
+    fencing_token: int
     number: int
     origins: list[dict[str, Any]]
     """What the gateway has noted of its requests; see :class:`runtime.sql.batch.Batch`. Empty if it
@@ -57,7 +57,7 @@ def batch(command: bytes) -> LoggedBatch | None:
     match statement(statements[0]) if statements else None:
         case (sql, [str(text)]) if after := position_in_fence(sql):
             origins: list[dict[str, Any]] = orjson.loads(text) if len(statements) > 1 else []
-            return LoggedBatch(after.epoch, after.batches, origins)
+            return LoggedBatch(after.fencing_token, after.batches, origins)
         case _:
             return None
 

@@ -27,7 +27,7 @@ from runtime.history.errors import HistoryError
 from runtime.machine import clock
 from runtime.machine.directories import Directories, ReplicaFiles, write_atomic
 from runtime.pages import outer
-from runtime.pages.snapshot import FilesReplaced, SnapshotLost
+from runtime.pages.wal_view import FilesReplaced, ViewLost
 from runtime.requests.problems import ApiError
 from runtime.rqlited import boltdb, log_check
 from runtime.rqlited.snapshot_files import snapshot_end, snapshot_file
@@ -48,7 +48,7 @@ _EXPIRY_S: Final = 60.0
 _KEYS_READ: Final = 1000
 _OUTCOME_BYTES: Final = 4096
 """Outcomes beyond this number or size are not read, and are assumed to have rows."""
-_UNREADABLE: Final = (OSError, FilesReplaced, SnapshotLost, outer.Damaged, boltdb.Unreadable)
+_UNREADABLE: Final = (OSError, FilesReplaced, ViewLost, outer.Damaged, boltdb.Unreadable)
 
 log = structlog.stdlib.get_logger("history")
 

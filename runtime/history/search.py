@@ -139,7 +139,7 @@ async def _entries(
     gaps: list[str] = []
     for generation in reversed(timeline.generations()):
         above, steps = None, timeline.steps(generation)
-        epochs: dict[int, int] = {}
+        tokens: dict[int, int] = {}
         if 0 < max((step.segment.time for step in steps), default=0) < transfer.cutoff():
             # A bookmark keeps these writes, and those that followed may have expired.
             above = timeline.end(generation) or timeline.archived(generation)
@@ -154,7 +154,7 @@ async def _entries(
             step = Step(segment, after, min(last, before.index - 1) if before and limited else last)
             for piece in _pieces(step):
                 left = limit - len(found)
-                read = partial(_matches, step=piece, wanted=wanted, limit=left, epochs=epochs)
+                read = partial(_matches, step=piece, wanted=wanted, limit=left, tokens=tokens)
                 if (more := await transfer.read(segment, read)) is None:
                     raise _Vanished
                 found += more
@@ -195,21 +195,21 @@ def _changes_rows(link: Segment) -> bool:
 
 
 def _matches(
-    history: History, step: Step, wanted: Filter, limit: int, epochs: dict[int, int]
+    history: History, step: Step, wanted: Filter, limit: int, tokens: dict[int, int]
 ) -> list[Entry]:
-    """Return the last matching writes of a step, the newest first. ``epochs`` has the highest epoch
-    of each batch number that the search has seen, and is updated."""
+    """Return the last matching writes of a step, the newest first. ``tokens`` has the highest
+    fencing token of each batch number that the search has seen, and is updated."""
     found = deque[tuple[int, int, Entry]](maxlen=limit)
     for write in history.writes(step):
         if (batch := commands.batch(write.command)) is None:
             continue
-        epochs[batch.number] = max(batch.epoch, epochs.get(batch.number, 0))
+        tokens[batch.number] = max(batch.fencing_token, tokens.get(batch.number, 0))
         parts = [_part(origin, wanted) for origin in batch.origins]
         if parts := tuple(filter(wanted.matches, parts)):
             entry = Entry(Position(step.segment.generation, write.index), write.time, parts)
-            found.append((batch.number, batch.epoch, entry))
+            found.append((batch.number, batch.fencing_token, entry))
     # A batch was fenced if a later writer has used its number (:mod:`runtime.changes.log`).
-    return [entry for number, epoch, entry in reversed(found) if epoch == epochs[number]]
+    return [entry for number, token, entry in reversed(found) if token == tokens[number]]
 
 
 def _part(origin: dict[str, Any], wanted: Filter) -> Part:

@@ -3,7 +3,7 @@
 Read ``layout`` first. The other modules build on it in this order:
 
 - ``vfs``: gives SQLite files that are Python objects, and temporary files that spill to disk.
-- ``snapshot``: reads one committed state of rqlited's file, without locking it.
+- ``wal_view``: reads one committed state of rqlited's file, without locking it.
 - ``outer``: finds the tenant's pages in that state, and verifies them.
 - ``inner``: the tenant's database as one connection sees it, and the edits that it has made.
 - ``convert``: turns a plain SQLite file into an outer file, and back.

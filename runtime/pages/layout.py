@@ -90,14 +90,14 @@ of the dictionary."""
 class State(NamedTuple):
     """The only row of the table ``state``."""
 
-    epoch: int
-    """The fencing token of the newest writer."""
+    fencing_token: int
+    """The token of the newest writer. Its column is named ``epoch``."""
     batches: int
     """How many batches the replica has applied."""
     began: int
-    """How many batches the replica had applied when the epoch began."""
+    """How many batches the replica had applied when that token was issued."""
     writer: int
-    """A random number that names the takeover that began the epoch."""
+    """A random number that names the takeover that issued the token."""
     foreign_keys: int
     """Whether foreign keys are enforced by default."""
     head: int | None

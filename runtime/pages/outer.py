@@ -20,8 +20,8 @@ import msgspec
 
 from runtime.pages import layout
 from runtime.pages.layout import PAGE, STORED, USABLE, AppliedMigration, State
-from runtime.pages.snapshot import FilesReplaced, Snapshot, SnapshotLost
 from runtime.pages.vfs import Scratch, connect
+from runtime.pages.wal_view import FilesReplaced, ViewLost, WalView
 
 FREE: Final = bytes(STORED)
 """What a page reads as if it has no row."""
@@ -46,20 +46,20 @@ class Damaged(Exception):
 class OuterFile:
     """One version of a replica's contents, which is the newest as of the last :meth:`refresh`.
 
-    Methods that read raise :class:`Damaged`. They raise :class:`SnapshotLost` if rqlited has
+    Methods that read raise :class:`Damaged`. They raise :class:`ViewLost` if rqlited has
     overwritten that version. Only the checkpoint of a later write does that. After any other
     checkpoint, the reader moves on to a state of the outer file that has the same head.
 
     Args:
-        files: As for :class:`Snapshot`.
+        files: As for :class:`WalView`.
     """
 
     def __init__(self, files: Sequence[int]) -> None:
-        self._snapshot = Snapshot(files)
+        self._view = WalView(files)
         self._db: Any = None
         self.state = State(0, 0, 0, 0, 1, None)
         self._current = False
-        """The snapshot has the version that the last refresh found."""
+        """The view has the version that the last refresh found."""
         self._first: bytes | None = None
         self._interior: dict[int, tuple[object, bytes]] = {}
         """Interior pages by their number, each with its version."""
@@ -74,30 +74,30 @@ class OuterFile:
     def close(self) -> None:
         if self._db is not None:
             self._db.close(True)
-        self._snapshot.close()
+        self._view.close()
 
     def is_newest(self) -> bool:
         """Whether nothing has been committed since this state."""
-        return self._current and self._snapshot.is_newest()
+        return self._current and self._view.is_newest()
 
     def refresh(self) -> None:
         """Move to the newest committed state. Also raises :class:`FilesReplaced`."""
         for _ in range(_TRIES):
             was_current, self._current = self._current, False
             try:
-                if self._snapshot.refresh() or not was_current:
+                if self._view.refresh() or not was_current:
                     self._load()
-            except SnapshotLost:
+            except ViewLost:
                 time.sleep(_PAUSE_S)  # rqlited is committing, or is resetting its log.
             else:
                 self._current = True
                 return
-        raise SnapshotLost
+        raise ViewLost
 
     def _load(self) -> None:
-        if self.state.head is None and not layout.is_outer_file(self._snapshot.page(1)):
+        if self.state.head is None and not layout.is_outer_file(self._view.page(1)):
             raise Damaged("its file is not in the format of this release")
-        state = _read_state(self._snapshot.page(layout.STATE_ROOT))
+        state = _read_state(self._view.page(layout.STATE_ROOT))
         if state.head is None:
             raise Damaged("it has missed a write")
         self._parent = (1, 0, b"")
@@ -116,12 +116,12 @@ class OuterFile:
         head, self._current = self.state.head, False
         try:
             try:
-                self._snapshot.rewind()
+                self._view.rewind()
                 self._load()
-            except SnapshotLost:
+            except ViewLost:
                 self.refresh()
         except FilesReplaced:
-            raise SnapshotLost from None
+            raise ViewLost from None
         self._current = self.state.head == head
 
     # Pages.
@@ -135,9 +135,9 @@ class OuterFile:
         while self._current:
             try:
                 return self._first if number == 1 else self._search(number)
-            except SnapshotLost:
+            except ViewLost:
                 self._follow_checkpoint()
-        raise SnapshotLost
+        raise ViewLost
 
     def page(self, number: int) -> bytes:
         """Like :meth:`row`, but return :data:`FREE` for a page that is not in use. Raises
@@ -206,11 +206,11 @@ class OuterFile:
 
     def _tree_page(self, number: int) -> bytes:
         cached = self._interior.get(number)
-        if cached is not None and cached[0] == self._snapshot.version(number):
+        if cached is not None and cached[0] == self._view.version(number):
             return cached[1]
-        page = self._snapshot.page(number) if number else b""
+        page = self._view.page(number) if number else b""
         if page[0] == _INTERIOR:
-            self._interior[number] = self._snapshot.version(number), page
+            self._interior[number] = self._view.version(number), page
         return page
 
     # The other tables.
@@ -219,15 +219,15 @@ class OuterFile:
         """Run a query on the outer file, and return its rows."""
         while self._current:
             try:
-                self._db = self._db or connect(self._snapshot, Scratch())
+                self._db = self._db or connect(self._view, Scratch())
                 return self._db.execute(sql, arguments).fetchall()
-            except SnapshotLost:
+            except ViewLost:
                 self._follow_checkpoint()
             except apsw.NoMemError:
                 raise MemoryError from None
             except (apsw.Error, UnicodeDecodeError) as error:
                 raise Damaged(f"SQLite cannot read its file: {error}") from None
-        raise SnapshotLost
+        raise ViewLost
 
     def migrations(self) -> list[AppliedMigration]:
         try:
@@ -238,7 +238,7 @@ class OuterFile:
 
 @contextmanager
 def opened(*paths: Path) -> Generator[OuterFile]:
-    """Open the newest state of the files at these paths, which are those of a :class:`Snapshot`.
+    """Open the newest state of the files at these paths, which are those of a :class:`WalView`.
     Raises OSError, and what :meth:`OuterFile.refresh` raises."""
     with closing(OuterFile(_descriptors(paths))) as outer:
         outer.refresh()
@@ -248,13 +248,13 @@ def opened(*paths: Path) -> Generator[OuterFile]:
 def state_of(*paths: Path) -> State:
     """Read only the row of the table ``state``, even if its head is cleared. The arguments and
     errors are those of :func:`opened`."""
-    with closing(Snapshot(_descriptors(paths))) as snapshot:
+    with closing(WalView(_descriptors(paths))) as view:
         for _ in range(_STATE_TRIES):
             try:
-                return _read_state(snapshot.recent_page(layout.STATE_ROOT))
-            except SnapshotLost:
+                return _read_state(view.recent_page(layout.STATE_ROOT))
+            except ViewLost:
                 time.sleep(_PAUSE_S)  # rqlited is committing, or is resetting its log.
-    raise SnapshotLost
+    raise ViewLost
 
 
 def _descriptors(paths: Sequence[Path]) -> list[int]:
@@ -263,7 +263,7 @@ def _descriptors(paths: Sequence[Path]) -> list[int]:
         for path in paths:
             files.append(os.open(path, os.O_RDONLY))  # noqa: PERF401 (an error must find them)
     except OSError:
-        Snapshot(files).close()
+        WalView(files).close()
         raise
     return files
 

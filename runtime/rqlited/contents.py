@@ -13,7 +13,7 @@ from typing import Final
 
 from runtime.machine.directories import ReplicaFiles
 from runtime.pages import outer
-from runtime.pages.snapshot import FilesReplaced, SnapshotLost
+from runtime.pages.wal_view import FilesReplaced, ViewLost
 from runtime.rqlited import verification
 
 SCRUBBED_PAGES: Final = 2048
@@ -31,7 +31,7 @@ def digest(files: ReplicaFiles) -> bytes:
     try:
         with outer.opened(files.database, files.wal, files.wal_index) as file:
             return _digest(file, with_pages=file.page_count <= SCRUBBED_PAGES)
-    except (FilesReplaced, SnapshotLost):
+    except (FilesReplaced, ViewLost):
         raise Unreadable("its files have changed during the read") from None
     except outer.Damaged:
         verification.mark(files)

@@ -31,7 +31,7 @@ import msgspec
 from runtime.encoding.compression import gzip_prefix
 from runtime.machine.directories import ReplicaFiles, write_atomic
 from runtime.pages import outer
-from runtime.pages.snapshot import FilesReplaced, SnapshotLost
+from runtime.pages.wal_view import FilesReplaced, ViewLost
 from runtime.rqlited import boltdb
 from runtime.rqlited.snapshot_files import is_unfinished, newest_snapshot, snapshot_end
 
@@ -47,17 +47,17 @@ _PREFIX_BYTES: Final = 1024
 _VARINT: Final = rb"[\x80-\xff]{0,9}[\x00-\x7f]"
 _COMMAND: Final = re.compile(rb"\x08[\x02\x06]\x12" + _VARINT)
 _GZIP: Final = b"\x1f\x8b"
-_NEXT_EPOCH: Final = (
+_NEXT_TOKEN: Final = (
     rb"\x0a%b\x08\x01\x12%b\x0a%b" % (_VARINT, _VARINT, _VARINT)
     + rb"UPDATE state SET epoch = epoch \+ 1, began = batches, writer = "
 )
 _TIME: Final = rb"(?: /\* at \d+ \*/)?"
 """The comment of :func:`runtime.sql.batch.dated`, which the entries of 0.3.0 lack."""
 _ARGUMENT: Final = rb"\?%b\x12[\x02-\x0b]\x08(%b)" % (_TIME, _VARINT)
-_TAKEOVER: Final = re.compile(_NEXT_EPOCH + _ARGUMENT)
-_END_OF_EPOCH: Final = re.compile(_NEXT_EPOCH + rb"0 WHERE epoch = " + _ARGUMENT)
+_TAKEOVER: Final = re.compile(_NEXT_TOKEN + _ARGUMENT)
+_END_OF_TOKEN: Final = re.compile(_NEXT_TOKEN + rb"0 WHERE epoch = " + _ARGUMENT)
 _FENCE: Final = re.compile(
-    _NEXT_EPOCH + rb"0 WHERE epoch = (\d+) AND head NOT NULL AND "
+    _NEXT_TOKEN + rb"0 WHERE epoch = (\d+) AND head NOT NULL AND "
     rb"\(batches > (\d+) OR batches = \d+ AND head <> (head|\d+)\); "
     rb"UPDATE state SET head = iif\([^,]*, (head|\d+), NULL\)"
 )
@@ -75,14 +75,14 @@ class _TooLong(Exception):
     """A quick comparison has more to read than it may."""
 
 
-_UNREADABLE: Final = (OSError, FilesReplaced, SnapshotLost, _Disconnected)
+_UNREADABLE: Final = (OSError, FilesReplaced, ViewLost, _Disconnected)
 _MALFORMED: Final = (boltdb.Unreadable, ValueError)
 
 
 class Row(NamedTuple):
     """The columns of :class:`runtime.pages.layout.State` that fences and takeovers change."""
 
-    epoch: int
+    fencing_token: int
     batches: int
     began: int
     writer: int
@@ -172,7 +172,7 @@ class LogCheck:
 def row_of(*paths: Path) -> Row:
     """Read the row of an outer file. Arguments and errors are those of :func:`outer.state_of`."""
     state = outer.state_of(*paths)
-    return Row(state.epoch, state.batches, state.began, state.writer, state.head)
+    return Row(state.fencing_token, state.batches, state.began, state.writer, state.head)
 
 
 def row_after(row: Row, command: bytes | None) -> Row:
@@ -183,22 +183,22 @@ def row_after(row: Row, command: bytes | None) -> Row:
     request = command[header.end() : header.end() + 2 * _PREFIX_BYTES]
     if request.startswith(_GZIP):
         request = gzip_prefix(request, _PREFIX_BYTES)
-    next_epoch = Row(row.epoch + 1, row.batches, row.batches, 0, row.head)
+    taken_over = Row(row.fencing_token + 1, row.batches, row.batches, 0, row.head)
     if fence := _FENCE.match(request):
-        epoch = int(fence[1])
+        token = int(fence[1])
         batches = int(fence[2])
         base, head = (row.head if text == b"head" else int(text) for text in fence.group(3, 4))
-        if row.epoch > epoch:
+        if row.fencing_token > token:
             return row
-        if row.epoch < epoch or row.batches < batches or row.head is None:
-            return Row(epoch, max(row.batches, batches) + 1, row.began, row.writer, None)
+        if row.fencing_token < token or row.batches < batches or row.head is None:
+            return Row(token, max(row.batches, batches) + 1, row.began, row.writer, None)
         if row.batches > batches or row.head != base:
-            return next_epoch
-        return Row(epoch, batches + 1, row.began, row.writer, head)
-    if end := _END_OF_EPOCH.match(request):
-        return next_epoch if row.epoch == _integer(end[1]) else row
+            return taken_over
+        return Row(token, batches + 1, row.began, row.writer, head)
+    if end := _END_OF_TOKEN.match(request):
+        return taken_over if row.fencing_token == _integer(end[1]) else row
     if takeover := _TAKEOVER.match(request):
-        return next_epoch._replace(writer=_integer(takeover[1]))
+        return taken_over._replace(writer=_integer(takeover[1]))
     return row
 
 
@@ -216,7 +216,7 @@ def store(files: ReplicaFiles, anchor: Anchor) -> None:
 def verify_snapshot(files: ReplicaFiles) -> None:
     """Raise :class:`outer.Damaged` if the log shows that the newest snapshot has missed an entry.
     This blocks. Raises OSError too."""
-    with suppress(_Disconnected, SnapshotLost, *_MALFORMED):
+    with suppress(_Disconnected, ViewLost, *_MALFORMED):
         snapshot = _snapshot_anchor(files)
         for anchor in _anchors(files, None):
             # If the anchor is the later one, the log cannot say what the snapshot should have.
@@ -243,13 +243,13 @@ def _anchors(files: ReplicaFiles, latest: Anchor | None) -> list[Anchor]:
 
 
 def _snapshot_anchor(files: ReplicaFiles) -> Anchor:
-    """Raises :class:`SnapshotLost` while rqlited changes the snapshot."""
+    """Raises :class:`ViewLost` while rqlited changes the snapshot."""
     term, index = snapshot_end(files)
     if (snapshot := newest_snapshot(files)) is None or is_unfinished(files):
-        raise SnapshotLost
+        raise ViewLost
     row = row_of(snapshot[0])
     if snapshot_end(files) != (term, index):
-        raise SnapshotLost
+        raise ViewLost
     return Anchor(index, term, row)
 
 

@@ -4,15 +4,16 @@ A *batch* is one transaction, and one entry of the Raft log. All its SQL is writ
 from a tenant or a sandbox is only ever an argument.
 
 A batch begins with the *fence*, with which each replica compares the writer's position and head
-with its own. The other statements take effect only if those are equal.
+with its own. The other statements take effect only if those are equal. A position is a
+fencing token, whose column is named ``epoch``, and a batch count.
 
 =========================================  =======================================================
 The replica has …                          So the fence …
 =========================================  =======================================================
-the same epoch, batch count and head       counts the batch, and stores the new head
-a higher epoch                             changes nothing: another writer has taken over
-a lower epoch, or fewer batches            clears the head: this replica has missed a batch
-more batches, or another head              ends the epoch: the writer's replica has missed a batch
+the same token, batch count and head       counts the batch, and stores the new head
+a higher token                             changes nothing: another writer has taken over
+a lower token, or fewer batches            clears the head: this replica has missed a batch
+more batches, or another head              ends the token: the writer's replica has missed a batch
 =========================================  =======================================================
 
 The last rule also keeps out the stale writer's later batches. Otherwise their growing count would
@@ -36,7 +37,7 @@ import orjson
 from attrs import frozen
 
 from runtime.pages.layout import Edits, is_valid_edit
-from runtime.sql.messages import STAGE_BYTES, ChangeSet, Position
+from runtime.sql.messages import STAGE_BYTES, ChangeSet, WriterState
 
 Sql = list[Any]
 """A statement in rqlite's format: its text, then its arguments."""
@@ -47,7 +48,7 @@ LARGEST: Final = 64 << 20
 """The largest size of a batch as JSON, in bytes. History does not decompress much more than
 this."""
 
-_NEXT_EPOCH: Final = "UPDATE state SET epoch = epoch + 1, began = batches, writer = "
+_NEXT_TOKEN: Final = "UPDATE state SET epoch = epoch + 1, began = batches, writer = "
 _COUNTED: Final = re.compile(r", epoch = ([0-9]+), batches = max\(batches, ([0-9]+)\) \+ 1 ")
 _DATED: Final = re.compile(r" /\* at ([0-9]+) \*/$")
 _STAGE_ROWS: Final = 2 * STAGE_BYTES
@@ -96,7 +97,7 @@ class Batch:
     keys: Sequence[Key] = ()
     foreign_keys: bool | None = None
 
-    def statements(self, after: Position) -> list[Sql]:
+    def statements(self, after: WriterState) -> list[Sql]:
         """Return the statements of this batch, for a writer at the position ``after``. Raises
         :class:`Invalid`."""
         accepted = _accepted(after)
@@ -140,9 +141,9 @@ def is_accepted(results: Sequence[dict[str, Any]]) -> bool:
 
 
 def takeover(writer: int) -> list[Sql]:
-    """Return the statements that begin the next epoch. After them, no earlier batch can take effect
-    any more. The last result is the row of :data:`POSITION`."""
-    return [[f"{_NEXT_EPOCH}?", writer], ["DELETE FROM staged"], [POSITION]]
+    """Return the statements that issue the next fencing token. After them, no earlier batch can
+    take effect any more. The last result is the row of :data:`POSITION`."""
+    return [[f"{_NEXT_TOKEN}?", writer], ["DELETE FROM staged"], [POSITION]]
 
 
 def expiry(before: int) -> list[Sql]:
@@ -152,13 +153,13 @@ def expiry(before: int) -> list[Sql]:
     return [[_ERASE], [f"DELETE FROM keys WHERE key IN ({expired})", before], [_END_ERASE]]
 
 
-def end_of(epoch: int) -> list[Sql]:
-    """Return the statements that end this epoch, unless another writer has ended it already. The
-    last result is the row of :data:`POSITION`."""
-    return [[f"{_NEXT_EPOCH}0 WHERE epoch = ?", epoch], [POSITION]]
+def end_of(token: int) -> list[Sql]:
+    """Return the statements that end this fencing token, unless another writer has ended it
+    already. The last result is the row of :data:`POSITION`."""
+    return [[f"{_NEXT_TOKEN}0 WHERE epoch = ?", token], [POSITION]]
 
 
-def stage(after: Position, number: int, edits: bytes | None) -> list[Sql]:
+def stage(after: WriterState, number: int, edits: bytes | None) -> list[Sql]:
     """Return the batch that stores one stage. ``edits`` is in MessagePack. Stage 0 first deletes
     all earlier stages, and does nothing else if ``edits`` is None. Raises :class:`Invalid`."""
     accepted = _accepted(after)
@@ -176,29 +177,30 @@ def stage(after: Position, number: int, edits: bytes | None) -> list[Sql]:
     return statements
 
 
-def _fence(after: Position, changes: ChangeSet | None, origins: Sequence[object]) -> Sql:
-    epoch, batches = after.epoch, after.batches
+def _fence(after: WriterState, changes: ChangeSet | None, origins: Sequence[object]) -> Sql:
+    token = after.fencing_token
+    batches = after.batches
     base, head = ("head", "head") if changes is None else (changes.base, changes.head)
     stale = f"batches > {batches} OR batches = {batches} AND head <> {base}"
-    in_step = f"epoch = {epoch} AND batches = {batches} AND head NOT NULL"
-    reject = f"{_NEXT_EPOCH}0 WHERE epoch = {epoch} AND head NOT NULL AND ({stale})"
+    in_step = f"epoch = {token} AND batches = {batches} AND head NOT NULL"
+    reject = f"{_NEXT_TOKEN}0 WHERE epoch = {token} AND head NOT NULL AND ({stale})"
     count = (
-        f"UPDATE state SET head = iif({in_step}, {head}, NULL), epoch = {epoch}, "
-        f"batches = max(batches, {batches}) + 1 WHERE epoch <= {epoch} AND ? NOT NULL"
+        f"UPDATE state SET head = iif({in_step}, {head}, NULL), epoch = {token}, "
+        f"batches = max(batches, {batches}) + 1 WHERE epoch <= {token} AND ? NOT NULL"
     )
     return [f"{reject}; {count}", orjson.dumps(origins).decode()]
 
 
-def position_in_fence(sql: str) -> Position | None:
+def position_in_fence(sql: str) -> WriterState | None:
     """Return the position after which a batch was written, given the text of its first statement.
     Returns None if that is no fence, as in a takeover."""
     found = _COUNTED.search(sql)
-    return found and Position(int(found[1]), int(found[2]))
+    return found and WriterState(int(found[1]), int(found[2]))
 
 
-def _accepted(after: Position) -> str:
+def _accepted(after: WriterState) -> str:
     """Return the condition of every statement that follows the fence."""
-    return f"(SELECT epoch = {after.epoch} AND head NOT NULL FROM state)"
+    return f"(SELECT epoch = {after.fencing_token} AND head NOT NULL FROM state)"
 
 
 def _apply(changes: ChangeSet, accepted: str) -> Iterator[Sql]:

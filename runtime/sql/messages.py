@@ -1,7 +1,7 @@
 """The one type of all SQL requests, their outcomes, and the messages that carry them to a sandbox.
 
-The worker sends a :class:`Run` and gets a :class:`Reply`, in MessagePack. It trusts nothing in a
-reply: answers go only to clients of the database that the sandbox serves, and
+The worker sends a :class:`SandboxJob` and gets a :class:`Reply`, in MessagePack. It trusts nothing
+in a reply: answers go only to clients of the database that the sandbox serves, and
 :mod:`runtime.sql.batch` passes a change set to rqlited as arguments.
 """
 
@@ -26,7 +26,7 @@ STAGE_BYTES: Final = 512 << 10
 """A change set is divided into stages of about this size. Each is one entry of the Raft log, of
 which rqlited keeps the last hundreds in memory."""
 GROUP: Final = 128
-"""The most requests in one :class:`Run`."""
+"""The most requests in one :class:`SandboxJob`."""
 QUICK_S: Final = 0.01
 """The CPU time for a group of reads."""
 DETAIL_CHARACTERS: Final = 2000
@@ -215,14 +215,15 @@ EXPIRE_KEYS: Final = "expire-keys"
 """The endpoint at which the node submits an :class:`ExpireKeys` to its own workers."""
 
 
-class Position(Struct, frozen=True, array_like=True):
-    """How far a replica is: the epoch of the newest writer, and how many batches it has applied."""
+class WriterState(Struct, frozen=True, array_like=True):
+    """How far a replica is: the fencing token of the newest writer, and how many batches it has
+    applied."""
 
-    epoch: int = 0
+    fencing_token: int = 0
     batches: int = 0
 
 
-class Run(Struct, array_like=True):
+class SandboxJob(Struct, array_like=True):
     """Requests for one database."""
 
     source: str
@@ -230,11 +231,11 @@ class Run(Struct, array_like=True):
     requests: list[Request]
     """The requests to run. If the list is empty, the sandbox closes the files and does not
     reply."""
-    lock: Position | None = None
+    lock: WriterState | None = None
     """If this is set, the caller holds the write lock, and the replica has to be at exactly this
     position."""
     batches: int = 0
-    """In a run without the write lock, the replica must have at least this many batches."""
+    """In a job without the write lock, the replica must have at least this many batches."""
     session: Literal["", "open", "resume"] = ""
     """If this is empty, the requests are independent. Otherwise there is one request, which is a
     step of a session."""
@@ -354,12 +355,12 @@ Status = Literal["done", "files", "stage", "lock", "behind", "damaged", "fenced"
 set, after which another reply follows. ``lock``: the next statement needs the write lock.
 ``behind``: the replica has not reached the position yet. ``damaged``: it must not be read, and the
 only outcome has the error. ``fenced``: it shows a newer writer.
-``aborted``: no write of this run counts, because of the request that the last outcome stands for;
+``aborted``: no write of this job counts, because of the request that the last outcome stands for;
 without an error, that request has only taken too long to share a batch."""
 
 
 class Reply(Struct, array_like=True):
-    """The response to a :class:`Run`. Requests without an outcome have not run."""
+    """The response to a :class:`SandboxJob`. Requests without an outcome have not run."""
 
     status: Status
     outcomes: Annotated[list[Outcome], Meta(max_length=GROUP)] = []
@@ -375,7 +376,7 @@ class Reply(Struct, array_like=True):
     grown: bool = False
     """The process has taken so much memory that it should not wait for more work."""
     cpu_s: float = 0.0
-    """The CPU time of the run."""
+    """The CPU time of the job."""
     effects: Annotated[list[Effect], Meta(max_length=GROUP)] = []
     """With ``changes``: the effect of each request that has an outcome."""
 

@@ -20,7 +20,7 @@ from msgspec import Struct
 
 from runtime.requests.calls import Call
 from runtime.requests.problems import ApiError
-from runtime.sql.messages import GROUP, QUICK_S, Outcome, Reply, Request, Run
+from runtime.sql.messages import GROUP, QUICK_S, Outcome, Reply, Request, SandboxJob
 from runtime.sql.sandboxes import Sandboxes, Source, restrict
 
 _GROUP_S: Final = 5.0
@@ -115,11 +115,11 @@ class Reads:
         """Run a group. Afterwards each read has its outcome, is left to run alone, or is back at
         the head of the queue."""
         requests = [read.request for read in group]
-        run = Run(self._source.name, requests, batches=self._baseline, quick=True)
+        job = SandboxJob(self._source.name, requests, batches=self._baseline, quick=True)
         deadline = self._loop.time() + _GROUP_S
         outcomes: list[Outcome | None]
         try:
-            reply = await self._sandboxes.run(self._tenant, self._source, run, deadline)
+            reply = await self._sandboxes.run(self._tenant, self._source, job, deadline)
         except Exception:  # noqa: BLE001 (whichever read has caused it raises it again)
             # The queued reads run alone too, so that they do not wait for one failure after
             # another.

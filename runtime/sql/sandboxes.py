@@ -22,7 +22,7 @@ from msgspec.structs import replace
 from runtime.channel.sql_limits import Limits
 from runtime.requests.calls import Call
 from runtime.requests.problems import ApiError, Retry
-from runtime.sql.messages import Reply, Request, Run, decode, encode
+from runtime.sql.messages import Reply, Request, SandboxJob, decode, encode
 from runtime.sql.sandbox.child import Ended
 from runtime.sql.sandbox.processes import Confined, Processes
 from runtime.sql.stages import Stages
@@ -150,7 +150,7 @@ class Sandbox:
     reusable: bool = True
     """This is False while a reply is outstanding, and after the process has taken much memory."""
 
-    async def run(self, run: Run, deadline: float, stages: Stages | None = None) -> Reply:
+    async def run(self, job: SandboxJob, deadline: float, stages: Stages | None = None) -> Reply:
         """Its reply, shortly after this loop time at the latest. The holder of the write lock gives
         ``stages``, which gets those of the reply's change set.
 
@@ -159,7 +159,7 @@ class Sandbox:
         loop, channel = asyncio.get_running_loop(), self.process.channel
         self.reusable = False
         try:
-            channel.send(encode(replace(run, requests=[*map(Request.packed, run.requests)])))
+            channel.send(encode(replace(job, requests=[*map(Request.packed, job.requests)])))
             while True:
                 answer = await channel.answer(self.limit, deadline + _GRACE_S - loop.time())
                 reply = decode(answer, Reply)
@@ -168,7 +168,7 @@ class Sandbox:
                     async with asyncio.timeout_at(deadline):
                         await loop.run_in_executor(None, self._give)
                 elif reply.status != "stage":
-                    if not 0 < len(reply.outcomes) <= len(run.requests):
+                    if not 0 < len(reply.outcomes) <= len(job.requests):
                         raise Ended
                     self.reusable = not reply.grown
                     return reply
@@ -225,7 +225,7 @@ class Sandboxes:
         self,
         tenant: _Tenant,
         source: Source,
-        run: Run,
+        job: SandboxJob,
         deadline: float,
         stages: Stages | None = None,
     ) -> Reply:
@@ -236,10 +236,10 @@ class Sandboxes:
             sandbox = await self._start(self._requests, tenant, source, fresh=last)
             self._running[sandbox] = time.monotonic()
             try:
-                return await sandbox.run(run, deadline, stages)
+                return await sandbox.run(job, deadline, stages)
             # Retry once in a fresh process, because something else may have killed this one.
             except Crashed as crashed:
-                if last or crashed.late or run.quick or len(run.requests) > 1:
+                if last or crashed.late or job.quick or len(job.requests) > 1:
                     raise
             finally:
                 del self._running[sandbox]
@@ -247,12 +247,12 @@ class Sandboxes:
         raise AssertionError
 
     async def read(self, call: Call, request: Request, source: Source, batches: int = 0) -> Reply:
-        """Run one read alone in a process. For ``batches``, see :class:`Run`. Raises :class:`Retry`
-        and :class:`ApiError`."""
+        """Run one read alone in a process. For ``batches``, see :class:`SandboxJob`. Raises
+        :class:`Retry` and :class:`ApiError`."""
         restrict(request, call)
-        run = Run(source.name, [request], None, batches)
+        job = SandboxJob(source.name, [request], None, batches)
         try:
-            return await self.run((call.app, request.database), source, run, call.deadline)
+            return await self.run((call.app, request.database), source, job, call.deadline)
         except Crashed as crashed:
             raise crashed.problem(call) from None
 
@@ -293,7 +293,7 @@ class Sandboxes:
             if sandbox.slots is self._sessions:
                 process.channel.send(b"")
             if not source.cached:
-                process.channel.send(encode(Run(source.name, [])))
+                process.channel.send(encode(SandboxJob(source.name, [])))
             self._processes.keep(process, awake=source.cached)
         sandbox.slots.release(sandbox.tenant)
 

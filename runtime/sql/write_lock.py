@@ -46,12 +46,12 @@ from runtime.sql.messages import (
     Effect,
     Failure,
     Outcome,
-    Position,
     Reply,
     Request,
     Result,
-    Run,
+    SandboxJob,
     Statement,
+    WriterState,
     decode,
     encode,
 )
@@ -175,7 +175,7 @@ class Writer:
 
     def __init__(self, replica: Replica, services: Services) -> None:
         self._replica, self._services = replica, services
-        self._position: Position | None = None
+        self._position: WriterState | None = None
         """The position after this writer's last batch, or None if the writer must take over
         first."""
         self._lock = asyncio.Lock()
@@ -222,7 +222,7 @@ class Writer:
         self._lock.release()
 
     async def run(
-        self, call: Call, permit: Permit, run: Callable[[Position], Awaitable[Reply]]
+        self, call: Call, permit: Permit, run: Callable[[WriterState], Awaitable[Reply]]
     ) -> Reply:
         """Call ``run`` with this writer's position, and take over again if the reply is ``fenced``.
         The caller must hold the write lock. Raises :class:`Retry`, and whatever ``run`` raises."""
@@ -332,7 +332,7 @@ class Writer:
                 write.sent = False
                 self._queue.appendleft(write)
 
-    async def _in_sandbox(self, group: list[_Write], position: Position) -> Reply:
+    async def _in_sandbox(self, group: list[_Write], position: WriterState) -> Reply:
         await self.yield_to_healthy(group[0].call.deadline)
         gate, source = self._replica.gate, self._replica.source
         for write in group:
@@ -340,11 +340,11 @@ class Writer:
         deadline = group[0].call.deadline
         if len(group) > 1:
             deadline = min(deadline, asyncio.get_running_loop().time() + _GROUP_S)
-        run = Run(source.name, [write.request for write in group], position)
+        job = SandboxJob(source.name, [write.request for write in group], position)
         # The writer gets slots as if it were a separate database, so that slow reads cannot keep it
         # waiting.
         tenant = (gate.app, f"{gate.name} writer")
-        return await self._services.sandboxes.run(tenant, source, run, deadline, self.stages)
+        return await self._services.sandboxes.run(tenant, source, job, deadline, self.stages)
 
     async def _commit_group(self, group: list[_Write], permit: Permit, reply: Reply) -> None:
         ran = list(zip(group, reply.outcomes, strict=False))
@@ -511,7 +511,7 @@ class Writer:
         await self._apply(permit, what.statements, max(deadline, applied))
 
     async def _apply(
-        self, permit: Permit, write: Callable[[Position], list[Sql]], deadline: float
+        self, permit: Permit, write: Callable[[WriterState], list[Sql]], deadline: float
     ) -> None:
         """Send the batch that ``write`` gives for this writer's position."""
         position, self._position = self._position, None
@@ -530,7 +530,7 @@ class Writer:
             results = results_of(response, write=True)
             committed = await self._outcome(permit, position, results, deadline)
         except (NotSent, Broken, TooLarge, TimeoutError, ApiError) as error:
-            self._replica.doubt()
+            self._replica.drop_lease()
             detail = error.detail if isinstance(error, ApiError) else str(error) or "no answer came"
             sent = not isinstance(error, NotSent)
             doubtful = error.may_have_committed if isinstance(error, ApiError) else sent
@@ -543,10 +543,10 @@ class Writer:
             return
         if not committed:
             raise Fenced
-        self._position = Position(position.epoch, position.batches + 1)
+        self._position = WriterState(position.fencing_token, position.batches + 1)
 
     async def _outcome(
-        self, permit: Permit, position: Position, results: list[dict[str, Any]], deadline: float
+        self, permit: Permit, position: WriterState, results: list[dict[str, Any]], deadline: float
     ) -> bool:
         """Return whether the batch after this position has committed, given the leader's results
         for it. Raises :class:`ApiError` if that still has to be resolved."""
@@ -559,7 +559,7 @@ class Writer:
             # A missed entry never gives a file a higher fencing token than its log.
             return False
         # But a leader that has missed a takeover accepts a batch which the log fences.
-        after = Position(position.epoch, position.batches + 1)
+        after = WriterState(position.fencing_token, position.batches + 1)
         try:
             row = await self._replica.reached(permit, after, deadline)
         except Retry as retry:
@@ -568,7 +568,7 @@ class Writer:
             raise ApiError("may-have-committed", "other writers have taken over", True)
         return committed
 
-    async def _resolve(self, permit: Permit, position: Position, deadline: float) -> bool | None:
+    async def _resolve(self, permit: Permit, position: WriterState, deadline: float) -> bool | None:
         """Return whether the batch after this position has committed. If it has not, it never will.
         Returns None if the outcome is unknown, because rqlited is dead or has no leader, or because
         several writers have taken over since."""
@@ -596,13 +596,13 @@ class Writer:
                 timeout.reschedule(asyncio.get_running_loop().time())
 
     async def _poll_outcome(
-        self, permit: Permit, position: Position, deadline: float
+        self, permit: Permit, position: WriterState, deadline: float
     ) -> bool | None:
         clock = asyncio.get_running_loop().time
         waited = 0.0
         while clock() < deadline and waited < RESOLVE_S:
             try:
-                row = await self._state(permit, batch.end_of(position.epoch), deadline)
+                row = await self._state(permit, batch.end_of(position.fencing_token), deadline)
             except Retry as retry:
                 if isinstance(retry, Differs) or isinstance(retry.__cause__, NotSent):
                     return None
@@ -614,7 +614,7 @@ class Writer:
 
     # Takeover.
 
-    async def _ready(self, call: Call, permit: Permit) -> Position:
+    async def _ready(self, call: Call, permit: Permit) -> WriterState:
         await _await_cluster_time(call)
         replica = self._replica
         if not call.stand_in and (self._position is None or not replica.trusted):
@@ -626,33 +626,37 @@ class Writer:
             self._position = await self._take_over(call, permit)
         return self._position
 
-    async def _take_over(self, call: Call, permit: Permit) -> Position:
+    async def _take_over(self, call: Call, permit: Permit) -> WriterState:
         row = await self._state(permit, batch.takeover(secrets.randbits(62) + 1), call.deadline)
-        return Position(row.epoch, row.began)
+        return WriterState(row.fencing_token, row.began)
 
     async def _state(self, permit: Permit, statements: list[Sql], deadline: float) -> Row:
-        """Run statements that end an epoch through the Raft log. Returns this replica's row in the
-        epoch that the leader has reported. Raises :class:`Retry`."""
+        """Run statements that raise the fencing token through the Raft log. Returns this replica's
+        row with the token that the leader has reported. Raises :class:`Retry`."""
         target = f"/db/request?{_OPTIONS}&transaction"
         results, _ = await self._replica.through_log(
             permit, target, batch.encoded(batch.dated(statements, clock.now_ns())), deadline
         )
         if error := next((result["error"] for result in results if "error" in result), None):
             raise Retry(ApiError("storage-failed", str(error)))
-        epoch, batches, began, writer = results[-1]["values"][0]
-        row = await self._replica.reached(permit, Position(epoch, batches), deadline)
+        token, batches, began, writer = results[-1]["values"][0]
+        row = await self._replica.reached(permit, WriterState(token, batches), deadline)
         # Either another writer has taken over since, or the leader has missed an entry.
-        if (row.epoch, row.began, row.writer) != (epoch, began, writer):
+        if (row.fencing_token, row.began, row.writer) != (token, began, writer):
             raise Fenced
         return row
 
 
-def _has_committed(position: Position, row: Row) -> bool | None:
+def _has_committed(position: WriterState, row: Row) -> bool | None:
     """Return whether the batch after this position has committed, or None if a row that agrees
     with the log does not show that."""
-    if row.epoch == position.epoch + 1:
+    if row.fencing_token == position.fencing_token + 1:
         return row.began > position.batches
-    return True if row.epoch == position.epoch and row.batches > position.batches else None
+    return (
+        True
+        if row.fencing_token == position.fencing_token and row.batches > position.batches
+        else None
+    )
 
 
 async def _await_cluster_time(call: Call) -> None:

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from runtime.pages import layout, outer, vfs
 from runtime.sql import batch
-from runtime.sql.messages import Position, Reply, Run
+from runtime.sql.messages import Reply, SandboxJob, WriterState
 from runtime.sql.session import connection, runner
 from tests.pages.replica import LIMITS, Replica, Sandbox, request, rows_of
 
@@ -140,7 +140,9 @@ class Model:
         changes = reply.changes if count > stale.batches else None
         for n in range(3):
             sent = batch.Batch((), reply.changes if n else changes, [key])
-            assert not self.replica.apply(sent.statements(Position(stale.epoch, count + n)))
+            assert not self.replica.apply(
+                sent.statements(WriterState(stale.fencing_token, count + n))
+            )
         assert self.replica.db.execute("SELECT count(*) FROM keys").get == 0
         self.replica.apply(batch.takeover(1))
 
@@ -159,7 +161,7 @@ class Model:
         """A cursor gives the rows of its snapshot, or fails. It only fails after a change."""
         reader, writer = self.random.sample(self.sandboxes, 2)
         wanted, changes = self.oracle.execute(SCAN).fetchall(), self.random.random() < 0.6
-        reply = reader.run(Run("", [request(SCAN, fetch=1)], session="open"))
+        reply = reader.run(SandboxJob("", [request(SCAN, fetch=1)], session="open"))
         first, is_open = rows_of(reply), reply.cursor
         if changes:
             self.commit(["UPDATE t SET k = k + 1"], sandbox=writer)
@@ -167,7 +169,7 @@ class Model:
             assert self.replica.apply(batch.Batch(()).statements(self.replica.position))
         self.checkpoint()
         if is_open:
-            reply = reader.run(Run("", [request(fetch=LIMITS.rows)], session="resume"))
+            reply = reader.run(SandboxJob("", [request(fetch=LIMITS.rows)], session="resume"))
             error = reply.outcomes[0].error
             if error is None or not changes:
                 assert first + rows_of(reply) == wanted

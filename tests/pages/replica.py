@@ -14,7 +14,7 @@ import msgspec
 from runtime.channel.sql_limits import Limits
 from runtime.pages import layout, outer
 from runtime.sql import batch, lexer
-from runtime.sql.messages import Form, Position, Reply, Request, Run, Statement, encode
+from runtime.sql.messages import Form, Reply, Request, SandboxJob, Statement, WriterState, encode
 from runtime.sql.sandbox.export import export
 from runtime.sql.session.connection import Connection
 from runtime.sql.session.runner import Runner
@@ -56,8 +56,8 @@ class Replica:
         self.db.close()
 
     @property
-    def position(self) -> Position:
-        return Position(*self.db.execute("SELECT epoch, batches FROM state").get)
+    def position(self) -> WriterState:
+        return WriterState(*self.db.execute("SELECT epoch, batches FROM state").get)
 
     def apply(self, statements: Sequence[batch.Sql]) -> bool:
         """Run a batch, and return whether it has passed the fence."""
@@ -91,21 +91,24 @@ class Sandbox:
     def close(self) -> None:
         self.runner.close()
 
-    def run(self, run: Run) -> Reply:
+    def run(self, run: SandboxJob) -> Reply:
         self._stages = []
-        reply = self.runner.run(msgspec.msgpack.decode(encode(run), type=Run))
+        reply = self.runner.run(msgspec.msgpack.decode(encode(run), type=SandboxJob))
         return msgspec.msgpack.decode(encode(reply), type=Reply)
 
     def read(self, *texts: str) -> Reply:
-        return self.run(Run("", [request(*texts)]))
+        return self.run(SandboxJob("", [request(*texts)]))
 
     def prepare(self, *requests: Request) -> Reply:
         """Run requests under the write lock. Nothing is replicated."""
-        return self.run(Run("", [*requests], self._replica.position))
+        return self.run(SandboxJob("", [*requests], self._replica.position))
 
-    def batches(self, reply: Reply, after: Position) -> list[list[batch.Sql]]:
+    def batches(self, reply: Reply, after: WriterState) -> list[list[batch.Sql]]:
         """Return the batches that a writer at this position would send for the last reply."""
-        at = [Position(after.epoch, after.batches + n) for n in range(len(self._stages) + 1)]
+        at = [
+            WriterState(after.fencing_token, after.batches + n)
+            for n in range(len(self._stages) + 1)
+        ]
         stages = [batch.stage(at[n], n, edits) for n, edits in enumerate(self._stages)]
         return [*stages, batch.Batch((), reply.changes).statements(at[-1])]
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from runtime.sql import batch
-from runtime.sql.messages import Run
+from runtime.sql.messages import SandboxJob
 from tests.pages.model import series
 from tests.pages.replica import (
     LIMITS,
@@ -60,11 +60,13 @@ def test_cursor_fails_only_if_a_later_write_was_checkpointed(
             for event in before:
                 cause(event, replica, writer)
             wanted = rows_of(writer.read(SCAN))
-            replies = [reader.run(Run("", [request(SCAN, fetch=1)], session="open"))]
+            replies = [reader.run(SandboxJob("", [request(SCAN, fetch=1)], session="open"))]
             for event, fetch in zip(events, (40, 40, LIMITS.rows), strict=True):
                 cause(event, replica, writer)
                 if replies[-1].cursor and (reads_between or fetch == LIMITS.rows):
-                    replies.append(reader.run(Run("", [request(fetch=fetch)], session="resume")))
+                    replies.append(
+                        reader.run(SandboxJob("", [request(fetch=fetch)], session="resume"))
+                    )
             if (error := replies[-1].outcomes[0].error) is None:
                 assert [row for reply in replies for row in rows_of(reply)] == wanted, events
             else:

@@ -18,7 +18,7 @@ from runtime.pages import convert, outer
 from runtime.pages.layout import PAGE, STORED, USABLE
 from runtime.requests.problems import ApiError
 from runtime.sql import batch
-from runtime.sql.messages import ChangeSet, Position, Run, encode
+from runtime.sql.messages import ChangeSet, SandboxJob, WriterState, encode
 from runtime.sql.stages import Stages
 from runtime.sql.storage import Storage
 from tests.pages.model import series
@@ -123,7 +123,7 @@ def test_session_write_that_times_out_while_it_commits_has_no_effect(tmp_path: P
                 f"{series(rows)} INSERT INTO t SELECT {next(unique)}{' + i' * width} FROM s"
             )
             late.seconds = 0
-            reply = sandbox.run(Run("", [late], replica.position, session="open"))
+            reply = sandbox.run(SandboxJob("", [late], replica.position, session="open"))
             sandbox.runner.reset()
             assert (reply.outcomes[0].error is None) == (reply.changes is not None)
             return reply.changes is None
@@ -140,6 +140,6 @@ def test_session_write_that_times_out_while_it_commits_has_no_effect(tmp_path: P
 def test_worker_rejects_an_edit_outside_its_page(at: int, size: int) -> None:
     edits = {at: bytes(size)}
     with pytest.raises(batch.Invalid):
-        batch.stage(Position(), 0, encode(edits))
+        batch.stage(WriterState(), 0, encode(edits))
     with pytest.raises(batch.Invalid):
-        batch.Batch((), ChangeSet(0, 1, 0, edits, 0)).statements(Position())
+        batch.Batch((), ChangeSet(0, 1, 0, edits, 0)).statements(WriterState())

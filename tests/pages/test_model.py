@@ -15,7 +15,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from runtime.pages import inner, layout, outer, snapshot, vfs
+from runtime.pages import inner, layout, outer, vfs, wal_view
 from runtime.sql import batch
 from runtime.sql.session import connection
 from tests.pages.model import play
@@ -47,7 +47,7 @@ MISTAKES = {
     "guess of a cell is trusted": Mistake(outer, " or _key(page, index) != key", ""),
     "cached parent outlives its state": Mistake(outer, '        self._parent = (1, 0, b"")\n', ""),
     "cached interior page is never checked": Mistake(
-        outer, " and cached[0] == self._snapshot.version(number)", ""
+        outer, " and cached[0] == self._view.version(number)", ""
     ),
     "key of a leaf is not compared": Mistake(outer, "if key != number:", "if False:"),
     "checksum is not verified": Mistake(outer, "row[:USABLE]) != row[USABLE:]", "b'') is None"),
@@ -63,13 +63,13 @@ MISTAKES = {
         layout, "WHERE {_OFFSET} = {USABLE} AND", "WHERE 0 AND"
     ),
     "checkpoint is not noticed": Mistake(
-        snapshot, "        if self._live:\n", "        if False:\n"
+        wal_view, "        if self._live:\n", "        if False:\n"
     ),
     "pages read ahead outlive their state": Mistake(
-        snapshot, 'self._ahead, self._counter = (0, b""), ', "self._counter = "
+        wal_view, 'self._ahead, self._counter = (0, b""), ', "self._counter = "
     ),
     "frames outlive their log": Mistake(
-        snapshot, "self._frames, self._newest = salt, 0, {}", "self._frames = salt, 0"
+        wal_view, "self._frames, self._newest = salt, 0, {}", "self._frames = salt, 0"
     ),
     "cache is kept for any head": Mistake(inner, " and self._cached[0] == head", ""),
     "cache is kept after a read": Mistake(inner, "self._cached = None  # SQLite", "pass  # SQLite"),
@@ -103,9 +103,9 @@ MISTAKES = {
     "stale head is accepted": Mistake(batch, "head <> {base}", "0"),
     "stale count is accepted": Mistake(batch, "batches > {batches} OR ", ""),
     "replica without a head applies edits": Mistake(
-        batch, "{after.epoch} AND head NOT NULL", "{after.epoch}"
+        batch, "{after.fencing_token} AND head NOT NULL", "{after.fencing_token}"
     ),
-    "fenced batch takes effect": Mistake(batch, "epoch = {after.epoch} AND ", ""),
+    "fenced batch takes effect": Mistake(batch, "epoch = {after.fencing_token} AND ", ""),
 }
 
 
@@ -132,7 +132,7 @@ def plant(mistake: Mistake, monkeypatch: pytest.MonkeyPatch) -> None:
     for name, function in functions(changed).items():
         monkeypatch.setattr(originals[name], "__code__", function.__code__)
     if module is layout:
-        monkeypatch.setattr(snapshot, "empty_file", changed["empty_file"])
+        monkeypatch.setattr(wal_view, "empty_file", changed["empty_file"])
         monkeypatch.setattr(layout, "empty_file", changed["empty_file"])
 
 

@@ -44,11 +44,11 @@ from runtime.sql.messages import (
     ChangeSet,
     Failure,
     Outcome,
-    Position,
     Reply,
     Result,
     State,
     Statement,
+    WriterState,
     decode,
     encode,
 )
@@ -271,9 +271,9 @@ ANONYMOUS = Parser(
 
 def _reply(data: bytes) -> None:
     reply = decode(data, Reply)
-    batch.encoded(batch.stage(Position(), 0, reply.stage or None))
+    batch.encoded(batch.stage(WriterState(), 0, reply.stage or None))
     if reply.changes is None or reply.changes.stages <= 2:  # the writer checks their number
-        batch.encoded(batch.Batch([], reply.changes).statements(Position()))
+        batch.encoded(batch.Batch([], reply.changes).statements(WriterState()))
     for outcome in reply.outcomes:
         if outcome.stored is not None:
             write_lock.stored(outcome.stored, "")

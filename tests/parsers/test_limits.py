@@ -19,7 +19,7 @@ from runtime.gateway.callers import scheduler
 from runtime.pages.layout import PAGE
 from runtime.requests.problems import ApiError
 from runtime.sql import batch
-from runtime.sql.messages import STAGE_BYTES, Position, encode
+from runtime.sql.messages import STAGE_BYTES, WriterState, encode
 from tests.parsers.worker import Worker
 
 COMPRESS = {"zlib": zlib.compress, "gzip": gzip.compress, "zstd": zstandard.compress}
@@ -42,7 +42,7 @@ def test_decompression_stops_at_its_limit(form: Any) -> None:
 def test_a_sandbox_cannot_send_more_than_a_stage_at_once() -> None:
     edits = {PAGE * number: bytes(1024) for number in range(1, 2 * STAGE_BYTES // 1024 + 1)}
     with pytest.raises(batch.Invalid):
-        batch.stage(Position(), 0, encode(edits))
+        batch.stage(WriterState(), 0, encode(edits))
 
 
 @pytest.fixture

@@ -16,13 +16,13 @@ from runtime.rqlited import lifecycle, running
 from runtime.rqlited.http import RqliteError
 from runtime.rqlited.log_check import Comparison, LogCheck, Row, row_of
 from runtime.sql import batch
-from runtime.sql.messages import ChangeSet, Position
+from runtime.sql.messages import ChangeSet, WriterState
 from tests.rqlited.rqlited_world import INCARNATION, Run, World, world
 from tests.syscalls import failing
 
 pytestmark = [pytest.mark.real, pytest.mark.tools]
 
-FIRST = batch.Batch(()).statements(Position(0, 0))
+FIRST = batch.Batch(()).statements(WriterState(0, 0))
 NO_EDITS = ChangeSet(base=0, head=1, stages=0, edits={}, growth=0)
 with_and_without = pytest.mark.parametrize("ablated", [False, True], ids=["with", "without"])
 
@@ -62,7 +62,7 @@ async def test_log_leads_to_the_row_that_SQLite_computes(tmp_path: Path) -> None
             changes = replace(NO_EDITS, base=chance.choice((before.head or 0, 7)), head=step)
             origins = [secrets.token_hex(chance.choice((1, 3000)))]
             written = batch.Batch(origins, chance.choice((changes, None)))
-            statements = written.statements(Position(epoch, batches))
+            statements = written.statements(WriterState(epoch, batches))
             match chance.randrange(6):
                 case 0:
                     await send(
@@ -131,7 +131,7 @@ async def test_batch_that_SQLite_always_rejects_does_not_restart_a_replica_for_e
     changes = replace(NO_EDITS, edits={PAGE + USABLE: b"mismatch"})
     async with world(tmp_path) as w:
         run = await w.start()
-        await send(run, batch.Batch((), changes).statements(Position(0, 0)))
+        await send(run, batch.Batch((), changes).statements(WriterState(0, 0)))
         for _ in range(2):
             assert not await is_intact(w)
             await run.until_ended()

@@ -18,7 +18,7 @@ import httpx
 
 from runtime.pages import convert, outer
 from runtime.pages.layout import State
-from runtime.pages.snapshot import FilesReplaced, SnapshotLost
+from runtime.pages.wal_view import FilesReplaced, ViewLost
 from runtime.spawned.cluster import node_rpc
 from runtime.sql.functions import add_functions
 from runtime.sql.lexer import quoted
@@ -143,9 +143,12 @@ class Database:
         until = time.monotonic() + 30
         self.must("database/query", sql="SELECT 1", consistency="strong")
         while True:
-            with suppress(FileNotFoundError, FilesReplaced, SnapshotLost), ExitStack() as stack:
+            with suppress(FileNotFoundError, FilesReplaced, ViewLost), ExitStack() as stack:
                 members = [stack.enter_context(opened(file)) for file in self.files()]
-                if len({(member.state.epoch, member.state.batches) for member in members}) == 1:
+                if (
+                    len({(member.state.fencing_token, member.state.batches) for member in members})
+                    == 1
+                ):
                     return [*map(read, members)]
             assert time.monotonic() < until, "the members do not reach the same batch"
             time.sleep(0.05)

@@ -62,7 +62,7 @@ def test_batch_of_an_earlier_epoch_has_no_effect(members: list[Member], ablated:
     """The writer of that batch has already told its client that the write did not happen."""
     member = members[0]
     late = member.prepare(INCREMENT)
-    member.apply([batch.end_of(member.replica.position.epoch)])
+    member.apply([batch.end_of(member.replica.position.fencing_token)])
     accepted = member.apply(cut(late, r"epoch <?= \d+ AND ", ablated))
     assert (accepted, member.read()) == ((True, (1, 0)) if ablated else (False, (0, 0)))
 

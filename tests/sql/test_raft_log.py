@@ -10,7 +10,7 @@ from runtime.history import commands
 from runtime.pages.layout import PAGE
 from runtime.rqlited.boltdb import between
 from runtime.sql import batch
-from runtime.sql.messages import ChangeSet, Position, encode
+from runtime.sql.messages import ChangeSet, WriterState, encode
 from tests.sql.database import Database, Session
 from tests.sql.hrana import Stream
 from tests.waits import until
@@ -56,7 +56,7 @@ def run_workload(db: Database) -> None:
 
 
 def test_rqlited_receives_only_internal_statements_and_no_tenant_sql(db: Database) -> None:
-    at, edits = Position(), {PAGE: b""}
+    at, edits = WriterState(), {PAGE: b""}
     changes, key = ChangeSet(0, 0, 1, edits, 0, []), batch.Key("", "", b"", 0, 0)
     ours = shapes(
         batch.takeover(0),

@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from runtime.sql.messages import Outcome, Request, Run, State
+from runtime.sql.messages import Outcome, Request, SandboxJob, State
 from runtime.sql.session import pragmas
 from runtime.sql.session.connection import Connection
 from tests.pages.replica import Replica, Sandbox, request, stored
@@ -98,9 +98,9 @@ def differences_after(earlier: Request, how: str = "write") -> list[str]:
             warm.write(earlier)
         elif how == "read":
             earlier.read_only = True
-            warm.run(Run("", [earlier]))
+            warm.run(SandboxJob("", [earlier]))
         else:
-            warm.run(Run("", [earlier], replica.position, session="open"))
+            warm.run(SandboxJob("", [earlier], replica.position, session="open"))
             warm.runner.reset()
         if warm.runner.broken:  # Its process opens a new connection.
             return []

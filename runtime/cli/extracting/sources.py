@@ -28,7 +28,7 @@ from runtime.history.replay import replay
 from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.node import store, version_file
 from runtime.pages import outer
-from runtime.pages.snapshot import FilesReplaced, SnapshotLost
+from runtime.pages.wal_view import FilesReplaced, ViewLost
 from runtime.rqlited.snapshot_files import newest_snapshot, snapshot_index
 
 _ONE_REPLICA: Final = (
@@ -185,7 +185,7 @@ def _of_replica(files: ReplicaFiles, generation: int | None, into: Path) -> Buil
 def _applied_batches(files: ReplicaFiles) -> int:
     """How many batches rqlited had applied; 0 if its files do not tell."""
     paths = (files.database, files.wal, files.wal_index) if files.wal_bytes else (files.database,)
-    with suppress(OSError, outer.Damaged, SnapshotLost, FilesReplaced), outer.opened(*paths) as db:
+    with suppress(OSError, outer.Damaged, ViewLost, FilesReplaced), outer.opened(*paths) as db:
         return db.state.batches
     return 0
 

@@ -176,7 +176,7 @@ class Router:
         """Handle the news that the local rqlited has a new leader, or has lost its leader."""
         if local := self._locals.get(incarnation):
             self._forwarding.abandon(incarnation)
-            local.replica.doubt()
+            local.replica.drop_lease()
             gate = local.replica.gate
             server = self._servers.pop((gate.app, gate.name), None)
             # Avoid the old leader, because its machine may be down. Do not avoid a relay: this

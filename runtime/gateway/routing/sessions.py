@@ -35,12 +35,12 @@ from runtime.sql.gates import Permit
 from runtime.sql.messages import (
     Failure,
     Outcome,
-    Position,
     Reply,
     Request,
-    Run,
+    SandboxJob,
     Statement,
     Step,
+    WriterState,
     encode,
     writes,
 )
@@ -327,12 +327,12 @@ class Sessions:
         assert sandbox is not None
         mode = "open" if session.last is None else "resume"
 
-        def run(lock: Position | None, batches: int = 0) -> Awaitable[Reply]:
+        def run(lock: WriterState | None, batches: int = 0) -> Awaitable[Reply]:
             if sandbox.source is not replica.source:
                 raise Retry(ApiError("unavailable", "the database's replica has restarted: retry"))
             call.caller.check()
             restrict(request, call)
-            message = Run(replica.source.name, [request], lock, batches, mode)
+            message = SandboxJob(replica.source.name, [request], lock, batches, mode)
             stages = None if session.locked_at is None else session.local.writer.stages
             return sandbox.run(message, call.deadline, stages)
 

@@ -23,8 +23,8 @@ from runtime.channel.sql_limits import Limits
 from runtime.migrations.sandbox import folders
 from runtime.pages.inner import cost
 from runtime.pages.outer import Damaged
-from runtime.pages.snapshot import FilesReplaced, SnapshotLost
 from runtime.pages.vfs import NoRoom
+from runtime.pages.wal_view import FilesReplaced, ViewLost
 from runtime.sql import lexer
 from runtime.sql.messages import Form, Statement, encode
 from runtime.sql.plans import LARGEST, RESULT_BYTES, Finding, Folder, Parsed, Plan, Query, Task
@@ -79,7 +79,7 @@ class Rehearsal:
                 finding.error = no_room(error).detail
             except Damaged as damage:
                 return Finding(error=f"its replica is damaged: {damage}")
-            except (SnapshotLost, FilesReplaced):
+            except (ViewLost, FilesReplaced):
                 return Finding(error="its files changed while they were read")
         finding.seconds = time.monotonic() - began
         return finding

@@ -20,7 +20,7 @@ import trio
 
 from runtime.machine.directories import ReplicaFiles, WalState
 from runtime.pages import outer
-from runtime.pages.snapshot import FilesReplaced, SnapshotLost
+from runtime.pages.wal_view import FilesReplaced, ViewLost
 from runtime.rqlited import verification
 from runtime.rqlited.http import RqliteError
 from runtime.rqlited.running import Run
@@ -89,7 +89,7 @@ class DamageMonitor:
         try:
             await run.verify()
             await trio.to_thread.run_sync(_read, run.files, abandon_on_cancel=True)
-        except (OSError, FilesReplaced, SnapshotLost):
+        except (OSError, FilesReplaced, ViewLost):
             pass  # The next check tries again.
         except RqliteError as error:
             if isinstance(error.__cause__, outer.Damaged):

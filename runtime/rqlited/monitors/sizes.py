@@ -18,7 +18,7 @@ from protocol.wire.records import Record
 from runtime.machine.directories import Directories, ReplicaFiles, WalState
 from runtime.machine.quota import Full, Quota
 from runtime.pages import layout, outer
-from runtime.pages.snapshot import FilesReplaced, SnapshotLost
+from runtime.pages.wal_view import FilesReplaced, ViewLost
 from runtime.rqlited.running import Run
 from runtime.rqlited.supervisor import Supervisor
 from runtime.rqlited.wal import size
@@ -35,7 +35,7 @@ MAX_REPORTED: Final = 10_000
 _SMALL_GROWTH: Final = 256 << 10
 """Growth up to this many bytes is smaller than one stage of a large transaction, so it needs no
 check for staged data."""
-_UNREADABLE: Final = (OSError, FilesReplaced, SnapshotLost, outer.Damaged)
+_UNREADABLE: Final = (OSError, FilesReplaced, ViewLost, outer.Damaged)
 
 
 class SizeMonitor:

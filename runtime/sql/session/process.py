@@ -20,8 +20,8 @@ import msgspec
 from runtime.channel.sql_limits import Limits
 from runtime.machine import seccomp
 from runtime.pages.layout import Edits
-from runtime.pages.snapshot import FilesReplaced
-from runtime.sql.messages import Position, Reply, Request, Run, Statement, encode
+from runtime.pages.wal_view import FilesReplaced
+from runtime.sql.messages import Reply, Request, SandboxJob, Statement, WriterState, encode
 from runtime.sql.sandbox import fork_server
 from runtime.sql.sandbox.framing import receive, send
 from runtime.sql.sandbox.limits import WITHOUT_PATHS, Allowance, confine
@@ -39,7 +39,7 @@ _WARM_UP: Final = (
     Statement("INSERT INTO t (v) VALUES (?)", "insert", ["text"]),
     Statement("SELECT * FROM t WHERE id = 1", "select"),
 )
-_decode: Final = msgspec.msgpack.Decoder(Run).decode
+_decode: Final = msgspec.msgpack.Decoder(SandboxJob).decode
 
 
 class _Sandbox:
@@ -54,12 +54,12 @@ class _Sandbox:
             if not message:
                 if self._runner is not None:
                     self._runner.reset()
-            elif (run := _decode(message)).requests:
+            elif (job := _decode(message)).requests:
                 began = time.thread_time()
-                if run.quick:
+                if job.quick:
                     signal.setitimer(signal.ITIMER_PROF, _STUCK_S)
-                reply = self._run(run)
-                if run.quick:
+                reply = self._run(job)
+                if job.quick:
                     signal.setitimer(signal.ITIMER_PROF, 0)
                 reply.cpu_s = time.thread_time() - began
                 reply.grown = _peak_kib() > self._largest_kib
@@ -69,19 +69,19 @@ class _Sandbox:
             if self._runner is not None and self._runner.broken:
                 self._close()
 
-    def _run(self, run: Run) -> Reply:
-        for request in run.requests:
+    def _run(self, job: SandboxJob) -> Reply:
+        for request in job.requests:
             request.unpack()
         while True:
             if self._runner is None:
-                if run.session == "resume":
+                if job.session == "resume":
                     sys.exit(1)  # its transaction is lost, which the worker has to notice
                 send(self._channel, encode(Reply("files")))
                 files = socket.recv_fds(self._channel, 1, _FILES)[1]
                 connection = Connection(files, self._limits)
                 self._runner = Runner(connection, self._limits, self._send_stage)
             try:
-                return self._runner.run(run)
+                return self._runner.run(job)
             except FilesReplaced:
                 self._close()
 
@@ -104,8 +104,8 @@ def _warm_up(limits: Limits) -> None:
     The first query of a forked process is several times slower than the next, because the kernel
     copies each page of memory that it writes to. A spare process pays for that while it waits."""
     runner = Runner(Connection((), limits), limits, lambda _: None)
-    run = Run("", [Request([*_WARM_UP], seconds=60)], Position())
-    encode(runner.run(_decode(encode(run))))
+    job = SandboxJob("", [Request([*_WARM_UP], seconds=60)], WriterState())
+    encode(runner.run(_decode(encode(job))))
     runner.close()
 
 

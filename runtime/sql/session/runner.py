@@ -27,8 +27,8 @@ from msgspec import Struct
 from runtime.channel.sql_limits import Limits
 from runtime.pages.layout import Edits
 from runtime.pages.outer import Damaged
-from runtime.pages.snapshot import FilesReplaced, SnapshotLost
 from runtime.pages.vfs import NoRoom
+from runtime.pages.wal_view import FilesReplaced, ViewLost
 from runtime.sql import lexer
 from runtime.sql.messages import (
     FORBIDDEN,
@@ -40,7 +40,7 @@ from runtime.sql.messages import (
     Reply,
     Request,
     Result,
-    Run,
+    SandboxJob,
     Statement,
     Status,
     encode,
@@ -113,18 +113,18 @@ class Runner:
         self._bytes_left = 0
         self.broken = False
 
-    def run(self, run: Run) -> Reply:
+    def run(self, job: SandboxJob) -> Reply:
         """Run the worker's requests, and return the reply. If this raises :class:`FilesReplaced`,
         nothing has taken effect, and the run has to be repeated on a new connection."""
         began = time.monotonic()
-        self._connection.cpu_deadline = time.thread_time() + QUICK_S if run.quick else math.inf
+        self._connection.cpu_deadline = time.thread_time() + QUICK_S if job.quick else math.inf
         while True:
             outcomes = [Outcome([])]
             try:
-                self._connection.deadline = began + run.requests[0].seconds
-                if run.session:
-                    return self._step(run, outcomes[0])
-                return self._independent(run, began, outcomes)
+                self._connection.deadline = began + job.requests[0].seconds
+                if job.session:
+                    return self._step(job, outcomes[0])
+                return self._independent(job, began, outcomes)
             except FilesReplaced:
                 raise
             except _NotYet as not_yet:
@@ -132,11 +132,11 @@ class Runner:
             except Damaged as damage:
                 self.broken = True
                 return Reply("damaged", [Outcome([], Failure("storage-failed", str(damage)))])
-            except SnapshotLost:
+            except ViewLost:
                 self._abort()
-                if run.session:
+                if job.session:
                     outcomes[-1].error = Failure("conflict", _TOO_OLD, "SQLITE_BUSY_SNAPSHOT")
-                elif time.monotonic() < began + run.requests[0].seconds:
+                elif time.monotonic() < began + job.requests[0].seconds:
                     if not self._connection.is_reusable:
                         raise FilesReplaced from None
                     continue
@@ -160,7 +160,7 @@ class Runner:
                 return Reply("aborted", outcomes)
             finally:
                 self._connection.deadline = math.inf
-            if run.session:
+            if job.session:
                 return self._reply("aborted", outcomes[0])
             self.reset()
             return Reply("aborted", outcomes)
@@ -184,53 +184,53 @@ class Runner:
         if cursor is not None:
             cursor.close()
 
-    def _position(self, run: Run) -> None:
+    def _position(self, job: SandboxJob) -> None:
         """Move to the state that this run needs, and take the write lock if it brings that."""
         connection = self._connection
         file = connection.file
-        if file.writable or (file.pinned and run.lock is None):
+        if file.writable or (file.pinned and job.lock is None):
             return
         if file.pinned and not file.outer.is_newest():
             self._suspend()
         if not file.pinned:
             connection.refresh()
         position = connection.position
-        if run.lock is not None and position != run.lock:
-            raise _NotYet("fenced" if position.epoch > run.lock.epoch else "behind")
-        if position.batches < run.batches:
+        if job.lock is not None and position != job.lock:
+            raise _NotYet("fenced" if position.fencing_token > job.lock.fencing_token else "behind")
+        if position.batches < job.batches:
             raise _NotYet("behind")
         if self._suspended:
             self._repeat()
-        file.writable = run.lock is not None
+        file.writable = job.lock is not None
 
     # Requests without a session.
 
-    def _independent(self, run: Run, began: float, outcomes: list[Outcome]) -> Reply:
+    def _independent(self, job: SandboxJob, began: float, outcomes: list[Outcome]) -> Reply:
         connection = self._connection
-        self._position(run)
+        self._position(job)
         effects: list[Effect] = []
-        if run.quick and len(run.requests) > 1 and all(map(_only_selects, run.requests)):
+        if job.quick and len(job.requests) > 1 and all(map(_only_selects, job.requests)):
             connection.adopt(None)  # some pragmas cannot be reset under the lock
             with connection.read_lock():
-                self._requests(run, began, outcomes, effects)
+                self._requests(job, began, outcomes, effects)
         else:
-            self._requests(run, began, outcomes, effects)
+            self._requests(job, began, outcomes, effects)
         changes = connection.change_set(self._send_stage)
         self.reset()
         return Reply("done", outcomes, changes, effects=effects if changes else [])
 
     def _requests(
-        self, run: Run, began: float, outcomes: list[Outcome], effects: list[Effect]
+        self, job: SandboxJob, began: float, outcomes: list[Outcome], effects: list[Effect]
     ) -> None:
         connection, result_bytes, effect_bytes = self._connection, 0, 0
-        for n, request in enumerate(run.requests):
+        for n, request in enumerate(job.requests):
             now = time.monotonic()
             if n:
                 large = result_bytes > GROUP_BYTES or effect_bytes > GROUP_EFFECT_BYTES
                 if large or self._is_full(now - began):
                     break
                 outcomes.append(Outcome([]))
-            if n or run.quick:
+            if n or job.quick:
                 connection.deadline = min(began + request.seconds, now + SLOW_S)
             self._request(request, outcomes[-1])
             result_bytes += self._limits.result_bytes - self._bytes_left
@@ -333,13 +333,13 @@ class Runner:
 
     # The steps of a session.
 
-    def _step(self, run: Run, outcome: Outcome) -> Reply:
+    def _step(self, job: SandboxJob, outcome: Outcome) -> Reply:
         """Run statements until one fails, needs the write lock, or commits with it."""
-        connection, (request,) = self._connection, run.requests
+        connection, (request,) = self._connection, job.requests
         if request.statements:
             self._close_cursor()
-        self._position(run)
-        if run.session == "open":
+        self._position(job)
+        if job.session == "open":
             connection.adopt(request.state, counters_known=request.counters_known)
         if not self._admit(request, outcome):
             return self._reply("done", outcome)
@@ -373,7 +373,7 @@ class Runner:
                 if error.failure.type == "sql-error":  # a program may act on such an error
                     self._note(_Seen(statement, request.form, failure=error.failure))
                 raise
-            except SnapshotLost:
+            except ViewLost:
                 if connection.file.writable or time.monotonic() > connection.deadline:
                     raise
                 self._suspend()

@@ -76,7 +76,7 @@ def test_member_prepares_a_drop_only_for_the_newest_epoch() -> None:
         done.replica.drop.timeouts,
     ) == (None, None, 0)
     assert (
-        fx.Terminate(done.replica.incarnation, done.replica.process.run, limits.HURRY)
+        fx.Terminate(done.replica.incarnation, done.replica.process.run, limits.KILL_GRACE)
         in done.effects.actions
     )
     assert done.due("prepared") == 2 * limits.PROMISE_WINDOW + limits.RANK_DELAY

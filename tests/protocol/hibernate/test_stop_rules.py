@@ -135,7 +135,7 @@ def test_P32_cancelled_stop_serves_only_after_another_strong_read() -> None:
 
 def test_wake_after_sigterm_hurries_the_exit_and_causes_one_start() -> None:
     trial = stopping(queries())
-    assert (trial.first(fx.Terminate).kill_after, fenced(trial)) == (limits.HURRY, SLEEP + 1)
+    assert (trial.first(fx.Terminate).kill_after, fenced(trial)) == (limits.KILL_GRACE, SLEEP + 1)
     assert not trial.take(queries(8)).emitted
     assert "Start" in trial.take(exits("stopped")).emitted
     assert (trial.replica.sleep.wake_pending, fenced(trial), trial.due("doubt")) == (

@@ -140,14 +140,20 @@ def test_sleep_request_shortens_the_idle_timeout_temporarily() -> None:
     order = both(sends("p1", ms.SleepRequest, 60 * SECOND), sleeps_after(24 * HOUR))
     trial = active(order).take(sample())
     assert (trial.replica.state, trial.due("idle")) == ("active", limits.PROBE_RETRY)
-    for waited, state in ((limits.WISH - 1, "idle"), (limits.WISH + 1, "active")):
+    for waited, state in (
+        (limits.SLEEP_REQUEST_TTL - 1, "idle"),
+        (limits.SLEEP_REQUEST_TTL + 1, "active"),
+    ):
         assert poll(active(order), given(now=plus(waited)), UNUSED).replica.state == state
     assert idle(order).emitted == {"Probe"}
 
 
 def test_operators_sleep_request_outlasts_a_failed_attempt_and_then_expires() -> None:
     order = both(sends("p1", ms.SleepRequest, 0), sleeps_after(24 * HOUR))
-    for waited, state in ((2 * limits.WISH, "idle"), (limits.SLEEP_ORDER + 1, "active")):
+    for waited, state in (
+        (2 * limits.SLEEP_REQUEST_TTL, "idle"),
+        (limits.SLEEP_ORDER + 1, "active"),
+    ):
         assert poll(active(order), given(now=plus(waited)), UNUSED).replica.state == state
 
 

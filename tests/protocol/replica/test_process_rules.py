@@ -148,8 +148,8 @@ def test_late_restart_rejects_its_clients_and_keeps_trying() -> None:
 def test_each_start_has_its_own_deadlines_and_the_hang_count_is_bounded() -> None:
     trial = starting(passes("wake"), database(hung=1)).take(exits()).take(passes("backoff"))
     assert "Terminate" not in trial.take(passes("wake")).emitted
-    longest = database(hung=limits.HUNG, overdue=2**limits.HUNG)
-    assert starting(passes("wake"), longest).replica.process.hung == limits.HUNG
+    longest = database(hung=limits.MAX_TIMEOUT_DOUBLINGS, overdue=2**limits.MAX_TIMEOUT_DOUBLINGS)
+    assert starting(passes("wake"), longest).replica.process.hung == limits.MAX_TIMEOUT_DOUBLINGS
 
 
 @pytest.mark.parametrize("cause", ["binary_missing", "data_missing", "data_foreign"])
@@ -167,8 +167,8 @@ def test_completed_copy_restarts_at_once_unless_it_crashed() -> None:
 def test_restart_backs_off_only_after_repeated_early_exits(situation: Situation) -> None:
     for lived, failures, pause in (
         (0, 0, None),
-        (limits.YOUNG - 1, 1, 4 * limits.RESTART_BACKOFF),
-        (limits.YOUNG + 1, 9, None),
+        (limits.MIN_HEALTHY_UPTIME - 1, 1, 4 * limits.RESTART_BACKOFF),
+        (limits.MIN_HEALTHY_UPTIME + 1, 9, None),
     ):
         trial = situation(exits(), database(ready_at=ago(lived), failures=failures, leader=True))
         assert (trial.due("backoff"), "Start" in trial.emitted) == (pause, not pause)

@@ -16,7 +16,7 @@ import uvloop
 from runtime.channel.worker_config import WorkerConfig
 from runtime.requests.calls import Call, Caller
 from runtime.sql import lexer
-from runtime.sql.messages import Form, Reply, Request, Run, State, Statement
+from runtime.sql.messages import Form, Reply, Request, SandboxJob, State, Statement
 from runtime.sql.reads import Reads
 from runtime.sql.sandboxes import Sandboxes, Source
 from tests.gateway.gateway_world import ENDLESS, ONE_STEP, one_database, post
@@ -33,10 +33,10 @@ class Counted(Sandboxes):
 
     def __init__(self) -> None:
         super().__init__(WorkerConfig({}).of_sessions)
-        self.runs: list[Run] = []
+        self.runs: list[SandboxJob] = []
         self._reads = Reads(self, "shop", "users", Source("an empty database", ()), 0)
 
-    async def run(self, tenant: Any, source: Source, run: Run, *more: Any) -> Reply:
+    async def run(self, tenant: Any, source: Source, run: SandboxJob, *more: Any) -> Reply:
         self.runs.append(run)
         return await super().run(tenant, source, run, *more)
 

@@ -25,7 +25,7 @@ from runtime.machine import landlock, seccomp, uploads
 from runtime.migrations import scans
 from runtime.node.assembly import confinement_problems
 from runtime.settings.sections import Settings
-from runtime.sql.messages import Run
+from runtime.sql.messages import SandboxJob
 from runtime.sql.plans import Plan, Task
 from runtime.sql.sandbox import files, limits, processes
 from runtime.sql.sandboxes import Sandboxes, Source
@@ -56,7 +56,7 @@ async def pool(node: Path) -> AsyncIterator[Sandboxes]:
 
 
 async def read(sandboxes: Sandboxes, source: Source, sql: str = "SELECT a FROM t") -> object:
-    run, deadline = Run(source.name, [request(sql)]), asyncio.get_running_loop().time() + 60
+    run, deadline = SandboxJob(source.name, [request(sql)]), asyncio.get_running_loop().time() + 60
     return rows_of(await sandboxes.run(("app", "users"), source, run, deadline))
 
 

@@ -5,7 +5,7 @@ that SQLite knows of can make rqlited's snapshot fail and lose rows (P36). The i
 write-ahead log says which frames are committed (https://sqlite.org/walformat.html).
 
 Without a lock, rqlited may checkpoint at any time. So the index is checked after each read, and
-:class:`SnapshotLost` is raised if the bytes may belong to a later state.
+:class:`ViewLost` is raised if the bytes may belong to a later state.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _CLOSE: Final = 4
 _RECENT_FRAMES: Final = 64
 
 
-class SnapshotLost(Exception):
+class ViewLost(Exception):
     """The state that the connection has been reading does not exist any more."""
 
 
@@ -43,7 +43,7 @@ class FilesReplaced(Exception):
     """rqlited has deleted these files. It makes new ones when it starts or installs a snapshot."""
 
 
-class Snapshot(File):
+class WalView(File):
     """A state of the outer file. SQLite can open it as a file that is only read.
 
     Args:
@@ -72,12 +72,12 @@ class Snapshot(File):
         """Whether nothing has been committed since this state."""
         try:
             return not self._live or self._header()[:2] == (self._salt, self._frames)
-        except SnapshotLost:
+        except ViewLost:
             return False
 
     def refresh(self) -> bool:
         """Move to the newest committed state, and return whether that is another one. Raises
-        :class:`FilesReplaced`, and :class:`SnapshotLost` if the caller has to try again."""
+        :class:`FilesReplaced`, and :class:`ViewLost` if the caller has to try again."""
         salt, frames, pages = self._newest_state()
         if (salt, frames) == (self._salt, self._frames):
             return False
@@ -122,7 +122,7 @@ class Snapshot(File):
 
     def page(self, number: int) -> bytes:
         """Return a page of this state, which is short if the file ends within or before it. Raises
-        :class:`SnapshotLost`."""
+        :class:`ViewLost`."""
         if (frame := self._newest.get(number)) is not None:
             at = _LOG_HEADER + frame * (_FRAME_HEADER + PAGE) + _FRAME_HEADER
             return self._checked(os.pread(self._files[1], PAGE, at))
@@ -143,7 +143,7 @@ class Snapshot(File):
         if self._live:
             head = os.pread(self._files[2], _BACKFILL.size, 0)
             if head[_SALT] != self._salt or _BACKFILL.unpack(head)[0] > self._frames:
-                raise SnapshotLost
+                raise ViewLost
         return data
 
     def _header(self) -> tuple[bytes, int, int]:
@@ -152,7 +152,7 @@ class Snapshot(File):
             initialized, frames, pages, salt = _INDEX.unpack_from(head)
             if initialized:
                 return salt, frames, pages
-        raise SnapshotLost  # rqlited is writing the header just now.
+        raise ViewLost  # rqlited is writing the header just now.
 
     def _read_index(self, frames: int) -> None:
         while self._frames < frames:
@@ -161,7 +161,7 @@ class Snapshot(File):
             numbers = os.pread(self._files[2], 4 * count, block * _BLOCK_BYTES + 4 * at)
             if len(numbers) != 4 * count:
                 self._salt = b""
-                raise SnapshotLost
+                raise ViewLost
             found = range(self._frames, self._frames + count)
             self._newest.update(zip(memoryview(numbers).cast("I"), found, strict=True))
             self._frames += count
