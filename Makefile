@@ -27,7 +27,7 @@ REAL := $(PY) -m pytest --numprocesses $(JOBS) --dist loadfile --no-loadscope-re
 # Text ends where code does. Whatever is generated has its own form.
 MDFORMAT := $(PY) -m mdformat --wrap 100 --compact-tables
 GENERATED := $(addprefix specs/,design/state-machines.md reference/cli.md reference/messages.md reference/settings.md)
-PAGES = $(filter-out $(GENERATED),$(wildcard *.md specs/*.md specs/*/*.md specs/design/decisions/*.md))
+PAGES = $(filter-out $(GENERATED),$(wildcard *.md specs/*.md specs/*/*.md))
 
 ifdef ONCE
 export ONCE

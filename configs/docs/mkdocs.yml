@@ -8,7 +8,6 @@ exclude_docs: |
   /*.py
   __pycache__/
   node_modules/
-not_in_nav: /design/decisions/0*.md
 
 validation:
   omitted_files: warn
@@ -82,12 +81,20 @@ nav:
   - Design:
       - design/README.md
       - design/architecture.md
-      - State machines: design/state-machines.md
-      - design/protocol.md
-      - design/invariants.md
-      - design/failures.md
-      - design/defects.md
-      - design/requirements.md
+      - design/writes.md
+      - design/hibernation.md
+      - design/history.md
+      - design/gateway.md
+      - design/cluster.md
+      - design/membership.md
+      - design/backup.md
+      - design/migrations.md
+      - design/security.md
+      - design/overload.md
       - design/rqlite.md
+      - design/failures.md
+      - design/requirements.md
+      - design/protocol.md
+      - State machines: design/state-machines.md
       - design/simulator.md
-      - design/decisions/README.md
+      - design/invariants.md

@@ -25,7 +25,7 @@ if [ -n "${PYTHON:-}" ]; then
 else
     python=
     # Those with wheels for every package come first: on 3.14 coincurve, which libp2p needs, still wants a C compiler. Of one version, the
-    # system's own comes first: distributions compile it guided by a profile, which pyenv and its like do not by themselves (decision 0006).
+    # system's own comes first: distributions compile it guided by a profile, which pyenv and its like do not by themselves.
     for candidate in /usr/bin/python3.11 python3.11 /usr/bin/python3.12 python3.12 /usr/bin/python3.13 python3.13 python3 python; do
         fit "$candidate" || continue
         python=${python:-$candidate} # so that what is missing is said of the first

@@ -1,4 +1,4 @@
-"""Decides whether a live node can host replicas (P78, decision 0070).
+"""Decides whether a live node can host replicas (P78).
 
 A node is *unhealthy* if it cannot start rqlited, its disk is below the reserve, or Raft's traffic
 does not pass between it and most other nodes. It decides that itself, and its heartbeats carry the
@@ -9,6 +9,8 @@ verdict, so no two nodes disagree. It still votes, coordinates and serves client
     it has recovered                 it is on probation: no replica moves to it yet
 
 A relapse during the probation continues the earlier period, so a node that flaps is replaced too.
+
+See ``specs/design/membership.md#unhealthy-nodes``.
 """
 
 from __future__ import annotations

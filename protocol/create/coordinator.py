@@ -9,7 +9,7 @@ incarnation (P14).
 Nodes may join meanwhile, so the coordinator may know too few. Each response therefore lists the
 nodes that its sender knows, and the coordinator adds them to the round before the response counts.
 Then any two majorities intersect, or a node of one has learnt of the other, because a joining node
-takes over the promises of a majority (``specs/design/protocol.md``, P11). A response from a store
+takes over the promises of a majority (``specs/design/cluster.md``, P11). A response from a store
 that has since been lost does not count (P62)."""
 
 from __future__ import annotations

@@ -345,7 +345,8 @@ def on_timer(turn: Turn, replica: Replica) -> None:
     if replica.membership.lost == "damaged" and replica.membership.requests >= limits.REBUILD_TRIES:
         # No leader can admit this member. The others may need its data, and the crashes may be
         # over, so start it on the data that it has. If its snapshot is damaged, the runtime first
-        # replaces that from history, or else fails the start (decision 0085).
+        # replaces that from history, or else fails the start
+        # (specs/design/rqlite.md#damaged-replicas).
         set_lost(turn, replica, "")
         process.restart(turn, replica)
     elif is_needed(turn, replica):

@@ -1,10 +1,12 @@
-"""Chooses which member leaves a database, and which nodes come (R6, R9, R44, R68, decision 0084).
+"""Chooses which member leaves a database, and which nodes come (R6, R9, R44, R68).
 
 :func:`plan` compares the members that a database has with those that it should have. It reads no
 clock and does not know why it was called: a dead machine, a lost disk, a decommissioned node and a
 new replication factor are only different values of :class:`Group`. It is the same function for an
 awake database and a hibernating one. :mod:`protocol.planner.steps` turns its result into the next
 safe step of a join, or into the members of the next generation.
+
+See ``specs/design/membership.md#the-planner``.
 """
 
 from __future__ import annotations

@@ -1,5 +1,5 @@
 """Coordinates a reconfiguration: one instance of Paxos for each generation, whose value is the
-first record of the next one (H4, decision 0060).
+first record of the next one (H4).
 
     prefetch   nodes fetch the origin, and offer their addresses; a failure changes nothing
     epoch      a majority promises one; an interrupted drop is decided first (R8)
@@ -13,7 +13,10 @@ The state here is volatile: any member finishes what a coordinator has left, wit
 if no successor was accepted.
 
 A *recovery* takes the same steps without a majority, on an operator's word (P68). It has no epoch.
-Instead it needs every member that is not retired, and only one node may coordinate it."""
+Instead it needs every member that is not retired, and only one node may coordinate it.
+
+See ``specs/design/membership.md#reconfiguration``.
+"""
 
 from __future__ import annotations
 

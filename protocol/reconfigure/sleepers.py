@@ -1,4 +1,4 @@
-"""Changes the members of hibernating databases, without a wake (P69, decision 0063).
+"""Changes the members of hibernating databases, without a wake (P69).
 
 Each change is one reconfiguration (:mod:`protocol.reconfigure`): the next generation has the same
 contents and other members, and no rqlited starts. :mod:`protocol.planner` chooses those members.
@@ -8,7 +8,10 @@ and runs a few reconfigurations at a time. After a failure it tries another node
 The coordinator cannot see that a live member has lost its replica, so that member reports it.
 
 The next generation also has the members' present addresses (P79). That needs no Raft quorum, so it
-is done for an awake database too if it is *stranded*: its clients wait, as during a restore."""
+is done for an awake database too if it is *stranded*: its clients wait, as during a restore.
+
+See ``specs/design/membership.md#repair-without-a-wake``.
+"""
 
 from __future__ import annotations
 

@@ -2,7 +2,8 @@
 
 The measure is the *lag*: how late the node handles its own deadlines, on average. A database that
 runs takes CPU time even while nobody uses it, and a slow one takes more, for elections and retries.
-So beyond some number of running databases, a machine would never recover (decision 0086).
+So beyond some number of running databases, a machine would never recover
+(``specs/design/overload.md#short-of-cpu-time``).
 
 - A node that *lags* puts off what can wait. It runs fewer starts at a time, exempts no database
   from pauses, and lets paused ones stay awake.

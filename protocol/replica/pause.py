@@ -1,4 +1,4 @@
-"""Pauses the Raft group of a database that nobody writes to, and resumes it (decision 0086).
+"""Pauses the Raft group of a database that nobody writes to, and resumes it.
 
 An idle Raft group spends nearly all its CPU time on heartbeats. So its members stop their rqlited
 with SIGSTOP, as CockroachDB and TiKV quiesce a range. The database stays ``active``, and nothing is
@@ -22,6 +22,8 @@ confirmed is repeated by whoever waits for it. Only a rejection, a need for rqli
 that is down ends a pause, and on a strained node a need waits until others have paused.
 
 **Lost messages** are repaired with each heartbeat, by :func:`review`.
+
+See ``specs/design/hibernation.md#pausing``.
 """
 
 from __future__ import annotations

@@ -2,7 +2,8 @@
 
 A database can be evicted a second after its last query, so a slot is usually free in a moment. Many
 clients never retry, so the request waits here, for at most ``Config.room_deadline``. Until its turn
-it starts nothing and evicts nothing, so a long queue adds no load (decision 0028)."""
+it starts nothing and evicts nothing, so a long queue adds no load
+(``specs/design/overload.md#admission-control``)."""
 
 from __future__ import annotations
 

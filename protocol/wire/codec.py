@@ -1,9 +1,9 @@
 """Encodes messages and durable rows as CBOR: ``[VERSION, tag, [field, …]]``.
 
-Positional arrays take two thirds of the bytes and time of maps (specs/design/decisions). Decoding
-validates every length, type and literal, and raises only :class:`CodecError`, whatever the bytes.
-``specs/reference/messages.cddl`` is generated from the same classes, and a test
-validates one against the other.
+Positional arrays take two thirds of the bytes and time of maps
+(``specs/design/architecture.md#messages``). Decoding validates every length, type and literal, and
+raises only :class:`CodecError`, whatever the bytes. ``specs/reference/messages.cddl`` is generated
+from the same classes, and a test validates one against the other.
 """
 
 from __future__ import annotations

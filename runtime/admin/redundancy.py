@@ -1,4 +1,4 @@
-"""Checks whether any one node can be stopped now, for ``torpor node wait`` (R68, decision 0094).
+"""Checks whether any one node can be stopped now, for ``torpor node wait`` (R68).
 
 The directory says only where replicas should be. So the check queries every node, and whatever a
 node has not confirmed counts as missing. It passes if all of the following hold:
@@ -9,6 +9,8 @@ node has not confirmed counts as missing. It passes if all of the following hold
   is not resumed.
 - A hibernating database is sealed (P34), or the logs of its members end at the same entry. A member
   that is behind catches up only while its database runs, so the check wakes such databases.
+
+See ``specs/design/membership.md#rolling-restarts``.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Rotates the cluster secret while the cluster serves (``torpor secret rotate``, decision 0069).
+"""Rotates the cluster secret while the cluster serves (``torpor secret rotate``).
 
 The node that gets the command only adds a secret to its keyring. Everything else follows from the
 keyring, on every node, so a rotation needs no coordinator and outlives any restart:
@@ -8,6 +8,8 @@ keyring, on every node, so a rotation needs no coordinator and outlives any rest
   operator has chosen to end the tokens.
 - Each rqlited that has started with an older secret is restarted, with all members of its database.
   Their gates hold new queries back before that, so no query is cut off.
+
+See ``specs/design/security.md#rotating-the-secret``.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Shows the rows that writes have changed: those of one write, and a feed of all (decision 0087).
+"""Shows the rows that writes have changed: those of one write, and a feed of all.
 
 Each batch in a database's log carries the :class:`runtime.sql.messages.Effect` of its requests,
 which :mod:`runtime.sql.session.effects` has recorded. So this feature only reads logs, and wakes
@@ -9,4 +9,6 @@ nothing. A revert is a write, and runs in :mod:`runtime.sql.session.revert`.
 - ``log`` reads the batches that took effect, on a member.
 - ``reuse`` finds the keys that other rows have got since a write, for its revert.
 - ``activity`` notices that a database may have changed, so that a waiting request goes on.
+
+See ``specs/design/history.md#changed-rows``.
 """

@@ -209,7 +209,8 @@ def pattern_target(
 
 def cluster_time(reported: float | None) -> float:
     """Return the time that ``whoami`` has reported. Durations count from it, because this machine's
-    clock may be wrong (decision 0093). Raises :class:`Failed` if the cluster has no time."""
+    clock may be wrong (``specs/design/cluster.md#time``). Raises :class:`Failed` if the cluster has
+    no time."""
     if reported is None:
         raise Failed("no majority of the nodes' clocks confirms the time; see torpor status")
     return reported

@@ -2,7 +2,7 @@
 
 Start with ``api/app.py``, through which every request passes. A request arrives in ``edge/``, is
 authenticated in ``callers/``, and becomes a ``Request`` in ``api/``. ``routing/executor.py`` takes
-it to the Raft leader's node, where :mod:`runtime.sql` runs it. ``specs/design/architecture.md``
+it to the Raft leader's node, where :mod:`runtime.sql` runs it. ``specs/design/writes.md``
 follows one write through its functions.
 
 - ``edge/`` has the listening sockets, the connections and their limits.

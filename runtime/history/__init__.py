@@ -1,4 +1,4 @@
-"""The history of databases: each member's Raft log, archived, with checkpoints (decision 0059).
+"""The history of databases: each member's Raft log, archived, with checkpoints.
 
 ``operations`` declares what users can do with history, and ``feature`` adds its services to a node.
 To follow a restore or a fork, start with ``handlers/past.py``. The request gets there through
@@ -19,4 +19,6 @@ To follow a restore or a fork, start with ``handlers/past.py``. The request gets
 - ``last_use`` lets ``history.evict_after`` count across restarts.
 - ``bucket/`` keeps an encrypted copy outside the cluster.
 - ``handlers/`` has what users do with history: restore, fork, import, undrop, erase and recover.
+
+See ``specs/design/history.md``.
 """

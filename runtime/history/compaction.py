@@ -1,10 +1,12 @@
 """Decides which segments to merge and which checkpoints to drop, so that a history has a bounded
-number of files however long it is (H9, decision 0091).
+number of files however long it is (H9).
 
 The retention window is divided into :data:`PERIODS` periods. What remains of a past period is one
 segment with all its writes, and one checkpoint. Every position can still be restored.
 
 Like :mod:`runtime.history.timeline`, this module is pure, and serves both a directory and a bucket.
+
+See ``specs/design/history.md#compaction-and-retention``.
 """
 
 from __future__ import annotations

@@ -1,8 +1,10 @@
-"""Remembers across restarts since when each hibernating database is unused (decision 0064).
+"""Remembers across restarts since when each hibernating database is unused.
 
 The engine counts ``history.evict_after`` on a clock that ends with its process. So the node writes
 the engine's times to one file now and then, by the cluster's time, and reports them after a start.
 The file is only a hint: without it, evictions come later.
+
+See ``specs/design/backup.md#eviction``.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Removes the copies of old rows that a replica has beside its pages (decision 0059).
+"""Removes the copies of old rows that a replica has beside its pages.
 
 Later writes displace both kinds of copies, but an idle database would keep them for ever.
 
@@ -6,6 +6,8 @@ Later writes displace both kinds of copies, but an idle database would keep them
   Each member rewrites the log of a hibernating replica, at most once in ``history.keep``.
 - The outcome of an idempotency key has the rows that its request returned. It is replicated, so one
   member has the writer delete it. That wakes the database once.
+
+See ``specs/design/history.md#compaction-and-retention``.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The clocks of a process. No other module of the runtime reads the wall clock (decision 0093).
+"""The clocks of a process. No other module of the runtime reads the wall clock.
 
 =====================  ===========================================================================
 :func:`now`            The cluster's time, for whatever is recorded or shown.
@@ -11,6 +11,8 @@
 The first three are equal once the node has agreed on the time with the others
 (:mod:`runtime.services.cluster_time`). They then advance with the last one, so they ignore a jump
 of the wall clock. In a process that belongs to no node, they are the wall clock.
+
+See ``specs/design/cluster.md#time``.
 """
 
 from __future__ import annotations

@@ -1,6 +1,8 @@
-"""The operations behind ``torpor migrate`` (decision 0065). Any node runs them.
+"""The operations behind ``torpor migrate``. Any node runs them.
 
 They rehearse, and change the stored set. :mod:`runtime.migrations.rollouts` does the rest.
+
+See ``specs/design/migrations.md``.
 """
 
 from __future__ import annotations

@@ -1,8 +1,10 @@
-"""Executes rollouts and undos, on the coordinator of the cluster (decision 0065).
+"""Executes rollouts and undos, on the coordinator of the cluster.
 
 All progress is in the stored set and in the databases themselves, so another node continues where a
 dead one has stopped. Two nodes that both do it only waste time: a migration is applied once, and a
 set advances by compare-and-swap.
+
+See ``specs/design/migrations.md#rollouts``.
 """
 
 from __future__ import annotations

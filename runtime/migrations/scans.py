@@ -1,5 +1,5 @@
-"""Scans many databases, without changing or waking any (decisions 0066 and 0088). A scan finds out
-which migrations each has, rehearses the others, or runs a query.
+"""Scans many databases, without changing or waking any. A scan finds out which migrations each has,
+rehearses the others, or runs a query.
 
 The node that got the request shares the databases among their live members. Each member gives a
 sandbox (:mod:`runtime.migrations.sandbox.rehearsal`) read-only descriptors of one database after
@@ -8,6 +8,8 @@ of a file built from history. A database whose member fails goes to its next one
 
 A scan may outlast any request between nodes. So it is a job, which its requester polls, and
 which ends when nobody does.
+
+See ``specs/design/migrations.md#scans``.
 """
 
 from __future__ import annotations

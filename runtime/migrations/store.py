@@ -1,4 +1,4 @@
-"""Stores the migration sets, and keeps every node's copy of them current (decision 0065).
+"""Stores the migration sets, and keeps every node's copy of them current.
 
 The sets are rows of an ordinary database, one for each application. So Raft orders their changes,
 and they are repaired and backed up like any other data. A change is a compare-and-swap of its row.
@@ -6,6 +6,8 @@ and they are repaired and backed up like any other data. A change is a compare-a
 A node reads the database when it starts, and when another node's digest of the rows differs from
 its own. It gets that digest after each change, and every few seconds from some node. A cluster
 without sets has no such database, and sends nothing.
+
+See ``specs/design/migrations.md#the-schema-gate``.
 """
 
 from __future__ import annotations

@@ -3,7 +3,8 @@
 A gateway is trusted only if its node has signed the certificate's fingerprint in a heartbeat.
 Python's TLS can request client certificates only with a certificate authority, so there is one.
 Every node derives its key from the cluster's secret, and never stores it. Without the secret the
-handshake fails; with it, the fingerprint must still match (decision 0016).
+handshake fails; with it, the fingerprint must still match
+(``specs/design/security.md#between-nodes``).
 
 Certificates are valid at any date, because a wrong clock must not stop a cluster.
 """

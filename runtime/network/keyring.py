@@ -1,4 +1,4 @@
-"""The cluster's secrets, and which peers they admit (P77, decision 0069).
+"""The cluster's secrets, and which peers they admit (P77).
 
 The *founding* secret never changes. It gives the cluster its id, its certificate authorities and
 the key of libp2p's private network, none of which admits anybody. Each rotation adds a secret, and
@@ -13,6 +13,8 @@ Both sides send a greeting right after Noise, before any stream exists:
     [the receiver's standing: 1 byte][count: 1 byte][a proof for each secret, oldest first]
 
 A proof is an HMAC of both peer ids, which Noise has authenticated. So nobody else can replay it.
+
+See ``specs/design/security.md#rotating-the-secret``.
 """
 
 from __future__ import annotations

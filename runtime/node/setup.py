@@ -1,8 +1,10 @@
 """``torpor init`` and ``torpor join``: make a data directory from which a node starts without
-arguments (decision 0068).
+arguments.
 
 Both check all that they can before they write. The settings are saved first, and the store's
 founding is the last step (P60), so after a crash the same command can be repeated.
+
+See ``specs/design/security.md#joining-a-cluster``.
 """
 
 from __future__ import annotations

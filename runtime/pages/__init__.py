@@ -1,4 +1,4 @@
-"""Stores a tenant's database as pages in the file that rqlited replicates (decision 0075).
+"""Stores a tenant's database as pages in the file that rqlited replicates.
 
 Read ``layout`` first. The other modules build on it in this order:
 
@@ -9,4 +9,6 @@ Read ``layout`` first. The other modules build on it in this order:
 - ``convert``: turns a plain SQLite file into an outer file, and back.
 
 :mod:`runtime.sql.batch` writes the requests with which rqlited applies edits.
+
+See ``specs/design/writes.md#pages``.
 """

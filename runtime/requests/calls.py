@@ -91,7 +91,8 @@ class Caller(msgspec.Struct, frozen=True):
     check: Callable[[], None] = _always_valid
     """Raises :class:`ApiError` (``unauthorized``) if the key or token has been revoked or has
     expired by now. Call it after the last wait before a change is made or data is sent, and never
-    after a change, whose client must learn of it (decision 0095)."""
+    after a change, whose client must learn of it
+    (``specs/design/security.md#when-a-credential-is-checked``)."""
 
     def unchecked(self) -> Caller:
         """Return this caller for cleaning up after it, which a revocation must not prevent."""

@@ -1,4 +1,4 @@
-"""Checks a replica's file against its own Raft log (decision 0090).
+"""Checks a replica's file against its own Raft log.
 
 If SQLite fails to apply an entry, as after one I/O error, rqlited goes on with the next entry. The
 file then differs from what every other member, a restart and the backup make of the same log.
@@ -16,6 +16,8 @@ The computation starts at the newest *anchor* from which the log continues:
 - the newest snapshot itself.
 
 The node and its gateway workers both use this module. It only reads rqlited's files, without locks.
+
+See ``specs/design/writes.md#the-log-decides``.
 """
 
 from __future__ import annotations

@@ -1,7 +1,9 @@
-"""Stops a ready rqlited with SIGSTOP, and continues it (decision 0086).
+"""Stops a ready rqlited with SIGSTOP, and continues it.
 
 The engine decides when (:mod:`protocol.replica.pause`). Reads of a paused database rely on the end
 of the log that this module reports, so it is read only after every thread has stopped (P80).
+
+See ``specs/design/hibernation.md#pausing``.
 """
 
 from __future__ import annotations

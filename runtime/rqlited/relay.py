@@ -1,4 +1,4 @@
-"""The node's one Raft port, through which all its replicas are reached (decision 0076).
+"""The node's one Raft port, through which all its replicas are reached.
 
 rqlited does not check who connects to it, so it listens only on loopback, and advertises this port
 instead. A relay process accepts the connections, and lets one through to an rqlited only if the
@@ -7,7 +7,10 @@ process of its own, so that a busy node delays no election, and so that an attac
 parsed where there is no cluster secret.
 
 This module is the node's side. It keeps the listening socket, so connections wait in its backlog
-while a relay that has died is replaced."""
+while a relay that has died is replaced.
+
+See ``specs/design/security.md#the-raft-port``.
+"""
 
 from __future__ import annotations
 

@@ -176,7 +176,8 @@ class Run:
 
     async def verify(self, within: float = _STATUS_S) -> Comparison:
         """Make sure that the file has every entry that rqlited has applied so far. If it does not,
-        kill the process, so that its next start replays the log (decision 0090).
+        kill the process, so that its next start replays the log
+        (``specs/design/writes.md#the-log-decides``).
 
         Returns a comparison that has a row. Raises :class:`RqliteError` if the file must not be
         used now. ``within`` is the timeout in seconds of a request to rqlited."""

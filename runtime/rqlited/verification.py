@@ -1,4 +1,4 @@
-"""Verifies a suspect snapshot, and replaces a damaged one from history (decision 0085).
+"""Verifies a suspect snapshot, and replaces a damaged one from history.
 
 rqlited builds its database file from its snapshot at each start, and a leader sends that snapshot
 to other members. It checks no page in either case. So a snapshot is marked as suspect when damage
@@ -8,7 +8,10 @@ the processes of both rqlited and the node.
     marked → verified → intact:  the mark is removed
                       → damaged: rqlited is killed → history supplies the same position → it starts
 
-The member keeps its Raft log and its vote, so a repair needs no leader and can lose no write."""
+The member keeps its Raft log and its vote, so a repair needs no leader and can lose no write.
+
+See ``specs/design/rqlite.md#damaged-replicas``.
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,4 @@
-"""Keeps this node at the cluster's time, which is the median of the nodes' wall clocks (decision
-0093).
+"""Keeps this node at the cluster's time, which is the median of the nodes' wall clocks.
 
 The node reads each other node's clock with a request. The reading was taken at some moment of the
 round trip, so it is an interval (Cristian's algorithm). The true time is not before a time that a
@@ -9,6 +8,8 @@ clock. So a minority of the clocks cannot move it, whichever nodes respond.
 
 A time is expressed here as the moment at which this machine was started, in Unix nanoseconds. That
 number stays the same while a clock runs, so readings of different moments can be compared.
+
+See ``specs/design/cluster.md#time``.
 """
 
 from __future__ import annotations

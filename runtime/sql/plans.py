@@ -1,4 +1,7 @@
-"""The migrations of a set, as nodes store them and as sandboxes apply them (decision 0066)."""
+"""The migrations of a set, as nodes store them and as sandboxes apply them.
+
+See ``specs/design/migrations.md#applying-a-migration``.
+"""
 
 from __future__ import annotations
 

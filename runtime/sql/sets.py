@@ -1,7 +1,7 @@
 """A migration set: the migrations of all databases that match a pattern, and their rollout.
 
 Nodes store sets (:mod:`runtime.migrations.store`) and send them to their workers, which enforce
-them (:mod:`runtime.gateway.routing.schema_gate`). See decision 0065.
+them (:mod:`runtime.gateway.routing.schema_gate`). See ``specs/design/migrations.md``.
 """
 
 from __future__ import annotations

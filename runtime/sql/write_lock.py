@@ -1,4 +1,4 @@
-"""The write lock of a database, with its fencing token and group commit (decision 0048).
+"""The write lock of a database, with its fencing token and group commit.
 
 Each database has one :class:`Writer`, in one worker of the leader's node. A session takes the lock
 with :meth:`Writer.acquire`; other writes queue for it in :meth:`Writer.submit`.
@@ -14,8 +14,11 @@ with :meth:`Writer.acquire`; other writes queue for it in :meth:`Writer.submit`.
   whether it committed. That needs a leader, and this member may be cut off from the new one. So
   only the writes that cannot be repeated wait for it; all others go to another member.
 - A response of rqlited only shows what one file has made of an entry, and that file may have missed
-  another. So a position or an outcome counts once the writer's own log confirms it (decision 0090).
+  another. So a position or an outcome counts once the writer's own log confirms it
+  (``specs/design/writes.md#the-log-decides``).
 - An idempotency key is stored in the batch of its request, with the outcome.
+
+See ``specs/design/writes.md``.
 """
 
 from __future__ import annotations

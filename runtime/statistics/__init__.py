@@ -1,4 +1,4 @@
-"""Requests, errors and time by database and by normalized statement (decision 0081).
+"""Requests, errors and time by database and by normalized statement.
 
 Read the files in the order in which a count passes through them:
 
@@ -8,4 +8,6 @@ Read the files in the order in which a count passes through them:
 - ``top`` sums up the stores of all nodes, for the operation that ``operations`` declares.
 
 ``feature`` adds these to a node, and saves the counts.
+
+See ``specs/design/gateway.md#statistics``.
 """

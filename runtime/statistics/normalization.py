@@ -10,7 +10,7 @@ Nothing is kept unless it is known not to be a value:
   statement also has a *shape*, in which all names are masked.
 
 The expressions are possessive, and only :data:`READ` characters of a statement are read, so the
-time for one request is bounded (decision 0078).
+time for one request is bounded (``specs/design/security.md#linear-cost``).
 """
 
 from __future__ import annotations

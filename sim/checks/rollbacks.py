@@ -2,7 +2,7 @@
 committed rows (P71).
 
 The database then has two pasts, so its reads are no longer checked. No protocol can prevent that
-while every witness is absent (``specs/design/defects.md``). Scenarios in which a witness can be
+while every witness is absent (``specs/design/failures.md``). Scenarios in which a witness can be
 reached expect that :data:`FORKED` never happens. The bucket as a witness is not modelled.
 """
 

@@ -1,4 +1,7 @@
-"""One machine's wall clock is really wrong, in its node, its workers and its rqlited (decision 0093)."""
+"""One machine's wall clock is really wrong, in its node, its workers and its rqlited.
+
+See ``specs/design/cluster.md#time``.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""A damaged replica is never served, and is repaired without an operator (decisions 0075, 0085)."""
+"""A damaged replica is never served, and is repaired without an operator.
+
+See ``specs/design/rqlite.md#damaged-replicas``.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,9 @@
-"""A large transaction is staged, and commits atomically while reads go on (decision 0075).
+"""A large transaction is staged, and commits atomically while reads go on.
 
-``TORPOR_TEST_MEGABYTES`` sets another size for the rebuild."""
+``TORPOR_TEST_MEGABYTES`` sets another size for the rebuild.
+
+See ``specs/design/writes.md#pages``.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,9 @@
-"""Databases that nobody writes to are paused, on real nodes (decision 0086).
+"""Databases that nobody writes to are paused, on real nodes.
 
 The races of the protocol are scenarios of the simulator. These tests show what the kernel, rqlited
 and the gateway workers do.
+
+See ``specs/design/hibernation.md#pausing``.
 """
 
 from __future__ import annotations
@@ -63,7 +65,8 @@ async def test_P80_paused_database_answers_reads_and_only_a_write_resumes_it(
         leader, _ = await paused_with_one_row(nodes)
         if (await log_end(leader))[0] > FIRST_TERM:
             # The creation took a second election. After one, each worker compares the members'
-            # positions before its first read, and that needs rqlited (decision 0086).
+            # positions before its first read, and that needs rqlited
+            # (specs/design/hibernation.md#pausing).
             for _ in range(20):
                 await read(leader)
             await until_paused(nodes)

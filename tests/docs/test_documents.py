@@ -23,6 +23,7 @@ from specs import commands, shown
 from torpor import dbapi
 
 ROOT = Path(__file__).resolve().parents[2]
+DESIGN = ROOT / "specs" / "design"
 CODE = ("protocol", "runtime", "sim", "tests", "configs")
 PAGES = sorted(
     [
@@ -41,6 +42,8 @@ _PATH = re.compile(r"(?:protocol|runtime|sim|specs|tests|configs)/[\w./*-]*")
 _LINK = re.compile(r"(?<!!)\[[^\]]*\]\(([^)\s]+)\)")
 _MODULE = re.compile(r"python -m ((?:protocol|runtime|sim)(?:\.\w+)*)")
 _FAILURE_NUMBER = re.compile(r"(?<![A-Za-z0-9])F\d{1,3}(?!\w)")
+_DECISION_NUMBER = re.compile(r"[Dd]ecisions?[\s#/]+0\d{3}|\(00\d\d\)")
+_DESIGN_PAGE = re.compile(r"specs/design/(?P<page>[\w/-]+(?:\.md)?)(?:#(?P<heading>[\w-]+))?")
 _TARGET = re.compile(r"(?<![\w-])make ([a-z][a-z-]*)")
 
 
@@ -56,6 +59,14 @@ def _files() -> Iterator[Path]:
                 todo.append(path)
             else:
                 yield path
+
+
+def _texts() -> Iterator[Path]:
+    """The code, pages and settings among those files, without those of third parties."""
+    for path in _files():
+        third_party = "vendor" in path.relative_to(ROOT).parts or path.name == "package-lock.json"
+        if path.suffix in (*TEXTS, ".js") and not third_party:
+            yield path
 
 
 @cache
@@ -110,11 +121,8 @@ def test_no_file_cites_a_failure_by_number() -> None:
     """Failures once had numbers, like requirements and rules. No page explains those any more, so a
     comment or a scenario has to name the failure in words."""
     found: list[str] = []
-    for path in _files():
+    for path in _texts():
         inside = path.relative_to(ROOT)
-        written_by_hand = path.suffix in (*TEXTS, ".js") and "vendor" not in inside.parts
-        if not written_by_hand or path.name == "package-lock.json":
-            continue
         # The linter's codes have the same form. A script also passes it the one for unused imports.
         text = re.sub(r"# noqa: [A-Z0-9, ]+|F401", "", path.read_text("utf-8"))
         found += [f"{inside}: {number}" for number in _FAILURE_NUMBER.findall(text)]
@@ -235,23 +243,32 @@ def test_invariants_that_end_a_simulated_run_are_on_the_page_of_invariants() -> 
     )
 
 
-def test_decisions_are_numbered_listed_and_complete() -> None:
-    folder = ROOT / "specs" / "design" / "decisions"
-    records = sorted(path for path in folder.glob("*.md") if path.name != "README.md")
-    numbers = [path.name[:4] for path in records]
-    assert len(set(numbers)) == len(numbers), "two decisions have the same number"
-    index = (folder / "README.md").read_text("utf-8")
-    for path in records:
-        text = path.read_text("utf-8")
-        title = text.splitlines()[0].removeprefix(f"# {path.name[:4]} ")
-        assert f"[{path.name[:4]}]({path.name}) | {title} |" in index, (
-            f"{path.name} is not in the list under its title"
-        )
-        assert re.findall(r"^## (.+)$", text, re.MULTILINE) == [
-            "Context",
-            "Decision",
-            "Consequences",
-        ], path.name
+def test_references_to_design_pages_name_an_existing_page_and_heading() -> None:
+    references = [
+        (path, reference)
+        for path in _texts()
+        for reference in _DESIGN_PAGE.finditer(path.read_text("utf-8"))
+    ]
+    assert any(path.suffix == ".py" and reference["heading"] for path, reference in references)
+    broken: list[str] = []
+    for path, reference in references:
+        page = DESIGN / reference["page"]
+        heading = reference["heading"]
+        if not page.is_file() or (heading and heading not in _anchors(page)):
+            broken.append(f"{path.relative_to(ROOT)}: {reference[0]}")
+    assert not broken, f"these pages or headings do not exist: {broken}"
+
+
+def test_no_file_cites_a_decision_record() -> None:
+    """The design was once a series of numbered records, which no reader can look up any more."""
+    citing = [path for path in _texts() if _DECISION_NUMBER.search(path.read_text("utf-8"))]
+    assert not citing, f"name the design page of the subject instead: {citing}"
+
+
+def test_the_index_of_the_design_links_to_every_page() -> None:
+    linked = set(_LINK.findall(_prose(DESIGN / "README.md")))
+    pages = {str(page.relative_to(DESIGN)) for page in DESIGN.rglob("*.md")}
+    assert pages - linked == {"README.md"}
 
 
 def test_the_changelog_covers_this_version() -> None:

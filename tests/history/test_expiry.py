@@ -1,4 +1,7 @@
-"""An idle node does no work for each of its databases (decision 0052)."""
+"""An idle node does no work for each of its databases.
+
+See ``specs/design/architecture.md#many-databases``.
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,7 @@
-"""The node compares a replica's file with its log, and no snapshot keeps a missed entry (decision
-0090)."""
+"""The node compares a replica's file with its log, and no snapshot keeps a missed entry.
+
+See ``specs/design/writes.md#the-log-decides``.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""When the node stops a real rqlited, and when it leaves it running (decision 0086)."""
+"""When the node stops a real rqlited, and when it leaves it running.
+
+See ``specs/design/hibernation.md#pausing``.
+"""
 
 from collections.abc import Callable
 from functools import partial

@@ -1,4 +1,7 @@
-"""No replica of several starts on a snapshot that is known to be damaged (decision 0085)."""
+"""No replica of several starts on a snapshot that is known to be damaged.
+
+See ``specs/design/rqlite.md#damaged-replicas``.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Placement spreads replicas over nodes and zones (decision 0050)."""
+"""Placement spreads replicas over nodes and zones.
+
+See ``specs/design/membership.md#placement``.
+"""
 
 from __future__ import annotations
 

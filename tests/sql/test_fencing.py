@@ -1,7 +1,10 @@
-"""The rules that keep two writers, or one with old rows, from losing updates (decision 0048). Each
-test runs on three real nodes with the rule on, where the counter is right, and with it off, where it
-is not (``ablations/sitecustomize.py``). ``test_fence.py`` has each rule of the fence itself, and
-``replica/test_log_decides.py`` the rule for a replica that has missed a batch."""
+"""The rules that keep two writers, or one with old rows, from losing updates. Each test runs on
+three real nodes with the rule on, where the counter is right, and with it off, where it is not
+(``ablations/sitecustomize.py``). ``test_fence.py`` has each rule of the fence itself, and
+``replica/test_log_decides.py`` the rule for a replica that has missed a batch.
+
+See ``specs/design/writes.md#fencing``.
+"""
 
 from __future__ import annotations
 
@@ -164,7 +167,7 @@ def test_a_write_that_the_gateway_retries_for_a_libSQL_client_happens_once(
     three: list[Node], counter: Counter, name: str
 ) -> None:
     """The first attempt has either committed, or arrives after the client's next write. See
-    decision 0055."""
+    ``specs/design/gateway.md#hrana``."""
     _, _, others = counter(name)
     follower = others.nodes[0]
     with closing(Database([follower], name, follower.key)) as database:

@@ -1,4 +1,7 @@
-"""A key or token is revoked after its request has begun, on three real nodes (decision 0095)."""
+"""A key or token is revoked after its request has begun, on three real nodes.
+
+See ``specs/design/security.md#when-a-credential-is-checked``.
+"""
 
 from __future__ import annotations
 

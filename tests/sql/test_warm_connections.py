@@ -1,4 +1,7 @@
-"""After any request, a warm connection behaves like a new one (decision 0095)."""
+"""After any request, a warm connection behaves like a new one.
+
+See ``specs/design/security.md#when-a-credential-is-checked``.
+"""
 
 from __future__ import annotations
 

@@ -2,7 +2,8 @@ title: A rolled-back member serves while the only witness is cut off (P71)
 story: |
   n2 is down while n1 and n3 acknowledge writes. Then n1 is cut off, and n3's data directory is
   restored from a backup that lacks these writes. Without a bucket, n2 and n3 cannot tell that from
-  a power cut, so they serve the database, and the writes are lost (defects.md). When n1 returns, n3
+  a power cut, so they serve the database, and the writes are lost
+  (specs/design/failures.md#lost-writes). When n1 returns, n3
   stops and says so.
 seed: 1
 lasts: 90s

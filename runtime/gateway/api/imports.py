@@ -1,4 +1,4 @@
-"""Imports a SQLite file of any size (``POST import``; R80, decision 0062).
+"""Imports a SQLite file of any size (``POST import``; R80).
 
     the upload goes to this node's disk → a confined process builds a new file from it
     → the node makes that an origin → a database is created from it, or restored to it
@@ -9,6 +9,8 @@ that after the fence, so no write is overwritten, whatever happens to this worke
 
 Turso's upload needs only the scope ``write``. So it creates no database, and leaves the settings
 and the record of migrations as they are.
+
+See ``specs/design/history.md#forks-imports-and-drops``.
 """
 
 from __future__ import annotations

@@ -8,11 +8,12 @@ than a millisecond. Then each application that sends a request gets a queue, unt
 - A queue that empties within a few seconds was a burst, and all its requests are served.
 - In a queue that lasts longer, requests that have waited for half a second are rejected, at a
   limited rate. A rejection costs half as much as a read, so without a limit the worker would do
-  little else (decision 0083).
+  little else (``specs/design/overload.md#fairness-in-a-worker``).
 
 A worker may also be prompt while the databases behind it are not. Each request that waits for them
 keeps a database running, and is retried. So while the node is strained, an application may have
-only a few requests in flight, and the others are rejected at once (decision 0086).
+only a few requests in flight, and the others are rejected at once
+(``specs/design/overload.md#short-of-cpu-time``).
 
 While the CPU is saturated and other applications are active, an application's import files are
 checked one at a time, for a tenth of the time. Even alone, it never gets all slots for requests in

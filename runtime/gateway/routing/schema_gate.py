@@ -1,4 +1,4 @@
-"""Migrates a database of a set before a statement runs on an older schema (decision 0065).
+"""Migrates a database of a set before a statement runs on an older schema.
 
 The first gateway gives each call the migration that its database must have. The sandbox checks that
 in the snapshot that it is about to use, and otherwise fails with ``schema-behind``. Only then does
@@ -7,6 +7,8 @@ database's schema, so wakes, creations, restores, forks and imports need no rule
 
 If the migration fails, the node is notified, and the database serves with the schema that it has.
 A client that has named a schema never gets an older one.
+
+See ``specs/design/migrations.md#the-schema-gate``.
 """
 
 from __future__ import annotations

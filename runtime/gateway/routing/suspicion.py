@@ -1,9 +1,9 @@
 """Reports a database's leader to the node when a call is slow, or finds no leader.
 
-The node then has the leader checked, and starts an election if it is dead (decision 0053). A check
-takes several TLS handshakes. With a fixed time for "slow", a machine that is merely busy would
-check all its leaders all the time, and become busier. So the time follows that of the calls that
-succeed.
+The node then has the leader checked, and starts an election if it is dead
+(``specs/design/hibernation.md#elections``). A check takes several TLS handshakes. With a fixed time
+for "slow", a machine that is merely busy would check all its leaders all the time, and become
+busier. So the time follows that of the calls that succeed.
 """
 
 from __future__ import annotations

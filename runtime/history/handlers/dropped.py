@@ -1,4 +1,4 @@
-"""Keeps the histories of dropped databases, and creates databases from them (R8, decision 0062).
+"""Keeps the histories of dropped databases, and creates databases from them (R8).
 
 When a member removes its replica, the rest of its Raft log goes into its history, and a note beside
 that says what the database was. The directory has no record of it any more, so the notes of all
@@ -6,6 +6,8 @@ nodes are the list of what can be undropped.
 
 Every acknowledged write is in the logs of a majority. So an undrop takes the newest log among a
 majority of the members, as an election does (Raft, section 5.4.1).
+
+See ``specs/design/history.md#forks-imports-and-drops``.
 """
 
 from __future__ import annotations

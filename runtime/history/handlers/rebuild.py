@@ -1,4 +1,4 @@
-"""Restores a cluster from the bucket of an earlier one (``torpor init --from``, decision 0072).
+"""Restores a cluster from the bucket of an earlier one (``torpor init --from``).
 
     init      copies the histories into the new cluster's prefix, and founds that cluster with the
               old one's records, keys, limits and credentials; the records have no members yet
@@ -7,6 +7,8 @@
 
 A database keeps its incarnation, and so its tokens, positions and bookmarks. The cluster gets a new
 id and secret, so a machine of the old one can neither join it nor write to its prefix.
+
+See ``specs/design/backup.md#restoring-a-cluster``.
 """
 
 from __future__ import annotations

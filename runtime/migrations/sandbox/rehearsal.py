@@ -1,9 +1,11 @@
-"""The sandbox process of a scan, for one application (decisions 0066, 0077, 0088).
+"""The sandbox process of a scan, for one application.
 
 It applies migrations as a writer's session would, to a database that it can only read, and discards
 the change set, after a query if there is one. Its node sends a :class:`Task`, or the name and then
 the descriptors of a database. Each is answered with a :class:`Finding`; that of a task is about an
 empty database. It also parses a :class:`Folder`.
+
+See ``specs/design/migrations.md#scans``.
 """
 
 from __future__ import annotations

@@ -1,5 +1,7 @@
-"""How a new machine gets the cluster's secret from a node, with a token (decision 0068).
+"""How a new machine gets the cluster's secret from a node, with a token.
 
 Start with ``tokens``, which defines the token and the proofs that are sent in its place. ``server``
 and ``client`` are the two sides of the exchange.
+
+See ``specs/design/security.md#joining-a-cluster``.
 """

@@ -1,10 +1,12 @@
-"""The process that builds the inner file of a database from an upload (decision 0062).
+"""The process that builds the inner file of a database from an upload.
 
 No page of an upload ever reaches a replica. Its definitions are validated and executed again, and
 its rows are inserted under their constraints, so the new file has only what statements could have
 made. The contents of a virtual table are in its *shadow* tables, which are copied like any
 others. Statements could not have written arbitrary bytes there, and native code parses them. So
 only an admin may import a virtual table. The table itself is only a row of ``sqlite_schema``.
+
+See ``specs/design/history.md#forks-imports-and-drops``.
 """
 
 from __future__ import annotations

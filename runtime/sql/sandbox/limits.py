@@ -1,4 +1,4 @@
-"""The confinement of every kind of sandbox (decision 0077).
+"""The confinement of every kind of sandbox.
 
 Assume that a tenant's SQL or file has taken over the process. It then has its standard files, the
 descriptors that its parent sends, and the paths in its :class:`Allowance`. It has nothing else:
@@ -9,6 +9,8 @@ descriptors that its parent sends, and the paths in its :class:`Allowance`. It h
 - It was started with :func:`environment`, so it has never had the node's secrets in its memory.
 
 A kernel may lack seccomp or Landlock. Sandboxes then run without it, and :func:`shortfall` says so.
+
+See ``specs/design/security.md#sandboxes``.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Runs each statement once, in a real SQLite connection inside a sandbox.
 
 A connection reads the files of the local replica, and commits into a temporary file. The changed
-pages go to the worker, which replicates them through rqlited (decisions 0048 and 0075). Start with
-``runner``, and go on with ``connection``.
+pages go to the worker, which replicates them through rqlited (``specs/design/writes.md#pages``).
+Start with ``runner``, and go on with ``connection``.
 
 - ``process``: the sandbox's main loop. ``runner``: requests, and the steps of a session.
 - ``connection``: one statement, and what it may not do. ``pragmas``, ``errors``: its rules.

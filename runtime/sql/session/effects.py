@@ -1,9 +1,10 @@
 """Records which rows a request has changed, for history, reverts and the change feed.
 
-The method is that of SQLite's session extension, which cannot be used itself (decision 0087). The
-preupdate hook notes each row as it was before the request first touched it. At the end of the
-request those rows are read again, and the differences are its :class:`Effect`. So whatever was
-rolled back in between needs no rule, and triggers and cascades are included.
+The method is that of SQLite's session extension, which cannot be used itself
+(``specs/design/history.md#changed-rows``). The preupdate hook notes each row as it was before the
+request first touched it. At the end of the request those rows are read again, and the differences
+are its :class:`Effect`. So whatever was rolled back in between needs no rule, and triggers and
+cascades are included.
 
 A fault here never fails a write. A table whose rows could not be recorded is listed in
 :attr:`Effect.reload`, and has the counts of the hook.

@@ -1,8 +1,10 @@
-"""Applies each migration that a database lacks in one transaction, exactly once (decision 0066).
+"""Applies each migration that a database lacks in one transaction, exactly once.
 
 It follows steps 1, 2, 10 and 11 of https://sqlite.org/lang_altertable.html#otheralter: foreign keys
 are off, so that dropping a rebuilt table deletes no child rows, and are checked before the commit.
 The migration's record is part of the same change set, so a repeat finds it.
+
+See ``specs/design/migrations.md#applying-a-migration``.
 """
 
 from __future__ import annotations

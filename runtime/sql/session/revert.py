@@ -1,4 +1,4 @@
-"""Undoes the :class:`Effect` of one request, and keeps all later writes (decision 0087).
+"""Undoes the :class:`Effect` of one request, and keeps all later writes.
 
 A row is put back only if it is still as the request left it. For an update, only the columns that
 it changed count, and its key must not have been given to another row. Any other row is a
@@ -6,6 +6,8 @@ it changed count, and its key must not have been given to another row. Any other
 
 The effect already has the rows that triggers and foreign keys changed, so both are off meanwhile.
 Foreign keys are checked afterwards, and full-text indexes of other tables are rebuilt.
+
+See ``specs/design/history.md#changed-rows``.
 """
 
 from __future__ import annotations

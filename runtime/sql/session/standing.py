@@ -1,8 +1,10 @@
-"""Decides which migrations a database has, or that this is not known (decision 0074).
+"""Decides which migrations a database has, or that this is not known.
 
 Every application of a migration begins here, and so do a rehearsal and ``migrate status``. So they
 agree, and no way into a set (a push, an import, a fork, a restore, an undrop) needs a rule of its
 own. The evidence is, in this order: Torpor's record, the tables of migration tools, and a baseline.
+
+See ``specs/design/migrations.md#which-migrations-a-database-has``.
 """
 
 from __future__ import annotations

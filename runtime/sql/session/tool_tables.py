@@ -1,8 +1,10 @@
-"""The tables in which migration tools note what they have applied (decision 0066).
+"""The tables in which migration tools note what they have applied.
 
 Torpor reads and writes them as each tool does, so the two agree on what a database has, whichever
 of them has migrated it. The named parameters of the statements are a migration's keys for that
 tool, which :mod:`runtime.migrations.sandbox.folders` derives from the files.
+
+See ``specs/design/migrations.md#applying-a-migration``.
 """
 
 from __future__ import annotations

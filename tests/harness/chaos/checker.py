@@ -1,8 +1,9 @@
-"""Checks a history for linearizability with porcupine, so that the judge is not our own code
-(decision 0033).
+"""Checks a history for linearizability with porcupine, so that the judge is not our own code.
 
 ``linearizable/`` has the Go program around it, with the model. It is built for each run, and
 ``go.sum`` pins porcupine by its hash.
+
+See ``specs/design/invariants.md#linearizability-on-real-nodes``.
 """
 
 from __future__ import annotations

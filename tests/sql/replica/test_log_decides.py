@@ -1,7 +1,10 @@
-"""A worker uses no file that differs from its replica's log (decision 0090).
+"""A worker uses no file that differs from its replica's log.
 
 There is no node here that would restart rqlited, so these tests show what the worker does by
-itself. Each fault is also run without the check (``ablations/sitecustomize.py``)."""
+itself. Each fault is also run without the check (``ablations/sitecustomize.py``).
+
+See ``specs/design/writes.md#the-log-decides``.
+"""
 
 from __future__ import annotations
 

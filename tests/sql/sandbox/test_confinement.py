@@ -1,7 +1,10 @@
-"""A sandbox that a tenant has taken over has one database, and nothing else (decision 0077).
+"""A sandbox that a tenant has taken over has one database, and nothing else.
 
 Each sandbox is started by the code that starts it in a node, with the default settings.
-``takeover/sitecustomize.py`` plays the exploit."""
+``takeover/sitecustomize.py`` plays the exploit.
+
+See ``specs/design/security.md#sandboxes``.
+"""
 
 from __future__ import annotations
 

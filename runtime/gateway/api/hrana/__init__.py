@@ -1,4 +1,4 @@
-"""Hrana, the protocol of libSQL's and Turso's clients, in its JSON encoding (decision 0055).
+"""Hrana, the protocol of libSQL's and Turso's clients, in its JSON encoding.
 
 The specification is ``docs/HRANA_3_SPEC.md`` in libSQL's repository. Torpor's differences from it
 are in ``specs/reference/libsql.md``.
@@ -8,4 +8,6 @@ are in ``specs/reference/libsql.md``.
 - ``runs``: executes consecutive statements by the same path as all other SQL.
 - ``http``, ``baton``: Hrana over HTTP, where the client carries the state of its stream.
 - ``socket``: Hrana over WebSocket, where the connection has it.
+
+See ``specs/design/gateway.md#hrana``.
 """
