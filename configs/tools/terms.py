@@ -56,7 +56,7 @@ ALLOWED: Final = (
 
 SKIPPED: Final = (
     "configs/tools/terms.py",
-    "tests/docs/test_terms.py",
+    "tests/tools/test_terms.py",
     "configs/lock/",
     "configs/console/package-lock.json",
     "runtime/console/vendor/",
