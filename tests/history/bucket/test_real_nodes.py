@@ -119,13 +119,14 @@ class Site:
 
     async def machine(self, name: str, command: str) -> tuple[Node, str]:
         """Run the command on a new machine, and start its node. Also returns what it printed."""
+        node = Node.of(self.directory / name, self.keys)
         ports = {
+            "node.raft_port": node.settings["node"]["raft_port"],
             "node.listen_addresses": f"[/ip4/127.0.0.1/tcp/{free_port()}]",
             "node.join_listen": f"127.0.0.1:{free_port()}",
             "gateway.listen": f"0.0.0.0:{free_port()}",
             "gateway.internal_listen": f"127.0.0.1:{free_port()}",
         }
-        node = Node.of(self.directory / name, self.keys)
         # What the command has saved must apply, so the launcher's file must not override it.
         del node.settings["gateway"], node.settings["node"]["listen_addresses"]
         del node.settings["database"]["replication_factor"]
