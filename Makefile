@@ -6,6 +6,7 @@ PY := $(VENV)/bin/python
 UV := $(VENV)/bin/uv
 LOCK := configs/lock
 ARGS ?=
+BASE ?= main
 SEEDS ?= 2000
 FIRST ?= 1
 SEED ?= 1
@@ -38,11 +39,11 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help install dev rqlited test-tools django-tests run test test-slow test-real long lint types format pages client docs console-libraries screenshot fuzz fuzz-parsers seeds chaos storm soak bench lock dist clean distclean
+.PHONY: help install dev rqlited test-tools django-tests run test check test-slow test-real long lint types format pages client docs console-libraries screenshot fuzz fuzz-parsers seeds chaos storm soak bench lock dist clean distclean
 
 help: ## This list
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1\t/p' $(firstword $(MAKEFILE_LIST)) | expand -t 18
-	@echo "  ONCE=1 with run: leave after the walk.  ARGS='-k wake' with test, test-slow, test-real, fuzz, bench: passed on."
+	@echo "  ONCE=1 with run: leave after the walk.  ARGS='-k wake' with test, check, test-slow, test-real, fuzz, bench: passed on."
 
 # ------------------------------------------------------------------------------------------------------- what users do
 
@@ -54,6 +55,14 @@ test: dev lint ## Lint, the quick tests, and smoke tests on three real nodes (a 
 	$(PY) -m pytest tests/test_smoke.py
 
 # -------------------------------------------------------------------------------------------------- what developers do
+
+# pytest exits with 5 if the folders have no test of a tier.
+check: dev lint ## Lint, and the tests of the folders that have changed on this branch (BASE=main)
+	@set -e; tests=$$($(PY) configs/tools/changed_tests.py $(BASE)); \
+	if [ -z "$$tests" ]; then echo "torpor: no tests to run for the changes since $(BASE)"; exit; fi; \
+	echo "torpor: checking" $$tests; \
+	$(COMPUTE) --tier quick --tier slow $$tests $(ARGS) || [ $$? = 5 ]; \
+	$(REAL) --tier smoke --tier real -m "not tools" $$tests $(ARGS) || [ $$? = 5 ]
 
 test-slow: dev ## The other tests that only compute: scenarios, ablations, the explorer
 	$(COMPUTE) --tier slow $(ARGS)
