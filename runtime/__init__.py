@@ -7,6 +7,7 @@ exception is a feature's ``operations.py``, which any folder may import.
 - ``demo/`` is ``make run``, and ``cli/`` is the command ``torpor``.
 - ``spawned/`` runs nodes in subprocesses, for ``torpor up`` and the tests.
 - ``node/`` is the node process. It builds all other parts, and steps the engine.
+- ``programs/`` has the entry point of the SQL sandbox, which combines two features.
 - ``admin/`` runs the management operations, and reports the status and the metrics.
 - ``fleet/`` runs one query on many databases.
 - ``changes/`` shows the rows that writes have changed, and is the change feed.

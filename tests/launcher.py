@@ -413,7 +413,7 @@ async def _check_nothing_is_left(node: Node) -> None:
 
 
 def _ends_by_itself(command_line: str) -> bool:
-    return replay.__name__ in command_line or "runtime.sql.session.process" in command_line
+    return replay.__name__ in command_line or "runtime.programs.sql_sandbox" in command_line
 
 
 def check_recording(node: Node) -> None:

@@ -38,7 +38,7 @@ _MARGIN_S: Final = 0.02
 """A statement is interrupted this long before its call's deadline, so that its error has a
 cause."""
 _LONG_S: Final = 0.1
-_PROCESS: Final = "runtime.sql.session.process"
+_PROCESS: Final = "runtime.programs.sql_sandbox"
 
 _Tenant = tuple[str, str]
 

@@ -384,8 +384,8 @@ class World:
         """The processes that run SQL for its workers, without the fork servers."""
         found: list[psutil.Process] = []
         for worker in self.workers():
-            for server in children(worker.pid, "runtime.sql.session.process"):
-                found += children(server.pid, "runtime.sql.session.process")
+            for server in children(worker.pid, "runtime.programs.sql_sandbox"):
+                found += children(server.pid, "runtime.programs.sql_sandbox")
         return found
 
     def workers(self) -> list[psutil.Process]:

@@ -12,11 +12,11 @@ import apsw
 import msgspec
 
 from runtime.channel.sql_limits import Limits
+from runtime.migrations.sandbox.connection import MigratingConnection
 from runtime.pages import layout, outer
 from runtime.sql import batch, lexer
 from runtime.sql.messages import Form, Reply, Request, SandboxJob, Statement, WriterState, encode
 from runtime.sql.sandbox.export import export
-from runtime.sql.session.connection import Connection
 from runtime.sql.session.runner import Runner
 
 LIMITS = Limits(
@@ -85,7 +85,9 @@ class Sandbox:
         self._replica, self._stages = replica, list[bytes]()
         files = [os.open(path, os.O_RDONLY) for path in replica.paths]
         self.runner = Runner(
-            Connection(files, limits), limits, lambda edits: self._stages.append(encode(edits))
+            MigratingConnection(files, limits),
+            limits,
+            lambda edits: self._stages.append(encode(edits)),
         )
 
     def close(self) -> None:

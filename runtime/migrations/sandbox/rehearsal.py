@@ -23,6 +23,7 @@ import msgspec
 
 from runtime.channel.sql_limits import Limits
 from runtime.migrations.sandbox import folders
+from runtime.migrations.sandbox.connection import MigratingConnection
 from runtime.pages.inner import cost
 from runtime.pages.outer import Damaged
 from runtime.pages.vfs import NoRoom
@@ -32,7 +33,6 @@ from runtime.sql.messages import Form, Statement, encode
 from runtime.sql.plans import LARGEST, RESULT_BYTES, Finding, Folder, Parsed, Plan, Query, Task
 from runtime.sql.sandbox import limits
 from runtime.sql.sandbox.framing import READY, receive, send
-from runtime.sql.session.connection import Connection
 from runtime.sql.session.effects import from_json
 from runtime.sql.session.errors import NO_MEMORY, Failed, NeedsLock, no_room
 from runtime.sql.session.migration import Migrator
@@ -57,7 +57,7 @@ class Rehearsal:
         finding, began = Finding(), time.monotonic()
         if self._task.query is not None and not files:
             return finding
-        with closing(Connection(files, self._limits)) as connection:
+        with closing(MigratingConnection(files, self._limits)) as connection:
             connection.deadline = began + self._task.seconds
             try:
                 connection.refresh()
@@ -87,7 +87,7 @@ class Rehearsal:
         return finding
 
     def _query(
-        self, connection: Connection, migrator: Migrator, database: str, query: Query
+        self, connection: MigratingConnection, migrator: Migrator, database: str, query: Query
     ) -> bytes:
         """Return the result of a query as JSON. Raises :class:`Failed`."""
         parts = lexer.split(query.sql, 2)

@@ -43,8 +43,10 @@ _decode: Final = msgspec.msgpack.Decoder(SandboxJob).decode
 
 
 class _Sandbox:
-    def __init__(self, channel: socket.socket, limits: Limits) -> None:
-        self._channel, self._limits = channel, limits
+    def __init__(self, channel: socket.socket, limits: Limits, connect: type[Connection]) -> None:
+        self._channel = channel
+        self._limits = limits
+        self._connect = connect
         self._runner: Runner | None = None
         self._largest_kib = _peak_kib() + _GROWTH_KIB
 
@@ -78,7 +80,7 @@ class _Sandbox:
                     sys.exit(1)  # its transaction is lost, which the worker has to notice
                 send(self._channel, encode(Reply("files")))
                 files = socket.recv_fds(self._channel, 1, _FILES)[1]
-                connection = Connection(files, self._limits)
+                connection = self._connect(files, self._limits)
                 self._runner = Runner(connection, self._limits, self._send_stage)
             try:
                 return self._runner.run(job)
@@ -98,34 +100,31 @@ def _peak_kib() -> int:
     return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
 
 
-def _warm_up(limits: Limits) -> None:
+def _warm_up(limits: Limits, connect: type[Connection]) -> None:
     """Run typical statements on a new database, and discard it.
 
     The first query of a forked process is several times slower than the next, because the kernel
     copies each page of memory that it writes to. A spare process pays for that while it waits."""
-    runner = Runner(Connection((), limits), limits, lambda _: None)
+    runner = Runner(connect((), limits), limits, lambda _: None)
     job = SandboxJob("", [Request([*_WARM_UP], seconds=60)], WriterState())
     encode(runner.run(_decode(encode(job))))
     runner.close()
 
 
-def _serve(channel: socket.socket, limits: Limits) -> None:
+def _serve(channel: socket.socket, limits: Limits, connect: type[Connection]) -> None:
     # Seed SQLite's generator while /dev/urandom can still be opened. Otherwise it would have its
     # parent's state, or the time as its seed, and randomblob() could be guessed.
     apsw.randomness(0)
     apsw.randomness(1)
     confine(Allowance.for_sql(limits))
-    _warm_up(limits)
-    _Sandbox(channel, limits).serve()
+    _warm_up(limits, connect)
+    _Sandbox(channel, limits, connect).serve()
 
 
-def main(limits: Limits) -> int:
-    """Run the fork server. What it computes first, its children need not compute again."""
-    _warm_up(limits)
+def main(limits: Limits, connect: type[Connection]) -> int:
+    """Run the fork server, whose children open databases with ``connect``. What it computes first,
+    its children need not compute again."""
+    _warm_up(limits, connect)
     if seccomp.available():
         seccomp.compiled(WITHOUT_PATHS)
-    return fork_server.main(partial(_serve, limits=limits))
-
-
-if __name__ == "__main__":
-    sys.exit(main(msgspec.json.decode(sys.argv[1], type=Limits)))
+    return fork_server.main(partial(_serve, limits=limits, connect=connect))

@@ -143,5 +143,5 @@ if "runtime.gateway.worker" in sys.orig_argv:
     in_worker()
     between_gateways()
     in_queues()
-if "runtime.sql.session.process" in sys.orig_argv:
+if "runtime.programs.sql_sandbox" in sys.orig_argv:
     in_sandbox()

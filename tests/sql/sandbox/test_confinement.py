@@ -36,7 +36,7 @@ from tests.pages.replica import request, rows_of, stored
 
 pytestmark = pytest.mark.slow
 
-SQL = "runtime.sql.session.process"
+SQL = "runtime.programs.sql_sandbox"
 BY_PATH = {
     *("read a file", "create a file", "delete a file", "read the node's environment"),
     *("create a file in scratch", "write beside the outer file"),
@@ -106,6 +106,10 @@ KINDS: dict[Start, tuple[str, ...]] = {
     run_replay: ("runtime.history.replay",),
 }
 """The programs that each function starts."""
+CONFINED_BY = {
+    SQL: "runtime.sql.session.process",
+}
+"""The module that confines a program, if that is not the program itself."""
 Takeover = Callable[..., set[str]]
 
 
@@ -171,7 +175,9 @@ def test_every_program_that_confines_itself_is_attacked() -> None:
         for file in root.glob("runtime/**/*.py")
         if "confine(" in file.read_text() and '__name__ == "__main__"' in file.read_text()
     }
-    attacked = {program for programs in KINDS.values() for program in programs}
+    attacked = {
+        CONFINED_BY.get(program, program) for programs in KINDS.values() for program in programs
+    }
     assert {name for name in callers if not name.startswith("runtime.rqlited.")} == attacked
 
 

@@ -22,7 +22,7 @@ from pathlib import Path
 from runtime.machine import landlock, seccomp
 
 FIRST_INPUT = {
-    "runtime.sql.session.process": ("runtime.sql.sandbox.framing", "receive"),
+    "runtime.programs.sql_sandbox": ("runtime.sql.sandbox.framing", "receive"),
     "runtime.migrations.sandbox.rehearsal": ("runtime.sql.sandbox.framing", "receive"),
     "runtime.sql.sandbox.import_build": ("runtime.pages.layout", "is_outer_file"),
     "runtime.sql.sandbox.import_wrap": ("runtime.pages.convert", "wrap"),
