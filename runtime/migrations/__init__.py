@@ -10,8 +10,8 @@ to a node. Start with ``commands``, which has the handlers.
   ``sandbox/`` is the confined program that does so.
 - ``rollouts`` migrates the databases in waves, and ``undo`` restores one to its earlier state.
 
-Two steps are on the path of a client's statement, and so are in lower folders. A gateway migrates a
-database that is behind (``runtime/gateway/routing/schema_gate.py``). Its sandbox decides which
-migrations the database has (``runtime/sql/session/standing.py``), and applies the others
-(``runtime/sql/session/migration.py``).
+The check of a database's schema is on the path of every statement, and so is in lower folders. A
+gateway names the schema that a statement needs (:mod:`runtime.gateway.routing.schema_gate`, with
+:mod:`runtime.sql.sets` and :mod:`runtime.sql.plans`), and the sandbox compares that with the
+database's record (:mod:`runtime.sql.session.migration_record`).
 """

@@ -41,7 +41,7 @@ class Migration(Struct, frozen=True, omit_defaults=True):
     """The tool that has written the folder, if the files show that. Its table is created."""
     keys: dict[str, dict[str, str]] = {}
     """For each tool that may have applied the migration, how that tool's table identifies it; see
-    :mod:`runtime.sql.session.tool_tables`."""
+    :mod:`runtime.migrations.sandbox.tool_tables`."""
     number: int = 0
     """The number of the schema that it leads to. :func:`numbered` sets this and ``digest``."""
     digest: str = ""

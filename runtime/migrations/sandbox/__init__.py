@@ -1,5 +1,7 @@
-"""The confined program that reads and rehearses migrations. The node never imports it.
+"""The confined code that reads, applies and rehearses migrations. The node never imports it.
 
-Start with ``rehearsal``, which is the program's main loop. ``folders`` reads what migration tools
-write.
+- ``standing`` decides which migrations a database has, by Torpor's record and by ``tool_tables``.
+  ``migrator`` applies the others. Start with these.
+- ``connection`` gives the migrator to the SQL engine.
+- ``rehearsal`` is the program of a scan, and ``folders`` reads what migration tools write.
 """

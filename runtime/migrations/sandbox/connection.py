@@ -8,12 +8,12 @@ from typing import Any
 
 import msgspec
 
+from runtime.migrations.sandbox.migrator import Migrator
 from runtime.sql import lexer
 from runtime.sql.messages import Form, Statement
 from runtime.sql.plans import Plan
 from runtime.sql.session.connection import Connection
 from runtime.sql.session.errors import Failed, NeedsLock
-from runtime.sql.session.migration import Migrator
 
 
 class MigratingConnection(Connection):

@@ -1,7 +1,7 @@
 """Reads the folders of migration tools. A folder is understood wholly, or rejected.
 
 Each migration also gets the keys by which the tools' own tables identify it
-(:mod:`runtime.sql.session.tool_tables`).
+(:mod:`runtime.migrations.sandbox.tool_tables`).
 
 Only the sandbox of a rehearsal runs this, because some folders take quadratic time and memory.
 """

@@ -24,6 +24,8 @@ import msgspec
 from runtime.channel.sql_limits import Limits
 from runtime.migrations.sandbox import folders
 from runtime.migrations.sandbox.connection import MigratingConnection
+from runtime.migrations.sandbox.migrator import Migrator
+from runtime.migrations.sandbox.standing import Schema, differences
 from runtime.pages.inner import cost
 from runtime.pages.outer import Damaged
 from runtime.pages.vfs import NoRoom
@@ -35,8 +37,6 @@ from runtime.sql.sandbox import limits
 from runtime.sql.sandbox.framing import READY, receive, send
 from runtime.sql.session.effects import from_json
 from runtime.sql.session.errors import NO_MEMORY, Failed, NeedsLock, no_room
-from runtime.sql.session.migration import Migrator
-from runtime.sql.session.standing import Schema, differences
 
 _FILES: Final = 3
 _DRIFTS: Final = 5

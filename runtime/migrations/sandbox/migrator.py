@@ -19,14 +19,15 @@ from typing import Any, Final
 import apsw
 from msgspec.structs import replace
 
+from runtime.migrations.sandbox import tool_tables
+from runtime.migrations.sandbox.standing import Schema, Standing, schema_of, standing_of
 from runtime.sql import lexer
 from runtime.sql.lexer import literal, quoted
 from runtime.sql.plans import Migration, Plan, numbered
-from runtime.sql.session import pragmas, tool_tables
+from runtime.sql.session import pragmas
 from runtime.sql.session.changed_rows import ChangedRows
 from runtime.sql.session.errors import Aborted, Failed, failed
 from runtime.sql.session.migration_record import MigrationRecord
-from runtime.sql.session.standing import Schema, Standing, schema_of, standing_of
 
 _SHOWN: Final = 80
 """The most characters of a statement or a key in an error."""

@@ -14,10 +14,10 @@ from typing import Any, Final
 
 from attrs import define, field, frozen
 
+from runtime.migrations.sandbox import tool_tables
 from runtime.pages.layout import AppliedMigration
 from runtime.sql import lexer
 from runtime.sql.plans import NO_MIGRATION, Plan, repetition
-from runtime.sql.session import tool_tables
 from runtime.sql.session.migration_record import is_of
 
 _DEFINITIONS: Final = (
