@@ -12,6 +12,7 @@ exception is a feature's ``operations.py``, which any folder may import.
 - ``fleet/`` runs one query on many databases.
 - ``changes/`` shows the rows that writes have changed, and is the change feed.
 - ``migrations/`` applies one change of schema to many databases.
+- ``scans/`` reads many databases without waking them, for a rehearsal or a query.
 - ``history/`` archives every write, and restores, forks and imports databases.
 - ``gateway/`` is the HTTP server. It authenticates a request, and routes it to the leader.
 - ``sql/`` runs statements in sandboxes, and replicates the pages that they change.

@@ -19,12 +19,13 @@ from protocol.state.node import NodeState
 from protocol.wire.records import Record
 from runtime.fleet import operations
 from runtime.fleet.operations import DatabaseRows
-from runtime.migrations.scans import Scans
+from runtime.fleet.tasks import Query, QueryFinding
 from runtime.migrations.store import SetStore
 from runtime.requests.operations import Rejected
+from runtime.scans.scanner import Scanner
 from runtime.services.local_node import LocalNode
 from runtime.services.service import Service, handles
-from runtime.sql.plans import Finding, Plan, Query, Task
+from runtime.sql.plans import Plan
 from runtime.sql.sets import MigrationSet, set_of
 
 AT_A_TIME: Final = 50
@@ -36,8 +37,12 @@ PAGE_S: Final = 2.0
 
 
 class FleetQuery(Service):
-    def __init__(self, node: LocalNode, store: SetStore, scans: Scans) -> None:
-        self._node, self._store, self._scans = node, store, scans
+    def __init__(
+        self, node: LocalNode, store: SetStore, scanner: Scanner[Query, QueryFinding]
+    ) -> None:
+        self._node = node
+        self._store = store
+        self._scanner = scanner
 
     @handles(operations.QUERY_ALL)
     async def query_all(self, given: operations.QueryAll) -> operations.Results:
@@ -66,20 +71,20 @@ class FleetQuery(Service):
         migrations that its next statement would apply."""
         sets = self._store.of_app.get(given.app, ())
         by_set = defaultdict[int, list[Record]](list)
-        findings: dict[str, Finding] = {}
+        findings: dict[str, QueryFinding] = {}
         for record in records:
             if record.phase == "quarantined":
-                findings[record.creation.name] = Finding(error="it is quarantined")
+                findings[record.creation.name] = QueryFinding(error="it is quarantined")
             else:
                 found = set_of(sets, record.creation.name)
                 by_set[-1 if found is None else sets.index(found)].append(record)
         for place, members in by_set.items():
             migrations = MigrationSet("") if place < 0 else sets[place]
             plan = migrations.plan if migrations.target else Plan()
-            query = Query(given.sql, given.args, migrations.target)
-            report = await self._scans.run(members, Task(plan, True, given.timeout, query=query))
+            query = Query(given.sql, given.args, plan, migrations.target, given.timeout)
+            report = await self._scanner.run(members, query)
             findings |= {finding.database: finding for finding in report.databases}
-        dropped = Finding(error="it was dropped meanwhile")
+        dropped = QueryFinding(error="it was dropped meanwhile")
         names = [record.creation.name for record in records]
         return [_rows(name, findings.get(name, dropped)) for name in names]
 
@@ -101,7 +106,7 @@ class _Result(msgspec.Struct):
     rows: msgspec.Raw
 
 
-def _rows(name: str, finding: Finding) -> DatabaseRows:
+def _rows(name: str, finding: QueryFinding) -> DatabaseRows:
     if finding.error:
         return DatabaseRows(name, error=finding.error)
     try:

@@ -5,9 +5,8 @@ to a node. Start with ``commands``, which has the handlers.
 
 - ``store`` keeps the migration sets, and lets all nodes learn of a change. ``changes`` computes
   what each command makes of a set.
-- ``scans`` reads many databases without waking them, to rehearse migrations or to run a query.
-  ``report`` is its result.
-  ``sandbox/`` is the confined program that does so.
+- ``tasks`` declares a rehearsal, which :mod:`runtime.scans` runs on many databases.
+- ``sandbox/`` is the confined code that reads, applies and rehearses migrations.
 - ``rollouts`` migrates the databases in waves, and ``undo`` restores one to its earlier state.
 
 The check of a database's schema is on the path of every statement, and so is in lower folders. A

@@ -21,12 +21,13 @@ from protocol.wire.records import Record
 from runtime.migrations import changes, operations, undo
 from runtime.migrations.operations import DatabaseError, Rehearsal
 from runtime.migrations.rollouts import databases
-from runtime.migrations.scans import Scans
 from runtime.migrations.store import Sets, SetStore
+from runtime.migrations.tasks import Finding, Folder, Parsed, Task
 from runtime.requests.operations import Changed, OfApp, Rejected
+from runtime.scans.scanner import SandboxEnded, Scanner
 from runtime.services.service import Service, handles
 from runtime.sql import sets
-from runtime.sql.plans import TOO_LARGE, Finding, Folder, Migration, Plan, Squash, Task
+from runtime.sql.plans import LARGEST, TOO_LARGE, Migration, Plan, Squash
 from runtime.sql.sets import SYSTEM_APP, MigrationSet
 
 LISTED: Final = 100
@@ -45,9 +46,11 @@ class Migrations(Service):
     """The handlers of ``torpor migrate``. ``state`` is only read, and ``timeout_s`` is how long the
     migration of one database may take."""
 
-    def __init__(self, state: NodeState, store: SetStore, scans: Scans, timeout_s: float) -> None:
+    def __init__(
+        self, state: NodeState, store: SetStore, scanner: Scanner[Task, Finding], timeout_s: float
+    ) -> None:
         self._timeout_s = timeout_s
-        self._state, self._store, self._scans = state, store, scans
+        self._state, self._store, self._scanner = state, store, scanner
 
     @handles(operations.CHECK)
     async def check(self, given: operations.CheckMigrations) -> Rehearsal:
@@ -88,7 +91,11 @@ class Migrations(Service):
     async def _parsed(self, given: operations.CheckMigrations) -> list[Migration]:
         _check(given)
         try:
-            parsed = await self._scans.parse(given.app, Folder(given.files), self._timeout_s)
+            parsed = await self._scanner.request(
+                given.app, Folder(given.files), self._timeout_s, Parsed, LARGEST
+            )
+        except SandboxEnded as error:
+            raise Rejected(f"the folder could not be read: {error}", "bad-request") from None
         except OSError as error:
             raise Rejected(f"the folder could not be read: {error}", "busy") from None
         if parsed.too_large:
@@ -113,7 +120,7 @@ class Migrations(Service):
             return pushed
         # After `migrate forget`, only the databases know which migrations a baseline replaces:
         # those of the one that is furthest. Any that lags behind it then fails in the rehearsal.
-        report = await self._scans.run(self._databases(given), Task(plan, runs=False))
+        report = await self._scanner.run(self._databases(given), Task(plan, runs=False))
         _, digest = max((finding.unknown for finding in report.databases), default=(0, ""))
         return partial(pushed, squash=Squash(given.baseline, digest)) if digest else pushed
 
@@ -126,13 +133,23 @@ class Migrations(Service):
         self, given: operations.OfSet, plan: Plan, folder: list[Migration]
     ) -> Rehearsal:
         order = [migration.name for migration in folder]
-        task = Task(plan, True, self._timeout_s, order if order != plan.names else [])
-        report = await self._scans.run(self._databases(given), task)
+        task = Task(
+            plan,
+            runs=True,
+            seconds=self._timeout_s,
+            folder_order=order if order != plan.names else [],
+        )
+        report = await self._scanner.run(self._databases(given), task)
         slowest = max(report.databases, key=lambda found: found.expected_seconds, default=None)
-        failures = [DatabaseError(failure.database, failure.error) for failure in report.failures]
+        failures = [
+            DatabaseError(finding.database, finding.error)
+            for finding in report.databases
+            if finding.error
+        ]
         drift = [
             DatabaseError(database.database, "; ".join(database.drift))
-            for database in report.drifted
+            for database in report.databases
+            if database.drift
         ]
         return Rehearsal(
             number=plan.last,
@@ -164,11 +181,11 @@ class Migrations(Service):
         migration_set = sets.set_of(self._store.of_app.get(database.app, ()), database.name)
         if migration_set is None or not migration_set.plan.migrations:
             return
-        tasks = [Task(migration_set.plan, True, self._timeout_s)]
+        tasks = [Task(migration_set.plan, runs=True, seconds=self._timeout_s)]
         if migration_set.plan.baseline and database.name not in migration_set.plan.baselines:
             tasks.insert(0, Task(replace(migration_set.plan, baseline=""), runs=False))
         for task in tasks:
-            finding = await self._scans.of_file(database, file, task)
+            finding = await self._scanner.of_file(database, file, task)
             if finding.error and finding.recorded < migration_set.plan.last:
                 raise Rejected(
                     f"nothing was imported, because the migrations of "
@@ -202,7 +219,7 @@ class Migrations(Service):
         records = [
             record for record in self._databases(of_set) if record.creation.name == given.name
         ]
-        report = await self._scans.run(records, Task(plan, True, self._timeout_s))
+        report = await self._scanner.run(records, Task(plan, runs=True, seconds=self._timeout_s))
         for finding in report.databases:
             if finding.error:
                 raise Rejected(f"nothing was changed: {label}: {finding.error}", "migration-failed")
@@ -289,7 +306,7 @@ class Migrations(Service):
     async def _status(self, app: str, migration_set: MigrationSet) -> operations.MigrationStatus:
         last, task = migration_set.plan.last, Task(migration_set.plan, runs=False)
         found = (
-            await self._scans.run(databases(self._state, app, migration_set.match), task)
+            await self._scanner.run(databases(self._state, app, migration_set.match), task)
         ).databases
         numbers = Counter(database.number for database in found if database.number is not None)
         current, failures = 0, list[DatabaseError]()

@@ -29,15 +29,15 @@ from runtime.gateway.node_side.workers import GatewayHost
 from runtime.gateway.routing.messages import Migrate, Migrated
 from runtime.gateway.routing.schema_gate import ENDPOINT
 from runtime.history.service import Histories
-from runtime.migrations import changes, undo
+from runtime.migrations import changes, tasks, undo
 from runtime.migrations.operations import Fault
-from runtime.migrations.scans import Scans
 from runtime.migrations.store import Sets, SetStore
+from runtime.migrations.tasks import Task
 from runtime.requests.operations import Rejected
 from runtime.requests.problems import ApiError
+from runtime.scans.scanner import Scanner
 from runtime.services.local_node import LocalNode
 from runtime.services.service import Service
-from runtime.sql.plans import Task
 from runtime.sql.sets import MigrationSet
 
 AT_A_TIME: Final = 4
@@ -83,11 +83,11 @@ class Rollouts(Service):
         node: LocalNode,
         store: SetStore,
         gateway: GatewayHost,
-        scans: Scans,
+        scanner: Scanner[Task, tasks.Finding],
         histories: Histories,
     ) -> None:
         self._node, self._state, self._store, self._gateway = node, node.state, store, gateway
-        self._scans, self._histories = scans, histories
+        self._scanner, self._histories = scanner, histories
         self._running: set[tuple[str, str]] = set()
 
     async def run(self) -> None:
@@ -192,7 +192,7 @@ class Rollouts(Service):
             return records[_FIRST[migration_set.wave]]
         if migration_set.wave == "awake":
             return [record for record in records if record.phase == "active"]
-        found = await self._scans.run(records, _survey(migration_set))
+        found = await self._scanner.run(records, _survey(migration_set))
         reached = (
             range(migration_set.previous + 1)
             if migration_set.state == "undoing"
@@ -246,7 +246,7 @@ class Rollouts(Service):
         again first, because another node may have restored it meanwhile."""
         record = self._state.records.get(record.incarnation, record)
         found = next(
-            iter((await self._scans.run([record], _survey(migration_set))).databases), None
+            iter((await self._scanner.run([record], _survey(migration_set))).databases), None
         )
         if found is None:  # The database was dropped.
             return None

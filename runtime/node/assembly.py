@@ -42,6 +42,7 @@ from runtime.admin.rotation import Rotation, credentials
 from runtime.changes.feature import add_changes
 from runtime.channel.frames import FromWorker, Lease, NewLeader
 from runtime.fleet.query import FleetQuery
+from runtime.fleet.tasks import QUERY
 from runtime.gateway.node_side.bind import bound, reached_at
 from runtime.gateway.node_side.public_tls import PublicTls
 from runtime.gateway.node_side.settings import worker_config
@@ -57,6 +58,7 @@ from runtime.machine.directories import Directories
 from runtime.machine.ports import Ports
 from runtime.machine.reserve import DiskReserve
 from runtime.migrations.feature import add_migrations
+from runtime.migrations.tasks import REHEARSAL
 from runtime.network import certificates
 from runtime.network.addresses import PeerAddress, advertised, advertised_host
 from runtime.network.book import FILE, AddressBook
@@ -79,6 +81,8 @@ from runtime.rqlited.binary import Binary
 from runtime.rqlited.confinement import ConfinementStatus
 from runtime.rqlited.relay import Relay
 from runtime.rqlited.supervisor import StartSpec, Supervisor, Timers
+from runtime.scans.scanner import Scanner
+from runtime.scans.tasks import F, Program, T
 from runtime.services.audit import AuditLog
 from runtime.services.cluster_time import ClusterTime
 from runtime.services.local_node import LocalNode
@@ -374,16 +378,24 @@ async def assemble(
         submit=gateway.submit,
         tasks=processes,
     )
-    store, scans = add_migrations(
-        node,
-        settings,
-        directories=means.directories,
-        supervisor=supervisor,
-        gateway=gateway,
-        histories=history.histories,
-        tasks=processes,
+
+    def scanner(program: Program[T, F]) -> Scanner[T, F]:
+        return Scanner(
+            program,
+            node.state,
+            means.directories,
+            history.histories,
+            node.network,
+            run_of=supervisor.run_of,
+            live=node.live,
+            limits=gateway.config.of_sessions,
+            tasks=processes,
+        )
+
+    store = add_migrations(
+        node, settings, gateway=gateway, histories=history.histories, scanner=scanner(REHEARSAL)
     )
-    node.add(FleetQuery(node, store, scans))
+    node.add(FleetQuery(node, store, scanner(QUERY)))
     add_changes(
         node,
         directories=means.directories,

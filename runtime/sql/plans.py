@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable
-from typing import Any, Final, Literal
+from typing import Final
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -22,10 +22,6 @@ LARGEST: Final = 1 << 20
 TOO_LARGE: Final = (
     f"the migrations of one application may have {LARGEST >> 20} MiB: import large data instead"
 )
-RESULT_BYTES: Final = 512 << 10
-"""The largest result of one database in a query across databases, as JSON."""
-REPLICATED_BYTES_PER_S: Final = 3e6
-"""How fast a large change set reaches three replicas; see the guide's page on capacity."""
 
 
 class Migration(Struct, frozen=True, omit_defaults=True):
@@ -134,76 +130,3 @@ def repetition(pending: Iterable[Migration], replaced: Iterable[tuple[str, str]]
 def title(migration: Migration) -> str:
     """The text of :meth:`Plan.statement`, by which an undo finds the migration in a history."""
     return f"-- migration {migration.number}: {migration.name}"
-
-
-# Scans, between a node and :mod:`runtime.migrations.sandbox.rehearsal`.
-
-
-class Folder(Struct, tag=True):
-    """A folder to parse; see :func:`runtime.migrations.sandbox.folders.parse`."""
-
-    files: dict[str, str]
-
-
-class Parsed(Struct):
-    """The migrations of a :class:`Folder`, or why it is rejected."""
-
-    migrations: list[Migration] = []
-    error: str = ""
-    too_large: bool = False
-    """They have more than :data:`LARGEST` bytes, so they are not sent."""
-
-
-class Query(Struct):
-    """A SELECT, to run after the migrations up to the number ``schema``. ``args`` have the form
-    that they have in the HTTP API."""
-
-    sql: str
-    args: list[Any] | dict[str, Any]
-    schema: int
-
-
-class Task(Struct, tag=True):
-    """What to find out about each database."""
-
-    plan: Plan
-    runs: bool
-    """Whether to run the pending migrations. A status only reads which ones a database has."""
-    seconds: float = 60.0
-    """How long one database may take."""
-    folder_order: list[str] = []
-    """The names of the migrations in their folder's order, if that is not the plan's."""
-    query: Query | None = None
-
-    @property
-    def kind(self) -> Literal["status", "rehearsal", "query"]:
-        return "query" if self.query else "rehearsal" if self.runs else "status"
-
-
-class Finding(Struct):
-    """The result of a :class:`Task` for one database."""
-
-    database: str = ""
-    """Its name within its application."""
-    number: int | None = None
-    """The schema that it has, by Torpor's record, its tool's table or a baseline. None: it could
-    not be read, and ``error`` says why."""
-    recorded: int = 0
-    """The schema that it has by Torpor's record alone."""
-    unknown: tuple[int, str] = (0, "")
-    """The number and digest of the last migration in its record that the plan lacks, if any."""
-    seconds: float = 0.0
-    """How long the migrations took, without replication."""
-    changed_bytes: int = 0
-    """The size of their change set."""
-    error: str = ""
-    """Why it cannot be migrated, or why its next migration would fail."""
-    drift: list[str] = []
-    """How its schema differs from what the migrations that it has give on an empty database."""
-    result: bytes = b""
-    """The JSON object with the ``columns`` and ``rows`` of a query."""
-
-    @property
-    def expected_seconds(self) -> float:
-        """An estimate of how long the migrations will hold the write lock."""
-        return self.seconds + self.changed_bytes / REPLICATED_BYTES_PER_S

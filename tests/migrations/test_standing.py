@@ -16,8 +16,9 @@ from runtime.migrations.commands import Migrations
 from runtime.migrations.operations import CheckImport
 from runtime.migrations.sandbox.folders import FolderError, parse
 from runtime.migrations.sandbox.rehearsal import Rehearsal
+from runtime.migrations.tasks import Finding, Task
 from runtime.requests.operations import Rejected
-from runtime.sql.plans import Finding, Plan, Squash, Task
+from runtime.sql.plans import Plan, Squash
 from runtime.sql.sets import MigrationSet
 from tests.migrations.sandbox import (
     delete_record,

@@ -22,14 +22,17 @@ import trio
 from attrs import evolve
 
 from runtime.channel.sql_limits import Limits
+from runtime.fleet.tasks import QUERY, Query
 from runtime.gateway.node_side.settings import worker_config
 from runtime.history.replay import replay
 from runtime.machine import landlock, seccomp, uploads
-from runtime.migrations import scans
+from runtime.migrations.tasks import REHEARSAL, Task
 from runtime.node.assembly import confinement_problems
+from runtime.scans import scanner
+from runtime.scans.tasks import F, Program, T
 from runtime.settings.sections import Settings
 from runtime.sql.messages import SandboxJob
-from runtime.sql.plans import Plan, Task
+from runtime.sql.plans import Plan
 from runtime.sql.sandbox import files, limits, processes
 from runtime.sql.sandboxes import Sandboxes, Source
 from tests.pages.replica import request, rows_of, stored
@@ -71,17 +74,25 @@ def run_sql(node: Path, database: Path) -> None:
     asyncio.run(run())
 
 
-def run_rehearsal(node: Path, database: Path) -> None:
-    async def run() -> None:
-        sandbox = await scans._Sandbox.start(default_limits(node))
-        try:
-            await sandbox.ready()
-            finding = await scans._on(sandbox, "app/users", Task(Plan(), runs=False), database)
-        finally:
-            await sandbox.end()
-        assert (finding.error, finding.number) == ("", 0)
+async def scan(node: Path, database: Path, program: Program[T, F], task: T) -> F:
+    sandbox = await scanner._Sandbox.start(program, default_limits(node))
+    try:
+        await sandbox.ready()
+        await sandbox.run(task, (), task.seconds)
+        return await scanner._on(sandbox, "app/users", task, database)
+    finally:
+        await sandbox.end()
 
-    trio.run(run)
+
+def run_rehearsal(node: Path, database: Path) -> None:
+    finding = trio.run(scan, node, database, REHEARSAL, Task(Plan(), runs=False))
+    assert (finding.error, finding.number) == ("", 0)
+
+
+def run_query(node: Path, database: Path) -> None:
+    query = Query("SELECT 1", [], Plan(), schema=0, seconds=60)
+    finding = trio.run(scan, node, database, QUERY, query)
+    assert json.loads(finding.result)["rows"] == [[1]]
 
 
 def run_import(node: Path, database: Path) -> None:
@@ -100,7 +111,8 @@ def run_replay(node: Path, database: Path) -> None:
 Start = Callable[[Path, Path], None]
 KINDS: dict[Start, tuple[str, ...]] = {
     run_sql: (SQL,),
-    run_rehearsal: ("runtime.migrations.sandbox.rehearsal",),
+    run_rehearsal: (REHEARSAL.module,),
+    run_query: (QUERY.module,),
     run_import: ("runtime.sql.sandbox.import_build", "runtime.sql.sandbox.import_wrap"),
     run_export: ("runtime.sql.sandbox.export",),
     run_replay: ("runtime.history.replay",),
@@ -108,6 +120,8 @@ KINDS: dict[Start, tuple[str, ...]] = {
 """The programs that each function starts."""
 CONFINED_BY = {
     SQL: "runtime.sql.session.process",
+    REHEARSAL.module: "runtime.scans.sandbox",
+    QUERY.module: "runtime.scans.sandbox",
 }
 """The module that confines a program, if that is not the program itself."""
 Takeover = Callable[..., set[str]]
@@ -156,7 +170,7 @@ def test_compromised_sandbox_cannot_reach_anything_outside(
 def test_without_landlock_only_sandboxes_that_open_files_by_path_can_reach_files(
     take_over: Takeover, start: Start
 ) -> None:
-    allowed = set() if start in (run_sql, run_rehearsal) else BY_PATH
+    allowed = set() if start in (run_sql, run_rehearsal, run_query) else BY_PATH
     assert take_over(start, "landlock") <= allowed
 
 

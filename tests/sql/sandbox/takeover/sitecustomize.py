@@ -24,6 +24,7 @@ from runtime.machine import landlock, seccomp
 FIRST_INPUT = {
     "runtime.programs.sql_sandbox": ("runtime.sql.sandbox.framing", "receive"),
     "runtime.migrations.sandbox.rehearsal": ("runtime.sql.sandbox.framing", "receive"),
+    "runtime.fleet.sandbox": ("runtime.sql.sandbox.framing", "receive"),
     "runtime.sql.sandbox.import_build": ("runtime.pages.layout", "is_outer_file"),
     "runtime.sql.sandbox.import_wrap": ("runtime.pages.convert", "wrap"),
     "runtime.sql.sandbox.export": ("runtime.pages.convert", "unwrap"),

@@ -1,8 +1,7 @@
-"""Scans many databases, without changing or waking any. A scan finds out which migrations each has,
-rehearses the others, or runs a query.
+"""Scans many databases, without changing or waking any.
 
 The node that got the request shares the databases among their live members. Each member gives a
-sandbox (:mod:`runtime.migrations.sandbox.rehearsal`) read-only descriptors of one database after
+sandbox (:mod:`runtime.scans.sandbox`) read-only descriptors of one database after
 the other: of its sealed file if it hibernates, of rqlited's files if this member leads it, or else
 of a file built from history. A database whose member fails goes to its next one.
 
@@ -27,7 +26,7 @@ from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Any, Final, Generic, TypeVar, cast
 
 import msgspec
 import structlog
@@ -46,21 +45,19 @@ from runtime.history.service import Histories
 from runtime.machine import cores, priority
 from runtime.machine.directories import Directories
 from runtime.machine.file_stat import is_sealed
-from runtime.migrations.report import Report
 from runtime.network import bounds
 from runtime.network.network import Network, PeerRejected, PeerUnreachable
 from runtime.rqlited import sealed_files
 from runtime.rqlited.http import RqliteError
 from runtime.rqlited.running import Run
+from runtime.scans.tasks import RESULT_BYTES, F, Program, Report, T
 from runtime.sql.messages import decode, encode
-from runtime.sql.plans import LARGEST, RESULT_BYTES, Finding, Folder, Parsed, Task
 from runtime.sql.sandbox.child import STARTS_S
 from runtime.sql.sandbox.framing import LENGTH, framed
 from runtime.sql.sandbox.limits import environment
 
 SANDBOXES: Final = max(1, cores.usable() // 2)
 """How many sandboxes the jobs of one application share. The other cores are left for clients."""
-_PROCESS: Final = "runtime.migrations.sandbox.rehearsal"
 _PIECE: Final = bounds.REQUEST_BYTES // 4
 _FINDING_BYTES: Final = RESULT_BYTES + (16 << 10)
 _POLL_S: Final = 2.0
@@ -71,16 +68,16 @@ _GRACE_S: Final = 5.0
 """SQLite notices a deadline only between two instructions, so a sandbox is killed this long after
 its deadline."""
 
-T = TypeVar("T")
+R = TypeVar("R")
 
-log = structlog.stdlib.get_logger("migrations")
+log = structlog.stdlib.get_logger("scans")
 
 
-class _Order(Struct):
+class _Order(Struct, Generic[T]):
     """A job for one member."""
 
     app: str
-    task: Task
+    task: T
     databases: dict[str, Version]
     """By incarnation, the requester's version of each record."""
     redirects: bool
@@ -96,45 +93,46 @@ class _Poll(Struct):
     piece: bytes
 
 
-class _Progress(Struct):
+class _Progress(Struct, Generic[F]):
     """What a job has found since its last response, by incarnation."""
 
-    findings: dict[str, Finding] = {}
+    findings: dict[str, F] = {}
     leaders: dict[str, Peer] = {}
     on_empty: str = ""
     done: bool = False
 
 
 @define(eq=False)
-class _Job:
+class _Job(Generic[F]):
+    progress: _Progress[F]
     order: bytes = b""
-    progress: _Progress = field(factory=_Progress)
     complete: trio.Event = field(factory=trio.Event)
     """The whole order has arrived."""
     done: trio.Event = field(factory=trio.Event)
     scope: trio.CancelScope = field(factory=trio.CancelScope)
 
 
-class _Ended(Exception):
+class SandboxEnded(Exception):
     """The sandbox has crashed, or has not responded in time."""
 
 
 @define(eq=False)
-class _Sandbox:
+class _Sandbox(Generic[T, F]):
     """A process for one application. Nothing that it sends is trusted beyond that application."""
 
+    program: Program[T, F]
     process: trio.Process
     channel: trio.SocketStream
 
     @classmethod
-    async def start(cls, limits: Limits) -> _Sandbox:
+    async def start(cls, program: Program[T, F], limits: Limits) -> _Sandbox[T, F]:
         """Raises OSError."""
         ours, theirs = trio.socket.socketpair()
         with ExitStack() as undo, theirs:
             undo.callback(ours.close)
             os.set_blocking(theirs.fileno(), True)
             process = await trio.lowlevel.open_process(
-                [sys.executable, "-m", _PROCESS, msgspec.json.encode(limits).decode()],
+                [sys.executable, "-m", program.module, msgspec.json.encode(limits).decode()],
                 stdin=theirs.fileno(),
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,
@@ -145,26 +143,22 @@ class _Sandbox:
             )
             undo.pop_all()
         priority.lower(process.pid, priority.RQLITED)
-        return cls(process, trio.SocketStream(ours))
+        return cls(program, process, trio.SocketStream(ours))
 
     async def ready(self) -> None:
         """Raises OSError."""
-        with trio.move_on_after(STARTS_S), suppress(_Ended):
+        with trio.move_on_after(STARTS_S), suppress(SandboxEnded):
             await self._receive(_FINDING_BYTES)
             return
-        raise OSError(0, "the process that runs the migrations did not start")
+        raise OSError(0, "the process that reads the databases did not start")
 
-    async def run(self, message: Task | str, files: Sequence[int], seconds: float) -> Finding:
-        """Send a task, or the name and the files of a database. Raises :class:`_Ended`."""
-        return await self._request(message, files, seconds, Finding, _FINDING_BYTES)
+    async def run(self, message: T | str, files: Sequence[int], seconds: float) -> F:
+        """Send a task, or the name and the files of a database. Raises :class:`SandboxEnded`."""
+        return await self.request(message, files, seconds, self.program.finding, _FINDING_BYTES)
 
-    async def parse(self, folder: Folder, seconds: float) -> Parsed:
-        """Have the sandbox parse a folder. Raises :class:`_Ended`."""
-        return await self._request(folder, (), seconds, Parsed, LARGEST)
-
-    async def _request(
-        self, message: object, files: Sequence[int], seconds: float, reply: type[T], limit: int
-    ) -> T:
+    async def request(
+        self, message: object, files: Sequence[int], seconds: float, reply: type[R], limit: int
+    ) -> R:
         with trio.move_on_after(seconds + _GRACE_S):
             try:
                 await self.channel.send_all(b"".join(framed(encode(message))))
@@ -172,21 +166,21 @@ class _Sandbox:
                     rights = (socket.SOL_SOCKET, socket.SCM_RIGHTS, array.array("i", files))
                     await self.channel.socket.sendmsg([b"f"], [rights])
                 return decode(await self._receive(limit), reply)
-            except (OSError, trio.BrokenResourceError, msgspec.MsgspecError, _Ended):
-                raise _Ended("its SQL has crashed SQLite, or it was killed") from None
-        raise _Ended(f"its SQL takes longer than {seconds:g} s")
+            except (OSError, trio.BrokenResourceError, msgspec.MsgspecError, SandboxEnded):
+                raise SandboxEnded("its SQL has crashed SQLite, or it was killed") from None
+        raise SandboxEnded(f"its SQL takes longer than {seconds:g} s")
 
     async def _receive(self, limit: int) -> bytes:
         (size,) = LENGTH.unpack(await self._exactly(LENGTH.size))
         if size > limit:
-            raise _Ended
+            raise SandboxEnded
         return await self._exactly(size)
 
     async def _exactly(self, size: int) -> bytes:
         data = bytearray()
         while len(data) < size:
             if not (more := await self.channel.socket.recv(size - len(data))):
-                raise _Ended
+                raise SandboxEnded
             data += more
         return bytes(data)
 
@@ -197,10 +191,11 @@ class _Sandbox:
             await self.process.wait()
 
 
-class Scans:
+class Scanner(Generic[T, F]):
     """Both sides of a scan.
 
     Args:
+        program: The kind of scan.
         state: The engine's. It is only read.
         run_of: The rqlited of an incarnation, if it starts or runs.
         live: The nodes that are live.
@@ -210,6 +205,7 @@ class Scans:
 
     def __init__(
         self,
+        program: Program[T, F],
         state: NodeState,
         directories: Directories,
         histories: Histories,
@@ -220,38 +216,41 @@ class Scans:
         limits: Limits,
         tasks: trio.Nursery,
     ) -> None:
+        self._program = program
+        self._finding = program.finding
+        self._order_type: type[_Order[T]] = cast("Any", _Order)[program.task]
+        self._progress_type: type[_Progress[F]] = cast("Any", _Progress)[program.finding]
         self._state, self._directories, self._histories = state, directories, histories
         self._network, self._run_of, self._live = network, run_of, live
         self._limits, self._tasks = limits, tasks
-        self._jobs: dict[tuple[Peer, str], _Job] = {}
-        self._slots = defaultdict[tuple[str, str], trio.CapacityLimiter](
+        self._jobs: dict[tuple[Peer, str], _Job[F]] = {}
+        self._slots = defaultdict[tuple[str, bool], trio.CapacityLimiter](
             lambda: trio.CapacityLimiter(SANDBOXES)
         )
-        """The slots for sandboxes, by application and by the kind of task. So a status or a query
-        does not wait for a rehearsal."""
-        self._idle: dict[str, _Sandbox] = {}
+        """The slots for sandboxes, by application and by whether the task runs SQL. So a quick task
+        does not wait for a slow one."""
+        self._idle: dict[str, _Sandbox[T, F]] = {}
         """The idle sandbox that is kept for each application."""
-        self._known: dict[str, tuple[tuple[Version, bytes], Finding]] = {}
-        """Where each hibernating database stood, at a version of its record and in a plan."""
-        network.serve("rehearse", self._serve)
+        self._known: dict[str, tuple[tuple[Version, bytes], F]] = {}
+        """The finding about each hibernating database, for a version of its record and a task."""
+        network.serve(program.name, self._serve)
 
     # The requester.
 
-    async def run(self, records: Iterable[Record], task: Task) -> Report:
+    async def run(self, records: Iterable[Record], task: T) -> Report[F]:
         """Do a task for these databases of one application.
 
-        A task that runs no migrations costs nothing for a database that has hibernated since the
-        last such call. A database that cannot be read has a finding without a number. A database
-        wakes only if all its members have stopped uncleanly, since then no file is known to be
-        current. A query fails there instead."""
-        began, plan = time.monotonic(), hashlib.sha256(encode(task.plan)).digest()
+        A task that runs no SQL costs nothing for a database that has hibernated since the last
+        such call."""
+        began = time.monotonic()
+        digest = hashlib.sha256(encode(task)).digest()
         asked = {record.incarnation: record for record in records}
-        found: dict[str, Finding] = {}
+        found: dict[str, F] = {}
         for key, record in asked.items():
             valid_for, finding = self._known.get(key, (None, None))
-            if finding is not None and valid_for == (record.version, plan) and not task.runs:
+            if finding is not None and valid_for == (record.version, digest) and not task.runs:
                 found[key] = finding
-        report = Report([])
+        report = Report[F]([])
         await self._share(
             [record for key, record in asked.items() if key not in found], task, found, report
         )
@@ -260,46 +259,46 @@ class Scans:
         for key in asked.keys() & self._state.records.keys():
             record, finding = asked[key], found[key]
             report.databases.append(replace(finding, database=record.creation.name))
-            if record.phase == "hibernating" and finding.number is not None and not task.runs:
-                self._known[key] = (record.version, plan), finding
+            if record.phase == "hibernating" and finding.readable and not task.runs:
+                self._known[key] = (record.version, digest), finding
         report.databases.sort(key=lambda database: database.database)
         report.seconds = time.monotonic() - began
         return report
 
-    async def of_file(self, database: DatabaseName, path: Path, task: Task) -> Finding:
+    async def of_file(self, database: DatabaseName, path: Path, task: T) -> F:
         """Do a task for a file on this node that is about to become this database."""
-        async with self._slots[database.app, task.kind]:
+        async with self._slots[database.app, task.runs]:
             sandbox = None
             try:
-                sandbox = await _Sandbox.start(self._limits)
+                sandbox = await _Sandbox[T, F].start(self._program, self._limits)
                 await sandbox.ready()
                 await sandbox.run(task, (), task.seconds)
                 return await _on(sandbox, f"{database.app}/{database.name}", task, path)
-            except (_Ended, OSError) as error:
-                return Finding(error=f"it could not be rehearsed: {error}")
+            except (SandboxEnded, OSError) as error:
+                return self._finding(error=f"it could not be read: {error}")
             finally:
                 if sandbox is not None:
                     await sandbox.end()
 
-    async def parse(self, app: str, folder: Folder, seconds: float) -> Parsed:
-        """Parse a folder in a sandbox on this node, which its rehearsal can then use. Raises
-        OSError if no sandbox starts."""
-        async with self._slots[app, "rehearsal"]:
-            sandbox = await _Sandbox.start(self._limits)
+    async def request(
+        self, app: str, message: object, seconds: float, reply: type[R], limit: int
+    ) -> R:
+        """Send any other message of the program to a sandbox on this node, which the application's
+        next task can then use. Returns its response, of at most ``limit`` bytes. Raises OSError if
+        no sandbox starts, and :class:`SandboxEnded`."""
+        async with self._slots[app, True]:
+            sandbox = await _Sandbox[T, F].start(self._program, self._limits)
             try:
                 await sandbox.ready()
-                parsed = await sandbox.parse(folder, seconds)
+                response = await sandbox.request(message, (), seconds, reply, limit)
                 sandbox = self._keep_idle(app, sandbox)
-            except _Ended as error:
-                return Parsed(error=f"the folder could not be read: {error}")
-            else:
-                return parsed
+                return response
             finally:
                 if sandbox is not None:
                     await sandbox.end()
 
     async def _share(
-        self, records: list[Record], task: Task, found: dict[str, Finding], report: Report
+        self, records: list[Record], task: T, found: dict[str, F], report: Report[F]
     ) -> None:
         """Fill in ``found`` and ``report.on_empty``."""
         me = self._state.config.peer
@@ -310,7 +309,7 @@ class Scans:
             record.incarnation: [p for p in record.peers if p in live] or [me] for record in records
         }
 
-        async def job(peer: Peer, order: _Order) -> None:
+        async def job(peer: Peer, order: _Order[T]) -> None:
             try:
                 async for progress in self._follow(peer, order):
                     found.update(progress.findings)
@@ -318,7 +317,7 @@ class Scans:
                     leaders.update(progress.leaders)
             except (PeerUnreachable, PeerRejected, msgspec.MsgspecError) as error:
                 for key in order.databases:
-                    found.setdefault(key, Finding(error=f"it could not be read: {error}"))
+                    found.setdefault(key, self._finding(error=f"it could not be read: {error}"))
 
         versions = {record.incarnation: record.version for record in records}
         leaders: dict[str, Peer] = {}
@@ -339,12 +338,14 @@ class Scans:
             for peer, keys in shares.items():
                 for key in (incarnation for incarnation in keys if incarnation not in leaders):
                     untried[key].remove(peer)
-                    finding = found.setdefault(key, Finding(error="its member gave no result"))
-                    if finding.number is not None or not untried[key]:
+                    finding = found.setdefault(
+                        key, self._finding(error="its member gave no result")
+                    )
+                    if finding.readable or not untried[key]:
                         del untried[key]
             first = False
 
-    async def _follow(self, peer: Peer, order: _Order) -> AsyncIterator[_Progress]:
+    async def _follow(self, peer: Peer, order: _Order[T]) -> AsyncIterator[_Progress[F]]:
         """Start a job, and give its results until it is done."""
         encoded, job, at = encode(order), secrets.token_hex(8), 0
         while True:
@@ -353,8 +354,8 @@ class Scans:
             if peer == self._state.config.peer:
                 response = await self._serve(peer, poll)
             else:
-                response = await self._network.request(peer, "rehearse", poll, _REQUEST_S)
-            yield (progress := msgspec.msgpack.decode(response, type=_Progress))
+                response = await self._network.request(peer, self._program.name, poll, _REQUEST_S)
+            yield (progress := msgspec.msgpack.decode(response, type=self._progress_type))
             if progress.done:
                 return
 
@@ -364,18 +365,18 @@ class Scans:
         poll = msgspec.msgpack.decode(request, type=_Poll)
         job = self._jobs.get(key := (sender, poll.job))
         if not poll.piece and (job is None or not job.complete.is_set()):
-            raise PeerRejected("the rehearsal has ended on that node")
+            raise PeerRejected("the scan has ended on that node")
         if job is None:
-            job = self._jobs[key] = _Job()
+            job = self._jobs[key] = _Job(_Progress[F]())
             self._tasks.start_soon(self._keep, key, job)
         job.scope.deadline = trio.current_time() + _UNUSED_S
         job.order += poll.piece
         if len(job.order) < poll.size:
-            return encode(_Progress())
+            return encode(_Progress[F]())
         job.complete.set()
         with trio.move_on_after(_POLL_S):
             await job.done.wait()
-        left, sent, size = job.progress, _Progress(on_empty=job.progress.on_empty), 0
+        left, sent, size = job.progress, _Progress[F](on_empty=job.progress.on_empty), 0
         while left.findings and size < _PIECE:
             incarnation, sent.findings[incarnation] = left.findings.popitem()
             size += len(encode([incarnation, sent.findings[incarnation]]))
@@ -387,48 +388,48 @@ class Scans:
             job.scope.cancel()
         return encode(sent)
 
-    async def _keep(self, key: tuple[Peer, str], job: _Job) -> None:
+    async def _keep(self, key: tuple[Peer, str], job: _Job[F]) -> None:
         """Run a job, and keep its results until they are fetched or nobody polls."""
         with job.scope:
             await job.complete.wait()
             try:
-                order = msgspec.msgpack.decode(job.order, type=_Order)
+                order = msgspec.msgpack.decode(job.order, type=self._order_type)
                 count = min(SANDBOXES, len(order.databases)) if order.task.runs else 1
                 async with trio.open_nursery() as nursery:
                     for _ in range(max(1, count)):
                         nursery.start_soon(self._work_in_slot, order, job.progress)
             except Exception:
-                # A failed rehearsal must not end the node. The requester tries other members.
-                log.exception("rehearsal failed")
+                # A failed scan must not end the node. The requester tries other members.
+                log.exception("scan failed")
             job.done.set()
             await trio.sleep_forever()
         del self._jobs[key]
 
-    async def _work_in_slot(self, order: _Order, progress: _Progress) -> None:
-        async with self._slots[order.app, order.task.kind]:
+    async def _work_in_slot(self, order: _Order[T], progress: _Progress[F]) -> None:
+        async with self._slots[order.app, order.task.runs]:
             await self._work(order, progress)
 
-    async def _work(self, order: _Order, progress: _Progress) -> None:
+    async def _work(self, order: _Order[T], progress: _Progress[F]) -> None:
         """Take databases from the order, until it has none left."""
         while True:
             sandbox, key = self._idle.pop(order.app, None), ""
             used = sandbox is not None
             try:
                 if sandbox is None:
-                    sandbox = await _Sandbox.start(self._limits)
+                    sandbox = await _Sandbox[T, F].start(self._program, self._limits)
                     await sandbox.ready()
                 empty = await sandbox.run(order.task, (), order.task.seconds)
                 progress.on_empty = empty.error
                 while order.databases:
                     key, version = order.databases.popitem()
-                    await self._rehearse(sandbox, key, version, order, progress)
+                    await self._read(sandbox, key, version, order, progress)
                 sandbox = self._keep_idle(order.app, sandbox)
-            except (_Ended, OSError) as error:
+            except (SandboxEnded, OSError) as error:
                 if key:
-                    progress.findings[key] = Finding(error=str(error))
+                    progress.findings[key] = self._finding(error=str(error))
                 elif not used:
-                    progress.on_empty = str(error) if isinstance(error, _Ended) else ""
-                    failure = Finding(error=f"it could not be rehearsed: {error}")
+                    progress.on_empty = str(error) if isinstance(error, SandboxEnded) else ""
+                    failure = self._finding(error=f"it could not be read: {error}")
                     progress.findings |= dict.fromkeys(order.databases, failure)
                     order.databases.clear()
                     return
@@ -438,7 +439,7 @@ class Scans:
                 if sandbox is not None:
                     await sandbox.end()
 
-    def _keep_idle(self, app: str, sandbox: _Sandbox) -> _Sandbox | None:
+    def _keep_idle(self, app: str, sandbox: _Sandbox[T, F]) -> _Sandbox[T, F] | None:
         """Keep a sandbox for the application's next job. If another one is kept already, return
         this one, which the caller must end."""
         if app in self._idle:
@@ -447,25 +448,30 @@ class Scans:
         self._tasks.start_soon(self._end_if_unused, app, sandbox)
         return None
 
-    async def _end_if_unused(self, app: str, sandbox: _Sandbox) -> None:
+    async def _end_if_unused(self, app: str, sandbox: _Sandbox[T, F]) -> None:
         try:
             await trio.sleep(_UNUSED_S)
         finally:
             if self._idle.get(app) is sandbox:
                 await self._idle.pop(app).end()
 
-    async def _rehearse(
-        self, sandbox: _Sandbox, key: str, version: Version, order: _Order, progress: _Progress
+    async def _read(
+        self,
+        sandbox: _Sandbox[T, F],
+        key: str,
+        version: Version,
+        order: _Order[T],
+        progress: _Progress[F],
     ) -> None:
         """Add the finding for one database to ``progress``, or its leader. Raises
-        :class:`_Ended`."""
+        :class:`SandboxEnded`."""
         record, run = self._state.records.get(key), self._run_of(key)
         if record is None or record.creation.app != order.app or record.version < version:
-            progress.findings[key] = Finding(error="its member is not up to date: try again")
+            progress.findings[key] = self._finding(error="its member is not up to date: try again")
             return
         on = partial(_on, sandbox, f"{order.app}/{record.creation.name}", order.task)
         files = self._directories.replica(record.creation.internal, key)
-        finding = Finding()
+        finding = self._finding()
         with suppress(OSError, RqliteError):
             if run is not None and run.ready and run.leader == run.spec.node_id:
                 await run.verify()
@@ -479,23 +485,25 @@ class Scans:
                 kept = await trio.to_thread.run_sync(sealed_files.load, files)
                 if kept is not None and kept.seal == record.seal:
                     finding = await on(files.database)
-                    finding = finding if is_sealed(str(files.database), kept.stamp) else Finding()
-        if finding.number is None:
+                    finding = (
+                        finding if is_sealed(str(files.database), kept.stamp) else self._finding()
+                    )
+        if not finding.readable:
             path = self._directories.data_dir / past.DIRECTORY / f"{key}.{secrets.token_hex(8)}"
             try:
-                await self._histories.materialize_present(record, path, wake=not order.task.query)
+                await self._histories.materialize_present(record, path, wake=self._program.wakes)
                 finding = await on(path)
             except (HistoryError, OSError) as error:
-                finding = Finding(error=f"it could not be read: {error}")
+                finding = self._finding(error=f"it could not be read: {error}")
             finally:
                 with trio.CancelScope(shield=True), suppress(OSError):
                     await trio.to_thread.run_sync(path.unlink)
         progress.findings[key] = finding
 
 
-async def _on(sandbox: _Sandbox, database: str, task: Task, *paths: Path) -> Finding:
+async def _on(sandbox: _Sandbox[T, F], database: str, task: T, *paths: Path) -> F:
     """Open a database's files, and have the sandbox do its task on them. Raises OSError and
-    :class:`_Ended`."""
+    :class:`SandboxEnded`."""
     with ExitStack() as opened:
         files = await trio.to_thread.run_sync(_open, paths, opened)
         return await sandbox.run(database, files, task.seconds)

@@ -1,0 +1,38 @@
+"""The messages between a node and :mod:`runtime.fleet.sandbox`."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from msgspec import Struct
+
+from runtime.scans.tasks import Finding, Program
+from runtime.sql.plans import Plan
+
+
+class Query(Struct):
+    """A SELECT, to run after the migrations of ``plan`` up to the number ``schema``. ``args`` have
+    the form that they have in the HTTP API."""
+
+    sql: str
+    args: list[Any] | dict[str, Any]
+    plan: Plan
+    schema: int
+    seconds: float
+    """How long one database may take."""
+
+    @property
+    def runs(self) -> bool:
+        return True
+
+
+class QueryFinding(Finding):
+    """The result of a :class:`Query` for one database."""
+
+    result: bytes = b""
+    """The JSON object with the ``columns`` and ``rows``."""
+
+
+QUERY: Final = Program(
+    name="query-all", module="runtime.fleet.sandbox", task=Query, finding=QueryFinding, wakes=False
+)

@@ -1,0 +1,9 @@
+"""Reads many databases on their members, without changing or waking any.
+
+:mod:`runtime.migrations` scans to rehearse migrations, and :mod:`runtime.fleet` to run a query.
+Each brings its own task, finding and sandbox program.
+
+- ``tasks`` says what such a feature has to declare. Start there.
+- ``scanner`` shares the databases among the nodes, and gives their files to sandboxes.
+- ``sandbox`` has what the programs in those sandboxes share. The node never imports it.
+"""
