@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from typing import Any, Final
+from urllib.parse import urlsplit
 
 import trio
 
@@ -11,10 +12,13 @@ from protocol.inputs import Decommission, FinalizeUpgrade, Retire
 from runtime.admin import operations
 from runtime.admin.monitor import Monitor
 from runtime.gateway.node_side.workers import GatewayHost, NotRestarted
+from runtime.network.cluster_ca import IssuedTls
 from runtime.network.join.server import JoinServer
+from runtime.network.peer_query import PeerQuery
 from runtime.requests.operations import LOCAL, Arguments, Changed, Rejected
 from runtime.services.local_node import LocalNode
 from runtime.services.service import Request, Service, handles
+from runtime.settings.kinds import Address
 
 _FINALIZE_S: Final = 15.0
 """Seconds for which the finalization of an upgrade waits for the other nodes."""
@@ -27,6 +31,25 @@ class Nodes(Service):
         self, node: LocalNode, monitor: Monitor, gateway: GatewayHost, joins: JoinServer | None
     ) -> None:
         self._node, self._monitor, self._gateway, self._joins = node, monitor, gateway, joins
+        self._urls = PeerQuery(node.network, node.peer, "gateway url", str, self._report_url)
+
+    async def cluster_status_fields(self) -> dict[str, Any]:
+        urls = await self._urls.send(self._node.live())
+        return {"gateways": {peer: urls.get(peer) for peer in sorted(self._node.state.known)}}
+
+    def _report_url(self, _subject: str) -> str:
+        """Return the gateway's URL for a profile. It is empty if the certificate is the operator's
+        own, which need not be valid for the node's address."""
+        if self._gateway.tls is None or isinstance(self._gateway.tls, IssuedTls):
+            return self._advertised_url()
+        return ""
+
+    def _advertised_url(self) -> str:
+        """Return the gateway's URL, with the node's address in place of a wildcard."""
+        parts = urlsplit(self._gateway.url)
+        if parts.hostname not in ("0.0.0.0", "::"):  # noqa: S104 (compared with)
+            return self._gateway.url
+        return f"{parts.scheme}://{Address(self._node.state.config.host, parts.port or 0)}"
 
     @handles(operations.JOIN_TOKEN)
     def join_token(self, given: operations.JoinToken) -> dict[str, Any]:
@@ -86,4 +109,4 @@ class Nodes(Service):
 
     @handles(operations.LOCAL_GATEWAY)
     def local_gateway(self, _given: Arguments) -> Any:
-        return self._gateway.local_access()
+        return self._gateway.local_access() | {"advertised_url": self._advertised_url()}

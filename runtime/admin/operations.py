@@ -361,9 +361,32 @@ class Finding(Struct, frozen=True):
     text: str
 
 
+class NodeBackup(Struct, frozen=True):
+    """One node's part in the backup; nothing is known of it unless it `responds`. `url` is empty if
+    it has no bucket. `lag_seconds`: null if unknown. `tested_at`: Unix seconds of its last restore
+    test since it started, or null. `skipped`: no test has failed, but one could not be made."""
+
+    name: str = ""
+    responds: bool = False
+    url: str = ""
+    lag_seconds: float | None = None
+    tested_at: float | None = None
+    passed: bool = False
+    skipped: bool = False
+
+
+class Backup(Struct, frozen=True):
+    """`waived`: an operator has accepted that the cluster has no backup."""
+
+    waived: bool
+    nodes: list[NodeBackup]
+
+
 class Status(Struct, frozen=True):
     """The cluster's `problems`, worst first. `name`, `version` and `syncing` are those of the
-    responding node. `protocol`: the protocol version in use."""
+    responding node. `protocol`: the protocol version in use. `gateways`: the URL for clients of
+    each node, by peer id. It is null if the node does not respond, and empty if the node has a
+    certificate of your own, since it does not know by which name clients reach it."""
 
     cluster: str
     name: str
@@ -373,6 +396,9 @@ class Status(Struct, frozen=True):
     databases: int
     peers: list[NodeInfo]
     problems: list[Finding]
+    gateways: dict[str, str | None]
+    backup: Backup
+    secret: Rotation
 
 
 CLUSTER_STATUS: Final = Operation(
@@ -381,7 +407,7 @@ CLUSTER_STATUS: Final = Operation(
     takes=Arguments,
     gives=Status,
     path="status",
-    summary="What is wrong in the cluster, and the state of the responding node",
+    summary="What is wrong in the cluster, its backup and secret, and the responding node",
 )
 
 
@@ -570,16 +596,6 @@ ROTATE_SECRET: Final = Operation(
     path="secret/rotate",
     summary="Replace the cluster secret, so that retired machines cannot come back",
     example={"end_tokens": 86400},
-)
-
-
-SECRET_STATUS: Final = Operation(
-    name="secret",
-    access="operator",
-    takes=Arguments,
-    gives=Rotation,
-    path="secret/status",
-    summary="How far the last rotation is, and what an older secret still opens",
 )
 
 

@@ -19,7 +19,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 import structlog
@@ -38,8 +38,8 @@ from runtime.network import identity
 from runtime.network.cluster_ca import ca_key
 from runtime.network.keyring import Keyring, Secret
 from runtime.network.network import PeerRejected, PeerUnreachable
-from runtime.network.peer_query import PeerQuery
-from runtime.requests.operations import Arguments, Rejected
+from runtime.network.peer_query import WITHIN, PeerQuery
+from runtime.requests.operations import Rejected
 from runtime.rqlited.running import Run
 from runtime.rqlited.supervisor import Supervisor
 from runtime.services.local_node import LocalNode
@@ -179,12 +179,15 @@ class Rotation(Service):
         except OSError as error:
             detail = f"the secret cannot be stored on this node: {error.strerror}"
             raise Rejected(detail, "storage-failed") from None
-        return await self.status(Arguments())
-
-    @handles(operations.SECRET_STATUS)
-    async def status(self, _given: Arguments) -> operations.Rotation:
-        """How far the last rotation is, by the reports of the live nodes."""
         await self._exchange(self._node.live())
+        return self._progress()
+
+    async def cluster_status_fields(self) -> dict[str, Any]:
+        await self._exchange(self._node.live(), timeout_s=WITHIN)
+        return {"secret": msgspec.to_builtins(self._progress())}
+
+    def _progress(self) -> operations.Rotation:
+        """Return how far the last rotation is, by the last reports of the live nodes."""
         keyring, known = self._keyring, set(self._state.known)
         ends = [key.until for key in self.credentials.token_keys]
         until = max((at for at in ends if at > clock.now()), default=None)
@@ -308,7 +311,9 @@ class Rotation(Service):
             keyring.rotations if shares else (),
         )
 
-    async def _exchange(self, peers: Iterable[str]) -> dict[str, _Report]:
+    async def _exchange(
+        self, peers: Iterable[str], *, timeout_s: float = _EXCHANGE_S
+    ) -> dict[str, _Report]:
         """Exchange reports with those of these peers that are entitled to the secret. Returns the
         report of each that responds."""
         reports: dict[str, _Report] = {}
@@ -317,7 +322,7 @@ class Rotation(Service):
             own = self._report(peer)
             with suppress(PeerUnreachable, PeerRejected):
                 payload = msgspec.msgpack.encode(own)
-                response = await self._network.request(peer, _EXCHANGE, payload, _EXCHANGE_S)
+                response = await self._network.request(peer, _EXCHANGE, payload, timeout_s)
                 reports[peer] = await self._take(peer, response)
                 self._told[peer] = own.rotations, own.holders
 

@@ -12,6 +12,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 import attrs
+import trio
 
 from protocol.report import views
 from protocol.report.advice import Finding, worst_first
@@ -46,8 +47,18 @@ class Status(Service):
 
     @handles(operations.CLUSTER_STATUS)
     async def of_cluster(self, given: Arguments) -> dict[str, Any]:
-        found = await self.all_problems(given)
-        return self.of_node(given) | {"problems": found}
+        """Return this node's status, with what the other nodes report. All queries run at once,
+        so that a node which does not respond delays the status only once."""
+        fields: dict[str, Any] = {}
+
+        async def collect(service: Service) -> None:
+            fields.update(await service.cluster_status_fields())
+
+        async with trio.open_nursery() as nursery:
+            for service in self._node.services:
+                nursery.start_soon(collect, service)
+            fields["problems"] = await self.all_problems(given)
+        return self.of_node(given) | fields
 
     @handles(operations.PROBLEMS)
     async def all_problems(self, _given: Arguments) -> list[dict[str, Any]]:

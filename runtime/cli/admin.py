@@ -9,107 +9,99 @@ Every command loads this file. So it loads other code only where that is used.
 from __future__ import annotations
 
 import json
-import os
+import shlex
 import sys
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from runtime.admin import rpc
-from runtime.cli import profiles
-from runtime.cli.profiles import Profile
+from runtime.cli.errors import Failed, Unusable
+from runtime.cli.resolver import Local, Options, Remote, resolve
+from runtime.requests.registry import OPERATIONS
 
 if TYPE_CHECKING:
     from rich.table import Table
 
-HOME: Final = Path(os.environ.get("XDG_DATA_HOME") or Path.home() / ".local" / "share") / "torpor"
-"""Where ``torpor up`` keeps its data, by default."""
-FIRST_NODE: Final = HOME / "node1" / "data"
-
-STORE: Final = "torpor.db"
-"""Each node has this file in its data directory."""
+    from runtime.cli.remote import Gateways
 
 Answered = Any
 """The node's answer, decoded from JSON."""
 
 
-class Unreachable(click.ClickException):
-    exit_code = 2
-
-
-class NodeRejected(click.ClickException):
-    exit_code = 1
-
-
 class Admin:
-    """The cluster that a command is for, and the output format. A failed request ends the command.
+    """A command's global options, and the cluster that they select. A failed request ends the
+    command."""
 
-    The first of these decides:
-
-    1. ``profile``, or the ``data_dir`` if it was ``named``.
-    2. A node in ``data_dir``. So commands for a local cluster never reach a remote one by mistake.
-    3. ``TORPOR_URL`` with ``TORPOR_KEY``.
-    4. The profile of the last ``torpor login``.
-    """
-
-    def __init__(
-        self, data_dir: Path, *, as_json: bool, named: bool = True, profile: str | None = None
-    ) -> None:
-        self.data_dir = data_dir
-        self.as_json = as_json
-        self.profile = profile
-        self._named = named
-
-    @cached_property
-    def remote(self) -> Profile | None:
-        """The gateway to use, or None for the local node."""
-        if self.profile:
-            saved = profiles.load().profiles
-            if self.profile not in saved:
-                raise Unreachable(f"there is no profile {self.profile}: see torpor profiles")
-            return saved[self.profile]
-        if self._named:
-            return None
-        if _has_node(self.data_dir):
-            if profiles.path().exists():
-                click.echo(f"using the node in {self.data_dir}; --profile names another", err=True)
-            return None
-        if url := os.environ.get("TORPOR_URL"):
-            return profiles.at(url, os.environ.get("TORPOR_KEY"))
-        saved = profiles.load()
-        return saved.profiles.get(saved.current)
+    def __init__(self) -> None:
+        self.options = Options()
 
     @property
-    def place(self) -> str:
-        """A phrase for confirmation prompts that names the remote gateway. It is empty for the
-        local node."""
-        return f" at {self.remote.url}" if self.remote else ""
+    def as_json(self) -> bool:
+        return self.options.json
 
-    def on_node(self, command: str) -> None:
-        """Raise :class:`Unreachable` if the cluster is remote. Commands that need the node's own
-        disk or socket call this first."""
-        if self.remote:
-            raise Unreachable(
-                f"torpor {command} does not work through {self.remote.url}: run it on a node, "
-                "with --data-dir"
+    @cached_property
+    def cluster(self) -> Local | Remote:
+        """The cluster of all requests of this command. Raises ClickException."""
+        return resolve(self.options)
+
+    @cached_property
+    def gateways(self) -> Gateways:
+        """The gateways of :attr:`cluster`, and the key for them. Raises :class:`Unusable`."""
+        from runtime.cli import remote
+
+        if isinstance(self.cluster, Remote):
+            return remote.of_cluster(self.cluster)
+        return remote.of_node(self.request("gateway"), self.cluster.key)
+
+    def require_node(self, command: str) -> Path:
+        """Return the data directory of the local node, for a command that needs a node's own disk
+        or socket. Raises :class:`Unusable` if the cluster is remote."""
+        if isinstance(self.cluster, Remote):
+            raise Unusable(
+                f"torpor {command} works only on a node, but {self.cluster} is selected: run it on "
+                "one of its nodes, with --data-dir"
             )
+        return self.cluster.data_dir
 
     def request(self, do: str, **arguments: object) -> Answered:
-        """Run one of :data:`runtime.requests.registry.OPERATIONS`, in the same way as
-        :func:`runtime.admin.rpc.request`."""
-        if self.remote:
-            from runtime.cli import remote
-
-            return remote.request(self.remote, do, arguments)
+        """Run the operation ``do``, in the same way as :func:`runtime.admin.rpc.request`. Raises
+        :class:`Failed`."""
+        # The control socket checks no key, so it would ignore the limits of one that was typed.
+        with_key = self.options.key or self.options.key_file
+        if isinstance(self.cluster, Remote) or (with_key and OPERATIONS[do].access != "node"):
+            return self.gateways.request(do, arguments)
         try:
-            return rpc.request(self.data_dir, do, **arguments)
-        except rpc.Rejected as refused:
-            raise NodeRejected(str(refused)) from None
+            return rpc.request(self.cluster.data_dir, do, **arguments)
+        except rpc.Rejected as rejected:
+            raise Failed(str(rejected)) from None
         except rpc.Unreachable as unreachable:
-            advice = "" if self._named else ", or use torpor login URL"
-            raise Unreachable(f"{unreachable}{advice}") from None
+            named = self.options.data_dir or self.options.config
+            advice = "" if named else ", or use torpor login URL"
+            raise Unusable(f"{unreachable}{advice}") from None
+
+    def name_cluster(self) -> None:
+        """Print on standard error which cluster is about to be changed. A command that destroys
+        something calls either this or :meth:`confirm` first."""
+        click.echo(f"On {self.cluster}:", err=True)
+
+    def confirm(self, question: str, *, yes: bool) -> None:
+        """Name the cluster. Then, unless ``yes`` is true, prompt the user, and end the command if
+        the user declines."""
+        self.name_cluster()
+        if not yes:
+            click.confirm(question, abort=True, err=True)
+
+    def command_line(self, *words: str) -> str:
+        """Return a command for the user to paste. It has the options that have selected this
+        command's cluster, but never a key."""
+        typed: list[str] = []
+        for name in ("url", "profile", "data_dir", "config", "key_file"):
+            if value := getattr(self.options, name):
+                typed += [f"--{name.replace('_', '-')}", str(value)]
+        return shlex.join(["torpor", *typed, *words])
 
     def show(self, answer: Answered, *tables: Table | str) -> None:
         """Print the answer as JSON if that is wanted, otherwise the tables."""
@@ -123,31 +115,7 @@ class Admin:
             console.print(table, soft_wrap=isinstance(table, str))
 
 
-def _has_node(directory: Path) -> bool:
-    """Return whether ``directory`` is a node's data directory. A node of ``torpor up`` counts only
-    while it runs, since its data stays after it has stopped."""
-    try:
-        return (directory / (rpc.SOCKET if directory == FIRST_NODE else STORE)).exists()
-    except PermissionError:  # The directory probably belongs to the node of another user.
-        return True
-
-
 pass_admin = click.make_pass_decorator(Admin)
-
-
-def json_too(command: Any) -> Any:
-    """Allow ``--json`` after the command's name as well as before it."""
-
-    def remember(context: click.Context, _parameter: click.Parameter, value: bool) -> None:
-        context.find_object(Admin).as_json |= value  # type: ignore[union-attr]
-
-    return click.option(
-        "--json",
-        is_flag=True,
-        expose_value=False,
-        callback=remember,
-        help="Print JSON instead of tables.",
-    )(command)
 
 
 def seconds_of(option: str, text: str, least: float, most: float, otherwise: str = "") -> float:

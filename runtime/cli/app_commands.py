@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import click
 
-from runtime.cli.admin import Admin, json_too, new_table, pass_admin
+from runtime.cli.admin import Admin, new_table, pass_admin
 from runtime.settings.file import Location, Value
 from runtime.settings.kinds import InvalidValue, format_size, size
 
@@ -62,7 +62,6 @@ def app() -> None:
     callback=_count,
     help="How many of its requests each gateway worker accepts in a second, or `none`.",
 )
-@json_too
 @pass_admin
 def set_(admin: Admin, name: str, **wanted: int | None) -> None:
     """Change the limits of one application. Those that are not named stay. Its databases keep all
@@ -75,7 +74,6 @@ def set_(admin: Admin, name: str, **wanted: int | None) -> None:
 
 
 @app.command("list")
-@json_too
 @pass_admin
 def list_apps(admin: Admin) -> None:
     """List the applications that have databases or limits."""

@@ -8,12 +8,12 @@ from typing import Any
 
 import click
 
-from runtime.cli.admin import Admin, json_too, new_table, pass_admin
+from runtime.cli.admin import Admin, new_table, pass_admin
 
 
 @click.command()
 @click.option("--app", help="List only changes to this application.")
-@click.option("--key", metavar="ID", help="List only changes by this key, or by `local`.")
+@click.option("--key-id", metavar="ID", help="List only changes by this key, or by `local`.")
 @click.option(
     "--limit",
     type=click.IntRange(1),
@@ -21,13 +21,14 @@ from runtime.cli.admin import Admin, json_too, new_table, pass_admin
     show_default=True,
     help="The most entries to list.",
 )
-@json_too
 @pass_admin
-def audit(admin: Admin, app: str | None, key: str | None, limit: int) -> None:
+def audit(admin: Admin, app: str | None, key_id: str | None, limit: int) -> None:
     """Show the audit log of all nodes, newest first: each change, its key and its outcome."""
     entries, missing, cursor = list[Any](), set[str](), ""
     while cursor is not None and len(entries) < limit:
-        page = admin.request("audit", app=app, key=key, limit=limit - len(entries), cursor=cursor)
+        page = admin.request(
+            "audit", app=app, key=key_id, limit=limit - len(entries), cursor=cursor
+        )
         entries += page["entries"]
         missing.update(page["missing"])
         cursor = page["next_cursor"]

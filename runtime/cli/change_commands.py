@@ -15,9 +15,10 @@ from typing import Any, Final
 import click
 import httpx
 
-from runtime.cli.admin import Admin, json_too, new_table, pass_admin
+from runtime.cli.admin import Admin, new_table, pass_admin
+from runtime.cli.errors import Failed
 from runtime.cli.history_commands import line
-from runtime.cli.target import LATE_S, Failed, options, pattern_target, target
+from runtime.cli.target import LATE_S, pattern_target, target
 from runtime.machine import clock
 from torpor import Batch, Change, Changes
 from torpor.values import json_value
@@ -42,8 +43,6 @@ _LONGEST_BACKOFF_S: Final = 60.0
 )
 @click.option("--dry-run", is_flag=True, help="Only show the rows, and look for conflicts.")
 @click.option("--yes", is_flag=True, help="Do not prompt.")
-@options
-@json_too
 @pass_admin
 def revert(
     admin: Admin,
@@ -53,11 +52,10 @@ def revert(
     *,
     dry_run: bool,
     yes: bool,
-    **way: Any,
 ) -> None:
     """Undo the one write at a POSITION of the history, and keep all later ones. If one of them has
     changed the same rows, name those, and change nothing. The key needs the scope admin."""
-    with target(database, admin, **way).opened() as handle:
+    with target(database, admin).opened() as handle:
         written = handle.written_rows(position, request=request, timeout=LATE_S)
         which: dict[str, Any] = {"request": written.request, "timeout": LATE_S}
         if not admin.as_json:
@@ -65,8 +63,7 @@ def revert(
             _show_rows(admin, written.changes)
         done = handle.revert(position, dry_run=True, **which)
         if not dry_run:
-            if not yes:
-                click.confirm(f"Put these {done.rows} rows back?", abort=True, err=True)
+            admin.confirm(f"Put these {done.rows} rows back?", yes=yes)
             done = handle.revert(position, **which)
     shown = {"request": done.request, "rows": done.rows, "dry_run": dry_run}
     outcome = "can be put back" if dry_run else "were put back, as a new write in the history"
@@ -98,16 +95,15 @@ def _show_rows(admin: Admin, changes: tuple[Change, ...]) -> None:
     help="A file that keeps the cursors, so that the next run goes on where this one ends.",
 )
 @click.option("--post", metavar="URL", help=f"Send signed webhooks, with the secret in {SECRET}.")
-@options
 @pass_admin
 def changes(
-    admin: Admin, pattern: str, *, follow: bool, cursors: Path | None, post: str | None, **way: Any
+    admin: Admin, pattern: str, *, follow: bool, cursors: Path | None, post: str | None
 ) -> None:
     """Print the changed rows of a database as lines of JSON, or of all that match a name with *.
     This wakes none of them. A database without a cursor begins with a line that says "reload"."""
     if not follow and cursors is None:
         raise click.UsageError("give --follow, or --cursors to get the changes since the last run")
-    where, known = pattern_target(pattern, admin, **way), _load(cursors)
+    where, known = pattern_target(pattern, admin), _load(cursors)
     with where.connected() as client, httpx.Client(timeout=_POST_S) as http:
         deliver = _print if post is None else _webhook(http, post)
         save_at = 0.0

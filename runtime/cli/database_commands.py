@@ -1,4 +1,4 @@
-"""The commands for one database: ``torpor sql``, ``settings``, ``export``.
+"""The commands for one database: ``torpor sql`` and ``export``.
 
 When one of them cannot do its work, it prints one line and ends with an exit code (R61): 0 done; 1
 refused; 2 no gateway is reachable, or it rejects this key.
@@ -11,25 +11,22 @@ import sys
 from collections.abc import Iterable
 from contextlib import closing
 from pathlib import Path
-from typing import Any
 
 import click
 from attrs import evolve
 from rich.console import Console
 
 from runtime.cli import fleet
-from runtime.cli.admin import Admin, json_too
+from runtime.cli.admin import Admin, pass_admin
+from runtime.cli.errors import Failed
 from runtime.cli.results import MODES
 from runtime.cli.session import Quit, Session
 from runtime.cli.statements import joined, statements
 from runtime.cli.target import (
-    Failed,
     Failures,
-    Target,
     at_option,
     failed,
     match_option,
-    options,
     pattern_target,
     same_for_all,
     target,
@@ -57,10 +54,9 @@ from torpor import Client, TorporError, dbapi
     default=5.0,
     help="With --match: the timeout for each database, in seconds.",
 )
-@options
-@click.pass_context
+@pass_admin
 def sql(
-    context: click.Context,
+    admin: Admin,
     database: str,
     *,
     command: tuple[str, ...],
@@ -71,7 +67,6 @@ def sql(
     then: str | None,
     partial: bool,
     timeout: float,
-    **way: Any,
 ) -> None:
     """Open a shell for one database. Without a terminal, run the statements from the input,
     and stop at the first one that fails.
@@ -79,26 +74,30 @@ def sql(
     With --match, run one SELECT on many databases instead, and wake none. Each row then begins with
     the column database. --then runs on your machine, and finds those rows in the table results."""
     console = Console(highlight=False, soft_wrap=not sys.stdout.isatty())
+    if admin.as_json:
+        if mode not in (None, "json"):
+            raise click.UsageError("give either --json or --mode")
+        mode = "json"
     mode = mode or ("table" if console.is_terminal else "csv")
     if match is not None:
         if command or at is not None:
             raise click.UsageError("--match takes its SQL as the argument, and reads the present")
-        many = pattern_target(match, context.obj, **way)
+        many = pattern_target(match, admin)
         fleet.query(many, database, console, mode=mode, then=then, timeout=timeout, partial=partial)
         return
     if then is not None or partial:
         raise click.UsageError("--then and --partial need --match")
-    where = target(database, context.obj, **way)
+    where = target(database, admin)
     typed = not command and sys.stdin.isatty()
     client = where.client()
     connection = dbapi.connect(
         autocommit=True,
         app=where.app,
         database=where.database,
-        key=where.key,
-        peers=[where.url],
+        key=where.gateways.key,
+        peers=where.gateways.urls,
         create=False,
-        client_factory=functools.partial(Client, tls=where.tls),
+        client_factory=functools.partial(Client, tls=where.gateways.tls),
     )
     with closing(connection):
         try:
@@ -142,48 +141,16 @@ def _typed(session: Session) -> None:
     terminal.talk(session, prompt, words)
 
 
-@click.command("settings")
-@click.argument("database", metavar="APP/NAME")
-@click.option(
-    "--foreign-keys",
-    type=click.Choice(["on", "off"]),
-    help="Whether foreign keys are enforced, unless a connection's own pragma says otherwise.",
-)
-@options
-@json_too
-@click.pass_context
-def settings(
-    context: click.Context,
-    database: str,
-    foreign_keys: str | None,
-    url: str | None,
-    key: str | None,
-    key_file: Path | None,
-) -> None:
-    """Show the SQL settings of a database, or change them. A change needs a key of scope admin."""
-    where = _target(context, database, url, key, key_file)
-    with where.opened() as handle:
-        if foreign_keys is None:
-            current = handle.settings()
-        else:
-            current = handle.configure(foreign_keys=foreign_keys == "on")
-    admin: Admin = context.obj
-    shown = "on" if current.foreign_keys else "off"
-    admin.show({"foreign_keys": current.foreign_keys}, f"{database}: foreign keys are {shown}")
-
-
 @click.command("export")
 @click.argument("arguments", metavar="APP/NAME FILE", nargs=-1)
 @at_option("Export this earlier state")
 @match_option
-@options
-@click.pass_context
+@pass_admin
 def export_(
-    context: click.Context,
+    admin: Admin,
     arguments: tuple[str, ...],
     at: str | None,
     match: str | None,
-    **way: Any,
 ) -> None:
     """Write one state of a database to FILE, as a SQLite database. An existing file is not
     changed. With --match, FILE is a folder, and gets NAME.db for each database."""
@@ -191,9 +158,9 @@ def export_(
         raise click.UsageError("give APP/NAME and FILE, or --match and a folder")
     file = Path(arguments[-1])
     if match is None:
-        click.echo(f"{file}: {export(target(arguments[0], context.obj, **way), file, at)} bytes")
+        click.echo(f"{file}: {export(target(arguments[0], admin), file, at)} bytes")
         return
-    where = pattern_target(match, context.obj, **way)
+    where = pattern_target(match, admin)
     at = same_for_all(where, at)
     failures = Failures()
     with where.connected() as client:
@@ -208,9 +175,3 @@ def export_(
             size = export(evolve(where, database=name), file / f"{name}.db", at or "now")
             click.echo(f"{file / name}.db: {size} bytes")
     failures.check()
-
-
-def _target(
-    context: click.Context, database: str, url: str | None, key: str | None, key_file: Path | None
-) -> Target:
-    return target(database, context.obj, url, key, key_file)

@@ -15,8 +15,9 @@ from attrs import Factory, define
 from rich.console import Console
 
 from runtime.cli import results
+from runtime.cli.errors import Failed
 from runtime.cli.progress import progress
-from runtime.cli.target import LATE_S, Failed, Failures, Target
+from runtime.cli.target import LATE_S, Failures, Target
 from runtime.sql.lexer import quoted
 from torpor import Client, DatabaseRows, Value, calls
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final
@@ -10,7 +9,7 @@ from typing import Any, Final
 import click
 from attrs import asdict
 
-from runtime.cli.admin import Admin, json_too, new_table, pass_admin
+from runtime.cli.admin import Admin, new_table, pass_admin
 from runtime.cli.progress import progress
 from runtime.cli.target import (
     LATE_S,
@@ -19,7 +18,6 @@ from runtime.cli.target import (
     at_option,
     match_option,
     one_or_many,
-    options,
     pattern_target,
     same_for_all,
     target,
@@ -55,8 +53,6 @@ _COUNTED: Final = 100
     "--before", default="", metavar="POSITION", help="List only writes before this position."
 )
 @match_option
-@options
-@json_too
 @pass_admin
 def history(
     admin: Admin,
@@ -68,7 +64,6 @@ def history(
     limit: int,
     before: str,
     match: str | None,
-    **way: Any,
 ) -> None:
     """List the writes of a database, newest first: position, time, key, SQL, and the rows that each
     has inserted (+), updated (~) and deleted (-). The search ignores case. With --match, the limit
@@ -78,9 +73,9 @@ def history(
     if match is not None:
         if before:
             raise click.UsageError("a position belongs to one database: leave out --before")
-        _history_of_many(admin, pattern_target(match, admin, **way), limit, wanted)
+        _history_of_many(admin, pattern_target(match, admin), limit, wanted)
         return
-    with target(database or "", admin, **way).opened() as handle, progress(f"Searching {database}"):
+    with target(database or "", admin).opened() as handle, progress(f"Searching {database}"):
         found = _search(handle, before, limit, wanted)
     shown = new_table(*_COLUMNS)
     for entry in found.entries:
@@ -150,17 +145,17 @@ def _rows(entry: HistoryEntry) -> Iterator[tuple[str, ...]]:
 @click.argument("name", metavar="[BOOKMARK]", required=False)
 @at_option("The point to name, instead of now")
 @click.option("--delete", is_flag=True, help="Delete the bookmark.")
-@options
-@json_too
 @pass_admin
 def bookmark(
-    admin: Admin, database: str, name: str | None, at: str | None, *, delete: bool, **way: Any
+    admin: Admin, database: str, name: str | None, at: str | None, *, delete: bool
 ) -> None:
     """Give a name to the present state of a database, which keeps it beyond the retention. A
     bookmark of that name is moved. Without a name, list them. The key needs the scope admin."""
     if (name is None and (at or delete)) or (at and delete):
         raise click.UsageError("give a bookmark's name, and at most one of --at and --delete")
-    with target(database, admin, **way).opened() as handle:
+    if delete:
+        admin.name_cluster()
+    with target(database, admin).opened() as handle:
         if name is None:
             found, table = handle.bookmarks(), new_table("bookmark", "position")
             for row in found.items():
@@ -179,15 +174,11 @@ def bookmark(
 @click.argument("new", metavar="APP/NEW")
 @at_option("Copy this earlier state, which needs the scope admin")
 @click.option("--ttl", metavar="1h", help="Drop the fork after this time.")
-@options
-@json_too
 @pass_admin
-def fork(
-    admin: Admin, database: str, new: str, at: str | None, ttl: str | None, **way: Any
-) -> None:
+def fork(admin: Admin, database: str, new: str, at: str | None, ttl: str | None) -> None:
     """Create the database NEW as a copy of another one of the same application. Afterwards, neither
     depends on the other."""
-    source = target(database, admin, **way)
+    source = target(database, admin)
     app, slash, name = new.partition("/")
     if (app, slash) != (source.app, "/"):
         raise click.UsageError(
@@ -210,8 +201,6 @@ def fork(
 )
 @match_option
 @click.option("--yes", is_flag=True, help="With --match: restore, instead of showing a preview.")
-@options
-@json_too
 @pass_admin
 def restore(
     admin: Admin,
@@ -222,7 +211,6 @@ def restore(
     idempotency_key: str | None,
     match: str | None,
     yes: bool,
-    **way: Any,
 ) -> None:
     """Put a database back to an earlier state, and print the command that undoes this. It keeps its
     name, keys and history. With --match, do so for each database that was written since. The key
@@ -231,19 +219,21 @@ def restore(
     if bool(before) == bool(at):
         raise click.UsageError("give either --before or --at")
     if database is None:
-        where = pattern_target(match or "", admin, **way)
+        where = pattern_target(match or "", admin)
         if (at := same_for_all(where, at)) is None or idempotency_key:
             raise click.UsageError("--match takes --at, and neither --before nor --idempotency-key")
+        admin.name_cluster()
         _restore_many(admin, where, at, yes=yes)
         return
-    with target(database, admin, **way).opened() as handle, progress(f"Restoring {database}"):
+    admin.name_cluster()
+    with target(database, admin).opened() as handle, progress(f"Restoring {database}"):
         try:
             done = handle.restore(
                 at=at, before=before, idempotency_key=idempotency_key or True, timeout=LATE_S
             )
         except ValueError as error:
             raise click.UsageError(str(error)) from None
-    undo = _again("restore", database, "--at", done.undo)
+    undo = admin.command_line("restore", database, "--at", done.undo)
     already = "was already" if done.repeated else "is"
     admin.show(
         asdict(done), f"{database} {already} restored to {done.position}", f"to undo this: {undo}"
@@ -266,7 +256,7 @@ def _restore_many(admin: Admin, where: Target, at: str, *, yes: bool) -> None:
                     )
                     if undo is not None and not admin.as_json:
                         # This is printed at once, so that an interruption does not lose it.
-                        again = _again("restore", f"{where.app}/{name}", "--at", undo)
+                        again = admin.command_line("restore", f"{where.app}/{name}", "--at", undo)
                         click.echo(f"{name} is restored to {position}; to undo this: {again}")
     summary = f"{len(found)} of {len(names)} databases were written after {at}"
     if yes:
@@ -276,7 +266,9 @@ def _restore_many(admin: Admin, where: Target, at: str, *, yes: bool) -> None:
         for row in found:
             writes = f"{row['writes']}{'+' * (row['writes'] >= _COUNTED)}"
             table.add_row(row["database"], row["position"], writes)
-        again = _again("restore", "--match", f"{where.app}/{where.database}", "--at", at, "--yes")
+        again = admin.command_line(
+            "restore", "--match", f"{where.app}/{where.database}", "--at", at, "--yes"
+        )
         notes = [summary, f"nothing was changed; to restore them: {again}"]
         admin.show(found, *([table, *notes] if found else [summary]))
     failures.check()
@@ -290,22 +282,6 @@ def _writes_after(handle: Database, position: str) -> int:
 
     entries = _search(handle, "", _COUNTED, {}).entries
     return sum(order(entry.position) > order(position) for entry in entries)
-
-
-def _again(*words: str) -> str:
-    """A command with the options that have chosen this one's cluster, but never with its key."""
-
-    def typed(context: click.Context, *names: str) -> list[str]:
-        return [
-            word
-            for name in names
-            if context.get_parameter_source(name) is click.core.ParameterSource.COMMANDLINE
-            for word in (f"--{name.replace('_', '-')}", str(context.params[name]))
-        ]
-
-    context = click.get_current_context()
-    cluster = typed(context.find_root(), "data_dir", "config", "profile")
-    return shlex.join(["torpor", *cluster, *words, *typed(context, "url", "key_file")])
 
 
 def _time(seconds: float) -> str:

@@ -7,9 +7,8 @@ from typing import get_args
 
 import click
 
-from runtime.cli.admin import Admin, json_too, new_table, pass_admin, seconds_of
+from runtime.cli.admin import Admin, Answered, new_table, pass_admin, seconds_of
 from runtime.cli.target import cluster_time
-from runtime.machine import clock
 from runtime.requests.operations import KeyScope
 
 
@@ -51,15 +50,15 @@ def key() -> None:
     help="The key expires after this time. Default: never.",
 )
 @click.option("--name", default="", help="A name for the key, which torpor key list shows.")
-@json_too
 @pass_admin
 def create(
     admin: Admin, app: str | None, databases: str, scope: str, lifetime: float, name: str
 ) -> None:
     """Create a key and show it. It is shown only once, since the nodes store only its SHA-256."""
-    if app is None and scope != "operator" and not admin.request("whoami")["app"]:
+    caller = admin.request("whoami")
+    if app is None and scope != "operator" and not caller["app"]:
         raise click.UsageError("Missing option '--app'.")
-    expires = round(cluster_time(admin.request("whoami")["time"]) + lifetime) if lifetime else 0
+    expires = round(cluster_time(caller["time"]) + lifetime) if lifetime else 0
     answer = admin.request(
         "key create", app=app, databases=databases, scope=scope, expires=expires, name=name
     )
@@ -70,16 +69,14 @@ def create(
 
 @key.command("list")
 @click.option("--app", help="List only the keys of this application.")
-@json_too
 @pass_admin
 def list_keys(admin: Admin, app: str | None) -> None:
     """List all keys of the cluster, including revoked and expired ones. Keys in the settings of a
     node are not listed."""
     answer = admin.request("keys", app=app)
+    now = admin.request("whoami")["time"]
     table = new_table("id", "application", "databases", "scope", "name", "state", "expires")
     for api_key in answer:
-        over = api_key["expires"] and api_key["expires"] <= clock.wall()
-        state = "revoked" if api_key["revoked"] else "expired" if over else "good"
         ends = (
             f"{datetime.fromtimestamp(api_key['expires'], UTC):%Y-%m-%d %H:%M} UTC"
             if api_key["expires"]
@@ -91,17 +88,29 @@ def list_keys(admin: Admin, app: str | None) -> None:
             api_key["databases"],
             api_key["scope"],
             api_key["name"] or "-",
-            state,
+            _state(api_key, now),
             ends,
         )
     admin.show(answer, table)
 
 
+def _state(api_key: Answered, now: float | None) -> str:
+    """Judge a key by the cluster's time, as the gateways do. ``now`` is None while the cluster has
+    no confirmed time."""
+    if api_key["revoked"]:
+        return "revoked"
+    if not api_key["expires"]:
+        return "good"
+    if now is None:
+        return "unknown"
+    return "expired" if api_key["expires"] <= now else "good"
+
+
 @key.command()
 @click.argument("key_id", metavar="ID")
-@json_too
 @pass_admin
 def revoke(admin: Admin, key_id: str) -> None:
     """Refuse this key from now on, on every node, for good."""
+    admin.name_cluster()
     answer = admin.request("key revoke", id=key_id)
     admin.show(answer, answer["detail"])

@@ -11,7 +11,7 @@ import click
 from rich.table import Table
 
 from runtime.admin.operations import Idle
-from runtime.cli.admin import Admin, json_too, name_of, new_table, pass_admin, seconds_of
+from runtime.cli.admin import Admin, name_of, new_table, pass_admin, seconds_of
 from runtime.cli.simulator_commands import timeline
 from runtime.encoding.node_names import with_names
 
@@ -33,10 +33,21 @@ from runtime.encoding.node_names import with_names
     help="The largest, the busiest, the most woken or the last used come first.",
 )
 @click.option("--limit", type=click.IntRange(1), help="The most databases to list. Default: all.")
-@json_too
+@click.option(
+    "--dropped",
+    is_flag=True,
+    help="List the dropped databases that can be brought back instead, the last one first.",
+)
 @pass_admin
-def databases(admin: Admin, sort: str | None, limit: int | None, **which: str | None) -> None:
+def databases(
+    admin: Admin, sort: str | None, limit: int | None, *, dropped: bool, **which: str | None
+) -> None:
     """List all databases, with their use and with their replicas on nodes that are up."""
+    if dropped:
+        if sort or which["prefix"] or which["cursor"]:
+            raise click.UsageError("--dropped can be combined only with --app and --limit")
+        _list_dropped(admin, which["app"], limit)
+        return
     # Fetch one more row than is shown, to learn whether there is a next page.
     fetched = None if limit is None or sort else limit + 1
     answer: list[dict[str, Any]] = admin.request("database list", limit=fetched, **which)
@@ -69,6 +80,19 @@ def databases(admin: Admin, sort: str | None, limit: int | None, **which: str | 
     admin.show(shown, table, *more)
 
 
+def _list_dropped(admin: Admin, app: str | None, limit: int | None) -> None:
+    dropped: list[dict[str, Any]] = admin.request("dropped", app=app)[:limit]
+    table = new_table("database", "dropped", "incarnation", "copies")
+    for database in dropped:
+        table.add_row(
+            f"{database['app']}/{database['name']}",
+            time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(database["dropped"])),
+            database["incarnation"],
+            "complete" if database["complete"] else "may lack writes",
+        )
+    admin.show(dropped, table)
+
+
 @click.command()
 @click.argument("database", metavar="[APP/NAME]", default="")
 @click.option("--html", metavar="FILE", type=Path, help="Write a timeline to this file instead.")
@@ -80,7 +104,6 @@ def databases(admin: Admin, sort: str | None, limit: int | None, **which: str | 
     multiple=True,
     help="For --html: a node's data/recorder, once for each node. Default: this node's.",
 )
-@json_too
 @pass_admin
 def inspect(admin: Admin, database: str, html: Path | None, recordings: tuple[Path, ...]) -> None:
     """Show one database: its members, phase, epoch and seal, and the reasons for its state.
@@ -153,7 +176,6 @@ def inspect(admin: Admin, database: str, html: Path | None, recordings: tuple[Pa
 @click.option(
     "--all", "every", is_flag=True, help="Do this for all databases that this node knows."
 )
-@json_too
 @pass_admin
 def sleep(admin: Admin, database: str | None, *, every: bool) -> None:
     """Let a database fall asleep now, on all its nodes. The next query wakes it."""
@@ -169,7 +191,6 @@ def sleep(admin: Admin, database: str | None, *, every: bool) -> None:
 
 @click.command()
 @click.argument("database", metavar="APP/NAME")
-@json_too
 @pass_admin
 def wake(admin: Admin, database: str) -> None:
     """Wake a database, so that its next client does not wait."""
@@ -198,16 +219,47 @@ def _rest(_context: click.Context, _parameter: click.Parameter, text: str | None
     type=click.IntRange(1),
     help="The number of replicas. The database keeps serving while replicas are added or removed.",
 )
-@json_too
+@click.option(
+    "--foreign-keys",
+    type=click.Choice(["on", "off"]),
+    help="Whether foreign keys are enforced, unless a connection's own pragma says otherwise.",
+)
 @pass_admin
-def set_(admin: Admin, database: str, sleep_after: Idle | None, replicas: int | None) -> None:
-    """Change when a database falls asleep, or how many replicas it has."""
-    wanted = {"sleep_after": sleep_after, "replicas": replicas}
+def set_(admin: Admin, database: str, foreign_keys: str | None, **wanted: Idle | None) -> None:
+    """Change the settings of a database, which needs a key of scope admin. Without an option, show
+    them."""
     chosen = {name: value for name, value in wanted.items() if value is not None}
-    if not chosen:
-        raise click.UsageError("nothing to change: name --sleep-after or --replicas")
-    answer = admin.request("set", **chosen, **name_of(database))
-    admin.show(answer, answer["detail"])
+    if chosen and foreign_keys is not None:
+        # They are stored in different places, so one of the two changes could fail alone.
+        raise click.UsageError("change --foreign-keys in a command of its own")
+    if chosen:
+        answer = admin.request("set", **chosen, **name_of(database))
+        admin.show(answer, answer["detail"])
+        return
+    # The HTTP client takes long to load, and the other commands here do not need it on a node.
+    from runtime.cli.target import target
+
+    with target(database, admin).opened() as handle:
+        if foreign_keys is None:
+            current = handle.settings()
+        else:
+            current = handle.configure(foreign_keys=foreign_keys == "on")
+    settings: dict[str, object] = {"foreign_keys": current.foreign_keys}
+    lines = [f"{database}: foreign keys are {'on' if current.foreign_keys else 'off'}"]
+    if foreign_keys is None and (row := _listed(admin, **name_of(database))):
+        settings |= {"sleep_after": row["sleep_after"], "replicas": row["replication_factor"]}
+        lines.append(f"sleeps after: {_rests(row['sleep_after'])}")
+        lines.append(f"replicas: {row['replication_factor']}")
+    admin.show(settings, *lines)
+
+
+def _listed(admin: Admin, app: str, name: str) -> dict[str, Any] | None:
+    """Return a database's row of ``torpor databases``, or None if the key may not list it."""
+    caller = admin.request("whoami")
+    if caller["scope"] not in ("admin", "operator") or caller["databases"] != "*":
+        return None
+    rows = admin.request("database list", app=app, prefix=name, limit=1)
+    return next((row for row in rows if row["name"] == name), None)
 
 
 @click.command("drop")
@@ -219,13 +271,11 @@ def set_(admin: Admin, database: str, sleep_after: Idle | None, replicas: int | 
     help="Also delete its history everywhere, and that of earlier databases of this name.",
 )
 @click.option("--yes", is_flag=True, help="Do not prompt.")
-@json_too
 @pass_admin
 def drop(admin: Admin, database: str, incarnation: str, *, erase: bool, yes: bool) -> None:
     """Drop a database on all its nodes. Its name is free at once."""
-    if not yes:
-        then = "This cannot be undone." if erase else "For a time, torpor undrop brings it back."
-        click.confirm(f"Its clients lose it at once. {then} Drop it{admin.place}?", abort=True)
+    then = "This cannot be undone." if erase else "For a time, torpor undrop brings it back."
+    admin.confirm(f"The clients of {database} lose it at once. {then} Drop it?", yes=yes)
     if not erase:
         answer = admin.request("drop", incarnation=incarnation, **name_of(database))
         admin.show(answer, f"{database}: {answer['detail']}")

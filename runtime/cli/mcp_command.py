@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from importlib.util import find_spec
-from pathlib import Path
 
 import click
 
 from runtime.cli.admin import Admin, pass_admin
-from runtime.cli.target import Failed, options, target
+from runtime.cli.errors import Failed
+from runtime.cli.target import target
 
 
 @click.command()
@@ -20,7 +20,6 @@ from runtime.cli.target import Failed, options, target
 @click.option(
     "--allow-restore", is_flag=True, help="Add restore_database. It needs a key of scope admin."
 )
-@options
 @pass_admin
 def mcp(
     admin: Admin,
@@ -29,9 +28,6 @@ def mcp(
     allow_writes: bool,
     allow_drop: bool,
     allow_restore: bool,
-    url: str | None,
-    key: str | None,
-    key_file: Path | None,
 ) -> None:
     """Serve the databases of APP to an AI agent, by the Model Context Protocol on standard input
     and output. By default the agent can only read, and its reads wake no database."""
@@ -42,7 +38,7 @@ def mcp(
         )
     from runtime.cli.mcp_server import server
 
-    where = target(f"{app}/any", admin, url, key, key_file)
+    where = target(f"{app}/any", admin)
     client = where.client()
     try:
         server(client, writes=allow_writes, drop=allow_drop, restore=allow_restore).run()

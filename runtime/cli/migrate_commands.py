@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import click
 
-from runtime.cli.admin import Admin, Answered, json_too, new_table, pass_admin
+from runtime.cli.admin import Admin, Answered, new_table, pass_admin
 from runtime.cli.progress import progress
 from torpor.managed import migration_files
 
@@ -68,7 +68,6 @@ def migrate() -> None:
 @_folder
 @_match(required=True)
 @_baseline
-@json_too
 @pass_admin
 def check(admin: Admin, which: dict[str, str], **what: Any) -> None:
     """Rehearse the migrations on the data of every database. This changes nothing, and wakes none.
@@ -87,12 +86,12 @@ def check(admin: Admin, which: dict[str, str], **what: Any) -> None:
 @click.option("--eager", is_flag=True, help="Also wake the hibernating databases and migrate them.")
 @click.option("--force", is_flag=True, help="Go on without the databases on which it fails.")
 @_no_wait
-@json_too
 @pass_admin
 def push(admin: Admin, which: dict[str, str], *, no_wait: bool, **what: Any) -> None:
     """Rehearse the migrations, then apply them: to one database, to ten, and to all that are awake.
     From then on, every other database is migrated before its next statement, new ones too. A
     failure pauses the rollout, and the exit code is 1."""
+    admin.name_cluster()
     with progress("Rehearsing"):
         answer = admin.request("migrate push", **which, **what)
     lines = _rehearsal(answer["rehearsal"]) if answer["rehearsal"] else []
@@ -101,7 +100,6 @@ def push(admin: Admin, which: dict[str, str], *, no_wait: bool, **what: Any) -> 
 
 @migrate.command()
 @_match()
-@json_too
 @pass_admin
 def status(admin: Admin, which: dict[str, str]) -> None:
     """Show how many databases have each schema, and which have failed. This wakes none."""
@@ -113,7 +111,6 @@ def status(admin: Admin, which: dict[str, str]) -> None:
 @migrate.command()
 @click.argument("database", metavar="APP/NAME")
 @click.argument("migration")
-@json_too
 @pass_admin
 def baseline(admin: Admin, database: str, migration: str) -> None:
     """Name the last migration that a database with tables and no record has, or `none` if all are
@@ -128,7 +125,6 @@ def baseline(admin: Admin, database: str, migration: str) -> None:
 
 @migrate.command()
 @_match()
-@json_too
 @pass_admin
 def pause(admin: Admin, which: dict[str, str]) -> None:
     """Stop applying the last push. All databases serve with the schema that they have."""
@@ -140,11 +136,11 @@ def pause(admin: Admin, which: dict[str, str]) -> None:
 @_match()
 @click.option("--force", is_flag=True, help="Go on without the databases on which it fails.")
 @_no_wait
-@json_too
 @pass_admin
 def resume(admin: Admin, which: dict[str, str], *, force: bool, no_wait: bool) -> None:
     """Continue a rollout that is paused. Databases that have failed are tried again."""
     which = _chosen(admin, which)
+    admin.name_cluster()
     _finish(admin, which, admin.request("migrate resume", **which, force=force), no_wait=no_wait)
 
 
@@ -152,22 +148,22 @@ def resume(admin: Admin, which: dict[str, str], *, force: bool, no_wait: bool) -
 @_match()
 @click.option("--force", is_flag=True, help="Also restore databases that have later writes.")
 @_no_wait
-@json_too
 @pass_admin
 def undo(admin: Admin, which: dict[str, str], *, force: bool, no_wait: bool) -> None:
     """Withdraw the last push, and restore each database that has it to the moment before. One with
     later writes is listed and left as it is, and the exit code is 1. With --force those writes are
     taken back too, and stay only in its history."""
     which = _chosen(admin, which)
+    admin.name_cluster()
     _finish(admin, which, admin.request("migrate undo", **which, force=force), no_wait=no_wait)
 
 
 @migrate.command()
 @_match(required=True)
-@json_too
 @pass_admin
 def forget(admin: Admin, which: dict[str, str]) -> None:
     """Remove a set, for example to push it with another pattern. No database changes."""
+    admin.name_cluster()
     answer = admin.request("migrate forget", **which)
     admin.show(answer, answer["detail"])
 

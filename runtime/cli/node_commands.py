@@ -3,20 +3,28 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Mapping
+from contextlib import suppress
 from typing import Any
 
 import click
+from rich.table import Table
 
-from runtime.cli.admin import Admin, json_too, new_table, pass_admin, seconds_of
+from runtime.cli import profiles
+from runtime.cli.admin import Admin, Answered, new_table, pass_admin, seconds_of
+from runtime.cli.errors import Failed
 from runtime.cli.progress import progress
+from runtime.cli.resolver import Remote
 
 
 @click.command()
-@json_too
 @pass_admin
 def status(admin: Admin) -> None:
-    """Show what is wrong in the cluster, worst first, and then the state of this node."""
-    answer = admin.request("cluster status")
+    """Show what is wrong in the cluster, worst first, and then the state of this node.
+
+    With a backup, also show each node's bucket, its lag and its last restore test. After a rotation
+    of the cluster secret, show how far it is, and what an older secret still opens."""
+    answer = _cluster_status(admin)
     live = sum(peer["live"] for peer in answer["peers"])
     lines = new_table("", "")
     for name, text in (
@@ -39,18 +47,28 @@ def status(admin: Admin) -> None:
         ("databases", f"{answer['databases']} known, {answer['replicas']} here"),
         ("awake here", f"{answer['awake']} of at most {answer['max_databases']}"),
         ("paused here", f"{answer['paused']} of those, because nobody writes to them"),
-        ("backup", _backup(answer["bucket"]) if answer["bucket"] else "(history.url is not set)"),
+        ("backup", _backup(answer)),
+        ("secret", _secret(answer)),
     ):
         lines.add_row(name, text)
     problems = [
         f"{'-' if problem['severity'] == 'info' else '!'} {problem['text']}"
         for problem in answer["problems"]
     ]
-    admin.show(answer, *problems, *([""] if problems else []), lines)
+    admin.show(answer, *problems, *([""] if problems else []), lines, *_backup_table(answer))
+
+
+def _cluster_status(admin: Admin) -> Answered:
+    """Request the status, and update the gateways of the profile that is in use."""
+    answer = admin.request("cluster status")
+    if "gateways" not in answer:
+        raise Failed(f"the node runs Torpor {answer['version']}: use the command of that release")
+    if isinstance(admin.cluster, Remote) and admin.cluster.profile:
+        profiles.update_gateways(admin.cluster.profile, answer["gateways"])
+    return answer
 
 
 @click.command()
-@json_too
 @pass_admin
 def nodes(admin: Admin) -> None:
     """Show the known nodes, which of them are up, and their versions."""
@@ -83,15 +101,16 @@ def nodes(admin: Admin) -> None:
 
 
 @click.command()
-@json_too
 @pass_admin
 def console(admin: Admin) -> None:
     """Print the link to the web console.
 
     On a node, the link signs in as an operator, at this node's gateway and until the node restarts.
     Elsewhere it has no key, so that none that lasts gets into a browser's history."""
-    if admin.remote:
-        link = f"{admin.remote.url.rstrip('/')}/console/"
+    if isinstance(admin.cluster, Remote):
+        # Only the choice among several gateways needs a key.
+        urls = admin.gateways.urls if admin.cluster.key else admin.cluster.urls
+        link = f"{urls[0]}/console/"
     else:
         link = "{url}/console/#key={key}".format(**admin.request("gateway"))
     admin.show({"link": link}, link)
@@ -109,13 +128,12 @@ def node() -> None:
     default="1h",
     help="The token expires after this time, at most 30d. Default: 1h.",
 )
-@json_too
 @pass_admin
 def token(admin: Admin, expires: str) -> None:
     """Print the command with which new machines join. Run this on any node.
 
     Its token admits any number of machines, until it expires or the cluster's secret is rotated."""
-    admin.on_node("node token")
+    admin.require_node("node token")
     answer = admin.request("join token", lifetime=seconds_of("--expires", expires, 1, 30 * 86400))
     admin.show(answer, answer["command"])
 
@@ -127,19 +145,21 @@ def token(admin: Admin, expires: str) -> None:
 @click.option(
     "--lose-writes", is_flag=True, help="Retire it even if no other node has its last writes."
 )
-@json_too
 @pass_admin
 def retire(admin: Admin, peer: str, *, yes: bool, force: bool, lose_writes: bool) -> None:
     """Remove a node from the cluster for good, because its machine will not come back.
 
     PEER is its name, as `torpor nodes` shows it, or its peer id. Its machine keeps the cluster
     secret, so run `torpor secret rotate` afterwards."""
-    if not yes:
-        question = f"{peer} can never rejoin under its id, and its replicas are given up."
-        click.confirm(f"{question} Retire it{admin.place}?", abort=True)
+    consequence = f"{peer} can never rejoin under its id, and its replicas are given up."
+    admin.confirm(f"{consequence} Retire it?", yes=yes)
     override = "lose-writes" if lose_writes else "running" if force else None
     answer = admin.request("retire", peer=peer, force=override)
     admin.show(answer, answer["detail"])
+    if isinstance(admin.cluster, Remote) and admin.cluster.profile:
+        # A retired machine can still pose as a gateway, so the profile should forget its address.
+        with suppress(Failed):
+            _cluster_status(admin)
 
 
 @node.command()
@@ -149,7 +169,6 @@ def retire(admin: Admin, peer: str, *, yes: bool, force: bool, lose_writes: bool
     is_flag=True,
     help="Stop decommissioning. The node keeps the replicas that it still has.",
 )
-@json_too
 @pass_admin
 def decommission(admin: Admin, peer: str | None, *, undo: bool) -> None:
     """Move all databases of a node to others, while it serves on. Without PEER: of this node.
@@ -166,7 +185,6 @@ def decommission(admin: Admin, peer: str | None, *, undo: bool) -> None:
     show_default=True,
     help="Fail after this time, and say what is still missing.",
 )
-@json_too
 @pass_admin
 def wait(admin: Admin, timeout: str) -> None:
     """Wait until any one node can be stopped without a failed request.
@@ -192,12 +210,12 @@ def upgrade() -> None:
 
 
 @upgrade.command()
-@json_too
 @pass_admin
 def finalize(admin: Admin) -> None:
     """Use the formats of the release that all nodes now run.
 
     Until then, any node can go back to the previous release. Afterwards none can."""
+    admin.name_cluster()
     answer = admin.request("upgrade finalize")
     admin.show(answer, answer["detail"])
 
@@ -208,11 +226,15 @@ def gateway() -> None:
 
 
 @gateway.command()
-@json_too
 @pass_admin
 def restart(admin: Admin) -> None:
-    """Replace the workers by new ones, one after another, without losing a request."""
-    answer = admin.request("restart-gateway")
+    """Replace the workers by new ones, one after another, without losing a request.
+
+    This applies to one node: the local one, that of --url, or the first of the profile."""
+    if isinstance(admin.cluster, Remote):
+        answer = admin.gateways.only(admin.cluster.urls[0]).request("restart-gateway", {})
+    else:
+        answer = admin.request("restart-gateway")
     admin.show(
         answer,
         f"{answer['workers']} of {answer['workers']} workers are new; the old ones "
@@ -220,10 +242,46 @@ def restart(admin: Admin) -> None:
     )
 
 
-def _backup(bucket: dict[str, Any]) -> str:
+def _secret(status: Answered) -> str:
+    """Describe the last rotation, without repeating what the status lists as a problem."""
+    secret = status["secret"]
+    problems = "\n".join(problem["text"] for problem in status["problems"])
+    remaining = [f"- {text}" for text in secret["remaining"] if text not in problems]
+    return "\n".join([secret["detail"], *remaining])
+
+
+def _backup(status: Answered) -> str:
+    if not (bucket := status["bucket"]):
+        waived = ", and an operator has waived the backup" if status["backup"]["waived"] else ""
+        return f"(history.url is not set{waived})"
     if bucket["lag_seconds"] is None:
         return "{url}, lag unknown: {lag_unknown}".format(**bucket)
     return "{url}, {lag_seconds:.0f} s behind".format(**bucket)
+
+
+def _backup_table(status: Answered) -> list[Table]:
+    """Return a table of each node's part in the backup, or nothing if no node has a bucket."""
+    reports = status["backup"]["nodes"]
+    if not any(report["url"] for report in reports):
+        return []
+    table = new_table("node", "bucket", "lag", "last restore test")
+    for report in reports:
+        table.add_row(report["name"], *_backup_cells(report))
+    return [table]
+
+
+def _backup_cells(report: Mapping[str, Any]) -> tuple[str, str, str]:
+    if not report["responds"]:
+        return "unknown: it does not respond", "", ""
+    if not report["url"]:
+        return "none", "", ""
+    lag = "unknown" if report["lag_seconds"] is None else f"{report['lag_seconds']:.0f} s"
+    if report["skipped"]:
+        return report["url"], lag, "skipped: see above"
+    if report["tested_at"] is None:
+        return report["url"], lag, "none since the node's start"
+    at = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(report["tested_at"]))
+    return report["url"], lag, f"{at}, {'passed' if report['passed'] else 'failed'}"
 
 
 def _yes(value: bool) -> str:

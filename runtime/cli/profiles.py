@@ -2,32 +2,93 @@
 
 from __future__ import annotations
 
+import ipaddress
 import json
 import os
 import stat
 import tempfile
+from contextlib import suppress
 from pathlib import Path
+from urllib.parse import urlsplit
 
-import click
 import msgspec
+
+from runtime.cli.errors import Unusable
 
 
 class Profile(msgspec.Struct, frozen=True):
-    """A gateway, and the key that is sent to it and to no other."""
+    """The gateways of one cluster, and the key that is sent to them and to no other."""
 
     url: str
+    """The first URL of the login. A profile of 0.3.0 has no other."""
     key: str
     ca: str = ""
     """PEM of the certificates to trust; empty for the system's."""
+    more_urls: tuple[str, ...] = ()
+    """The other URLs of the login."""
+    reported: dict[str, str] = {}
+    """The gateways that the cluster has reported, by the peer id of their node."""
+
+    @property
+    def urls(self) -> tuple[str, ...]:
+        """All gateways, in the order in which they are tried."""
+        return tuple(dict.fromkeys((self.url, *self.more_urls, *self.reported.values())))
+
+    def with_report(self, gateways: dict[str, str | None]) -> Profile:
+        """Return this profile with the ``gateways`` of a status. A node that has not responded
+        keeps its address, and one that is no longer listed loses it.
+
+        Behind a tunnel or a proxy, a node's address may lead from here to another cluster, which
+        must not get the key. So an address is taken only if the pinned CA will verify it, or if the
+        login has itself used one of the nodes' addresses.
+        """
+        urls = {
+            peer: self.reported.get(peer, "") if url is None else url
+            for peer, url in gateways.items()
+        }
+        scheme = urlsplit(self.url).scheme
+        verified = scheme == "https" and bool(self.ca)
+        direct = self.url in urls.values()
+
+        def usable(url: str) -> bool:
+            if urlsplit(url).scheme != scheme:
+                return False
+            if verified or url in self.reported.values():
+                return True
+            return direct and is_loopback(url) == is_loopback(self.url)
+
+        reported = {peer: url for peer, url in urls.items() if usable(url)}
+        return msgspec.structs.replace(self, reported=reported)
 
 
 class Profiles(msgspec.Struct):
     current: str = ""
     profiles: dict[str, Profile] = {}
 
+    def named(self, name: str) -> Profile:
+        """Return a profile. Raises :class:`Unusable` if there is none of this name."""
+        if name not in self.profiles:
+            raise Unusable(f"there is no profile {name}: see torpor profile")
+        return self.profiles[name]
 
-class Unusable(click.ClickException):
-    exit_code = 2
+    def with_gateway(self, url: str, *, reported: bool) -> Profile | None:
+        """Return a profile whose login has named this gateway, preferably the current one. Failing
+        that, and if ``reported`` is true, return one whose cluster has reported the gateway."""
+        names = sorted(self.profiles, key=lambda name: name != self.current)
+        ordered = [self.profiles[name] for name in names]
+        matching = [profile for profile in ordered if url in (profile.url, *profile.more_urls)]
+        if reported:
+            matching += [profile for profile in ordered if url in profile.urls]
+        return matching[0] if matching else None
+
+
+def is_loopback(url: str) -> bool:
+    """Return whether a URL leads to this machine without using a network."""
+    host = urlsplit(url).hostname or ""
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"
 
 
 def path() -> Path:
@@ -46,15 +107,15 @@ def load() -> Profiles:
         raise Unusable(f"{path()} is damaged ({error}): delete it, and log in again") from None
 
 
-def at(url: str, key: str | None) -> Profile:
-    """Return a profile for a gateway that the user has named by its URL. A saved profile with that
-    URL supplies the CA, and the key if none is given."""
-    url, saved = url.rstrip("/"), load()
-    same = [name for name, profile in saved.profiles.items() if profile.url == url]
-    if not same:
-        return Profile(url, key or "")
-    found = saved.profiles[saved.current if saved.current in same else same[0]]
-    return Profile(url, key or found.key, found.ca)
+def update_gateways(name: str, gateways: dict[str, str | None]) -> None:
+    """Save the ``gateways`` of a status in a profile. A failure is ignored, because the status must
+    also work where the file is read-only."""
+    with suppress(Unusable):
+        saved = load()
+        updated = saved.named(name).with_report(gateways)
+        if updated != saved.named(name):
+            saved.profiles[name] = updated
+            save(saved)
 
 
 def save(profiles: Profiles) -> None:

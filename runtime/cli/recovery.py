@@ -1,36 +1,18 @@
-"""The commands that bring databases back: ``torpor dropped``, ``undrop`` and ``recover``."""
+"""The commands that bring databases back: ``torpor undrop`` and ``recover``."""
 
 from __future__ import annotations
 
-import time
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final
 
 import click
 
-from runtime.cli.admin import Admin, NodeRejected, json_too, name_of, new_table, pass_admin
+from runtime.cli.admin import Admin, name_of, pass_admin
+from runtime.cli.errors import Failed, Unusable
 from runtime.cli.progress import progress
 
 _AT_ONCE: Final = 8
-
-
-@click.command("dropped")
-@click.option("--app", help="List only the dropped databases of this application.")
-@json_too
-@pass_admin
-def dropped(admin: Admin, app: str | None) -> None:
-    """List the dropped databases that can be brought back, the last one first."""
-    found: list[dict[str, Any]] = admin.request("dropped", app=app)
-    table = new_table("database", "dropped", "incarnation", "copies")
-    for database in found:
-        table.add_row(
-            f"{database['app']}/{database['name']}",
-            time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(database["dropped"])),
-            database["incarnation"],
-            "complete" if database["complete"] else "may lack writes",
-        )
-    admin.show(found, table)
 
 
 @click.command("undrop")
@@ -47,18 +29,19 @@ def dropped(admin: Admin, app: str | None) -> None:
     is_flag=True,
     help="Go on even if most of its nodes are missing. It may then lack writes.",
 )
-@json_too
 @pass_admin
 def undrop(admin: Admin, database: str, into: str | None, **how: object) -> None:
     """Bring a dropped database back, with every write that it had."""
     named = name_of(database)
     into = into and into.removeprefix(f"{named['app']}/")
+    if how["replace"]:
+        admin.name_cluster()
     with progress(f"Undropping {database}"):
         try:
             answer = admin.request("undrop", into=into, **named, **how)
         except click.ClickException as error:
             if error.message.endswith("use another name"):
-                raise NodeRejected(f"{error.message} (--replace, or --into NAME)") from None
+                raise Failed(f"{error.message} (--replace, or --into NAME)") from None
             raise
     admin.show(answer, f"{named['app']}/{into or named['name']}: {answer['detail']}")
 
@@ -71,7 +54,6 @@ def undrop(admin: Admin, database: str, into: str | None, **how: object) -> None
     "--without-bucket", is_flag=True, help="Ignore the bucket, although it may have newer writes."
 )
 @click.option("--yes", is_flag=True, help="Do not prompt.")
-@json_too
 @pass_admin
 def recover(
     admin: Admin,
@@ -96,16 +78,16 @@ def recover(
         ]
         admin.show(found, *lines or ["No database needs a recovery."])
         return
-    if not yes:
-        which = database or f"{len(found)} databases"
-        lost = "Writes that only the lost machines had are lost."
-        click.confirm(f"{lost} Recover {which}{admin.place}?", abort=True)
+    which = database or f"{len(found)} databases"
+    admin.confirm(f"Writes that only the lost machines had are lost. Recover {which}?", yes=yes)
 
     def recover_database(which: Mapping[str, Any]) -> dict[str, Any]:
         named = {"app": which["app"], "name": which["name"]}
         try:
             return admin.request("recover", without_bucket=without_bucket, **named)[0]
-        except NodeRejected as rejected:
+        except Unusable:
+            raise
+        except Failed as rejected:
             return named | {"recovered": False, "detail": rejected.message}
 
     results: list[dict[str, Any]] = []

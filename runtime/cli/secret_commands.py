@@ -8,7 +8,7 @@ from typing import Final
 import click
 
 from runtime.admin.operations import LONGEST_GRACE
-from runtime.cli.admin import Admin, Answered, json_too, pass_admin, seconds_of
+from runtime.cli.admin import Admin, pass_admin, seconds_of
 from runtime.cli.progress import progress
 
 _POLL_S: Final = 0.25
@@ -35,7 +35,6 @@ def secret() -> None:
     help="Also give the new secret to this node, which joined after a retirement.",
 )
 @click.option("--yes", is_flag=True, help="Do not prompt.")
-@json_too
 @pass_admin
 def rotate(admin: Admin, end_tokens: str | None, trust: tuple[str, ...], *, yes: bool) -> None:
     """Replace the secret while the cluster serves, so that retired machines cannot come back.
@@ -43,30 +42,17 @@ def rotate(admin: Admin, end_tokens: str | None, trust: tuple[str, ...], *, yes:
     Awake databases pause for one restart each. API keys stay valid, and so do tenants' tokens
     unless you end them."""
     end = None if end_tokens is None else seconds_of("--end-tokens", end_tokens, 0, LONGEST_GRACE)
-    if not yes:
-        names = ", ".join(node["name"] for node in admin.request("nodes"))
-        tokens = "stay valid" if end is None else f"end in {end_tokens}"
-        question = f"{names} get the new secret, and tenants' tokens {tokens}."
-        click.confirm(f"{question} Rotate it{admin.place}?", abort=True)
+    names = ", ".join(node["name"] for node in admin.request("nodes"))
+    tokens = "stay valid" if end is None else f"end in {end_tokens}"
+    admin.confirm(f"{names} get the new secret, and tenants' tokens {tokens}. Rotate it?", yes=yes)
     answer = admin.request("secret rotate", end_tokens=end, trust=list(trust))
     with progress("Restarting awake databases", answer["awake"], unit="items") as advance:
         until = time.monotonic() + _STALLED_S
         while answer["awake"] and time.monotonic() < until:
             time.sleep(_POLL_S)
-            before, answer = answer["awake"], admin.request("secret")
+            before = answer["awake"]
+            answer = admin.request("cluster status")["secret"]
             if answer["awake"] < before:
                 advance(before - answer["awake"])
                 until = time.monotonic() + _STALLED_S
-    _show(admin, answer)
-
-
-@secret.command()
-@json_too
-@pass_admin
-def status(admin: Admin) -> None:
-    """Show how far the last rotation is, and what an older secret still opens."""
-    _show(admin, admin.request("secret"))
-
-
-def _show(admin: Admin, answer: Answered) -> None:
     admin.show(answer, answer["detail"], *(f"- {text}" for text in answer["remaining"]))

@@ -14,8 +14,9 @@ from attrs import define
 from rich.console import Console
 
 from runtime.cli import results
+from runtime.cli.errors import Failed
 from runtime.cli.progress import progress
-from runtime.cli.target import LATE_S, Failed, Target, failed
+from runtime.cli.target import LATE_S, Target, failed
 from torpor import Client, Rows, TorporError
 from torpor.dbapi_connection import Connection
 from torpor.dbapi_errors import Error

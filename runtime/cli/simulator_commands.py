@@ -13,7 +13,8 @@ from typing import NoReturn
 
 import click
 
-from runtime.cli.admin import Admin, NodeRejected, Unreachable, pass_admin
+from runtime.cli.admin import Admin, pass_admin
+from runtime.cli.errors import Failed
 
 
 def _hand_over(*arguments: str) -> NoReturn:
@@ -32,9 +33,9 @@ def plan(admin: Admin, options: tuple[str, ...]) -> None:
 def timeline(admin: Admin, html: Path, database: str, recordings: tuple[Path, ...]) -> NoReturn:
     """Replace this process with the simulator, which writes a timeline to ``html``. A recording
     identifies nodes only by peer id, so their names are fetched from a node if one is reachable."""
+    places = map(str, recordings or [admin.require_node("inspect --html")])
     names: list[str] = []
-    with suppress(Unreachable, NodeRejected):
+    with suppress(Failed):
         for node in admin.request("nodes"):
             names += ["--name", node["peer"], node["name"]]
-    places = map(str, recordings or [admin.data_dir])
     _hand_over("timeline", f"--html={html}", f"--database={database}", *names, "--", *places)

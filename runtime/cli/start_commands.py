@@ -11,8 +11,8 @@ from typing import Any, NoReturn
 
 import click
 
-from runtime.cli.admin import HOME
 from runtime.cli.progress import progress
+from runtime.cli.resolver import HOME, Options
 
 
 @click.command()
@@ -43,15 +43,9 @@ def up(nodes: int | None, directory: Path | None, *, fresh: bool) -> None:
         raise click.ClickException(str(error)) from None
 
 
-def _settings(command: Any) -> Any:
-    """Add the options that say what the settings of a node are."""
-    file = click.option(
-        "--config", type=click.Path(path_type=Path), help="A file with your own settings."
-    )
-    changes = click.option(
-        "--set", "changes", multiple=True, metavar="SECTION.KEY=VALUE", help="Change one setting."
-    )
-    return file(changes(command))
+_settings = click.option(
+    "--set", "changes", multiple=True, metavar="SECTION.KEY=VALUE", help="Change one setting."
+)
 
 
 def _of_new_node(command: Any) -> Any:
@@ -107,7 +101,8 @@ def init(**options: Any) -> None:
     node. Do this once, on one machine. Later, `torpor start` starts the node again.
 
     With --from, the cluster goes on backing up to the same bucket with the same secret, unless you
-    give --bucket or --no-backup. With --config, the node is not started."""
+    give --bucket or --no-backup. With your own settings in --config FILE, the node is not
+    started."""
     # This import is late, so that the other commands do not wait for it.
     from runtime.node import setup
 
@@ -129,7 +124,7 @@ def init(**options: Any) -> None:
 
 
 @click.command()
-@click.argument("url")
+@click.argument("node_url", metavar="URL")
 @click.option(
     "--token",
     default="",
@@ -137,22 +132,21 @@ def init(**options: Any) -> None:
     help="The join token from `torpor init` or `torpor node token`. Or set TORPOR_JOIN_TOKEN.",
 )
 @_of_new_node
-def join(url: str, token: str, **options: Any) -> None:
+def join(node_url: str, token: str, **options: Any) -> None:
     """Add this machine to the cluster of the node at URL, and run its node. Later, `torpor start`
     starts the node again, and so does this command, which then needs no token.
 
-    With --config, the node is not started."""
+    With your own settings in --config FILE, the node is not started."""
     from runtime.node import setup
 
     # The node's processes have no use for the token, so they should not inherit it.
     os.environ.pop("TORPOR_JOIN_TOKEN", None)
-    _set_up(lambda config, changes: setup.join(config, changes, url, token), [], **options)
+    _set_up(lambda config, changes: setup.join(config, changes, node_url, token), [], **options)
 
 
 def _set_up(
     do: Callable[[Path | None, Sequence[str]], str],
     arguments: Sequence[str],
-    config: Path | None,
     changes: Sequence[str],
     address: str | None,
     names: Sequence[str],
@@ -167,7 +161,7 @@ def _set_up(
         options.append(f"node.advertise_host={address}")
     if names:
         options.append(f"gateway.tls_names={json.dumps(names)}")
-    config, changes = _chosen(config, [*options, *changes])
+    config, changes = _chosen([*options, *changes])
     if config is not None and options:
         raise click.UsageError(
             "with --config, write node.advertise_host and gateway.tls_names into that file"
@@ -184,13 +178,13 @@ def _set_up(
 @click.command()
 @_settings
 @click.option("--check", is_flag=True, help="Only check the settings, and exit.")
-def start(config: Path | None, changes: Sequence[str], *, check: bool) -> None:
+def start(changes: Sequence[str], *, check: bool) -> None:
     """Run the node of this machine until Ctrl-C or SIGTERM.
 
     It has the settings that `torpor init` or `torpor join` saved in its data directory, except for
     those that --config or --set changes."""
     arguments = ["--check"] if check else []
-    _become_node(*_chosen(config, changes), *arguments)
+    _become_node(*_chosen(changes), *arguments)
 
 
 def _become_node(config: Path | None, changes: Sequence[str], *arguments: str) -> NoReturn:
@@ -204,9 +198,10 @@ def _become_node(config: Path | None, changes: Sequence[str], *arguments: str) -
     os.execv(sys.executable, command)  # noqa: S606
 
 
-def _chosen(config: Path | None, changes: Sequence[str]) -> tuple[Path | None, list[str]]:
-    """Return the settings file and the changed settings, merged with the ``--config`` and
-    ``--data-dir`` that were given before the command's name."""
-    before = click.get_current_context().find_root().params
-    data_dir = [f"node.data_dir={before['data_dir']}"] if before["data_dir"] else []
-    return config or before["config"], [*data_dir, *changes]
+def _chosen(changes: Sequence[str]) -> tuple[Path | None, list[str]]:
+    """Return the file of ``--config``, and the changed settings together with the data directory
+    that ``--data-dir`` or the environment names."""
+    options: Options = click.get_current_context().obj.options
+    data_dir = options.data_dir or os.environ.get("TORPOR_DATA_DIR")
+    in_directory = [f"node.data_dir={data_dir}"] if data_dir else []
+    return options.config, [*in_directory, *changes]

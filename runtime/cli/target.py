@@ -1,30 +1,21 @@
-"""Finds out which database, gateway and key a command uses.
-
-A key is read from a place that other users cannot see: the environment, or a file that only its
-owner can read. It is never shown, and is only sent to the gateway that was named. The key of
-a profile or of the local node goes only to its own gateway.
-"""
+"""The database, or the pattern of databases, on which a command works through a gateway."""
 
 from __future__ import annotations
 
-import os
 import re
-import ssl
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
 from datetime import datetime
 from fnmatch import fnmatchcase
-from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import click
-from attrs import evolve, field, frozen
+from attrs import evolve, frozen
 
 from protocol.ids import DatabaseName, InvalidName
-from runtime.admin import rpc
-from runtime.cli import profiles
 from runtime.cli.admin import Admin
-from runtime.cli.remote import trusting
+from runtime.cli.errors import Failed, Unusable
+from runtime.cli.remote import Gateways
 from runtime.encoding import durations
 from torpor import (
     Client,
@@ -37,48 +28,28 @@ from torpor import (
     managed,
 )
 
-F = TypeVar("F")
 LATE_S: Final = 600.0
 """The time limit for a request that may copy a whole database."""
 _POSITION: Final = re.compile(r"[0-9]{1,9}\.[0-9]+")
 _DATE: Final = re.compile(r"[0-9]{4}-")
 
 
-class Failed(click.ClickException):
-    """The gateway refused. The command prints one line, and its exit code is 1."""
-
-    exit_code = 1
-
-
-class GatewayUnreachable(Failed):
-    """No gateway is reachable, or it rejects this key. The command prints one line, and its exit
-    code is 2."""
-
-    exit_code = 2
-
-
 @frozen
 class Target:
-    """A database of an application, and the gateway that leads to it."""
+    """A database of an application, and the gateways that lead to it."""
 
     app: str
     database: str
-    url: str
-    key: str = field(repr=False)
-    tls: ssl.SSLContext | None = None
-    """The TLS context for an https address. With None, the system's certificates are trusted."""
+    gateways: Gateways
 
     @property
     def internal(self) -> str:
         return DatabaseName(self.app, self.database).internal
 
     def client(self, timeout: float = 40.0) -> Client:
-        """Return a client for the gateway, with a ``timeout`` in seconds. Raises :class:`Failed` if
-        the client rejects its arguments."""
-        try:
-            return Client(self.app, [self.url], self.key, timeout=timeout, tls=self.tls)
-        except ValueError as error:
-            raise GatewayUnreachable(str(error)) from None
+        """Return a client of the application, with a ``timeout`` in seconds. Raises
+        :class:`Unusable` if the client rejects its arguments."""
+        return self.gateways.client(self.app, timeout=timeout)
 
     @contextmanager
     def opened(self) -> Generator[Database]:
@@ -128,7 +99,7 @@ class Failures:
         """Count an error within the block as a failure of this database, and go on."""
         try:
             yield
-        except (Unauthorized, Forbidden, Unreachable, GatewayUnreachable):
+        except (Unauthorized, Forbidden, Unreachable, Unusable):
             raise
         except (TorporError, Failed) as error:
             self.add(name, str(error))
@@ -147,27 +118,6 @@ match_option = click.option(
 )
 
 
-def options(command: Any) -> Any:
-    """Add the options that :func:`target` needs."""
-    url = click.option(
-        "--url",
-        envvar="TORPOR_URL",
-        help="A gateway's URL. Default: that of the local node or the profile.",
-    )
-    key = click.option(
-        "--key",
-        envvar="TORPOR_KEY",
-        help="The API key. It is safer to set TORPOR_KEY. On a node, or with a profile, none is "
-        "needed.",
-    )
-    path = click.option(
-        "--key-file",
-        type=click.Path(path_type=Path),
-        help="A file with the key, which only you may read.",
-    )
-    return url(key(path(command)))
-
-
 def at_option(meaning: str) -> Any:
     """The option ``--at``. A time without a zone is the local time of this machine."""
 
@@ -184,11 +134,9 @@ def at_option(meaning: str) -> Any:
     return click.option("--at", metavar="POINT", callback=zoned, help=f"{meaning}: {forms}.")
 
 
-def target(
-    database: str, admin: Admin, url: str | None, key: str | None, key_file: Path | None
-) -> Target:
-    """Resolve ``APP/NAME`` and the connection options into a :class:`Target`. Raises
-    :class:`Failed` and UsageError."""
+def target(database: str, admin: Admin) -> Target:
+    """Return the database ``APP/NAME`` of the command's cluster. Raises :class:`Failed` and
+    UsageError."""
     app, slash, name = database.partition("/")
     if not (app and slash and name):
         raise click.UsageError(f"{database!r} is not APP/NAME, as torpor databases shows them")
@@ -196,14 +144,12 @@ def target(
         DatabaseName(app, name)
     except InvalidName as error:
         raise Failed(str(error)) from None
-    return Target(app, name, *gateway(admin, url, key, key_file))
+    return Target(app, name, admin.gateways)
 
 
-def pattern_target(
-    pattern: str, admin: Admin, url: str | None, key: str | None, key_file: Path | None
-) -> Target:
+def pattern_target(pattern: str, admin: Admin) -> Target:
     """Like :func:`target`, for ``APP/PATTERN``. The result's ``database`` is the pattern."""
-    checked = target(pattern.replace("*", "x"), admin, url, key, key_file)
+    checked = target(pattern.replace("*", "x"), admin)
     return evolve(checked, database=pattern.partition("/")[2])
 
 
@@ -236,37 +182,8 @@ def one_or_many(database: str | None, match: str | None) -> None:
         raise click.UsageError("give either APP/NAME or --match")
 
 
-def gateway(
-    admin: Admin, url: str | None, key: str | None, key_file: Path | None
-) -> tuple[str, str, ssl.SSLContext | None]:
-    """The URL, key and TLS context for these options. Raises ClickException."""
-    # With a profile, ignore the environment's values, which may describe another cluster.
-    if admin.profile:
-        url = None if url == os.environ.get("TORPOR_URL") else url
-        key = None if key == os.environ.get("TORPOR_KEY") else key
-    if key_file is not None:
-        key = profiles.read_private(key_file)
-    if remote := profiles.at(url, key) if url else admin.remote:
-        if not (key := key or remote.key):
-            raise GatewayUnreachable("no key: set TORPOR_KEY, give --key-file, or use torpor login")
-        return remote.url, key, trusting(remote.ca)
-    try:
-        local = rpc.request(admin.data_dir, "gateway")
-    except (rpc.Rejected, rpc.Unreachable) as error:
-        raise GatewayUnreachable(f"{error}; or name a gateway: --url http://host:port") from None
-    tls = trusting(local["certificate"])
-    if tls is not None:
-        # The certificate is for the gateway's public name, not for its address on this machine. So
-        # exactly the one that the node has reported is trusted, under any name.
-        tls.check_hostname = False
-        tls.verify_flags = ssl.VERIFY_X509_PARTIAL_CHAIN
-    return local["url"], key or local["key"], tls
-
-
 def failed(error: TorporError) -> Failed:
     """Convert a client's error into the exception that ends the command with the right exit
     code."""
-    kind = (
-        GatewayUnreachable if isinstance(error, Unreachable | Unauthorized | Forbidden) else Failed
-    )
+    kind = Unusable if isinstance(error, Unreachable | Unauthorized | Forbidden) else Failed
     return kind(str(error))

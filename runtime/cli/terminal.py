@@ -21,9 +21,9 @@ from prompt_toolkit.key_binding import KeyBindings, KeyPressEvent
 from prompt_toolkit.lexers import PygmentsLexer
 from pygments.lexers.sql import SqlLexer
 
+from runtime.cli.errors import Failed
 from runtime.cli.session import Quit, Session
 from runtime.cli.statements import complete, statements
-from runtime.cli.target import Failed
 
 HISTORY: Final = Path("torpor/history")
 _KEYWORDS: Final = [

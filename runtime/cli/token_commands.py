@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import click
 
-from runtime.cli.admin import Admin, json_too, pass_admin
-from runtime.cli.target import options, target
+from runtime.cli.admin import Admin, pass_admin
+from runtime.cli.target import target
 from torpor.calls import TokenScope
 
 
@@ -26,20 +24,15 @@ def token() -> None:
     help="What the token may do.",
 )
 @click.option("--expires", metavar="30d", help="The token expires after this time. Default: never.")
-@options
-@json_too
 @pass_admin
 def create(
     admin: Admin,
     database: str,
     scope: TokenScope,
     expires: str | None,
-    url: str | None,
-    key: str | None,
-    key_file: Path | None,
 ) -> None:
     """Print a new token that opens only this database. It is not stored."""
-    where = target(database, admin, url, key, key_file)
+    where = target(database, admin)
     with where.opened() as handle:
         issued = handle.create_token(scope=scope, expires_in=expires)
     admin.show({"token": issued.text, "expires_at": issued.expires_at}, issued.text)
@@ -47,14 +40,11 @@ def create(
 
 @token.command()
 @click.argument("database", metavar="APP/NAME")
-@options
-@json_too
 @pass_admin
-def revoke(
-    admin: Admin, database: str, url: str | None, key: str | None, key_file: Path | None
-) -> None:
+def revoke(admin: Admin, database: str) -> None:
     """Revoke all tokens that were issued for this database so far."""
-    where = target(database, admin, url, key, key_file)
+    where = target(database, admin)
+    admin.name_cluster()
     with where.opened() as handle:
         handle.revoke_tokens()
     admin.show({"app": where.app, "name": where.database}, f"{database}: its tokens are revoked")

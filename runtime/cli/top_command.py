@@ -7,7 +7,7 @@ from typing import Any, Final
 import click
 from rich.text import Text
 
-from runtime.cli.admin import Admin, json_too, name_of, new_table, pass_admin
+from runtime.cli.admin import Admin, name_of, new_table, pass_admin
 
 _SORTS: Final = {
     "total": "seconds",
@@ -36,7 +36,6 @@ _FIGURES: Final = ("requests", "errors", "total s", "mean ms", "max ms")
     show_default=True,
     help="The most databases, and the most statements, to list.",
 )
-@json_too
 @pass_admin
 def top(admin: Admin, database: str, app: str | None, sort: str, limit: int) -> None:
     """Show the databases and the normalized statements that have taken the most time, summed over

@@ -10,13 +10,12 @@ Exit codes: 0 answered; 1 the node refused; 2 no node is reachable.
 from __future__ import annotations
 
 from importlib import import_module
-from pathlib import Path
 from typing import Final
 
 import click
 
 from runtime import __version__
-from runtime.cli.admin import FIRST_NODE, STORE, Admin, Unreachable
+from runtime.cli import global_options
 
 SECTIONS: Final = {
     "Run": {
@@ -27,14 +26,11 @@ SECTIONS: Final = {
     },
     "Remote clusters": {
         "login": ("login_commands:login", "Manage a cluster from this machine."),
-        "ca": ("login_commands:ca_", "Print the CA certificate that clients have to trust."),
-        "logout": ("login_commands:logout", "Forget a cluster and its key."),
-        "profiles": ("login_commands:list_profiles", "List saved clusters, or choose one."),
+        "profile": ("login_commands:profile_", "List, choose or delete logins; print the CA."),
     },
     "Data": {
         "sql": ("database_commands:sql", "Open a shell for a database, or query many."),
         "mcp": ("mcp_command:mcp", "Serve databases to an AI agent."),
-        "settings": ("database_commands:settings", "Show or change whether foreign keys apply."),
         "export": ("database_commands:export_", "Write a database to a SQLite file."),
         "import": ("importing.command:import_", "Fill databases from SQLite, libSQL or rqlite."),
         "extract": ("extracting.command:extract", "Get SQLite files out of a disk or a bucket."),
@@ -52,29 +48,28 @@ SECTIONS: Final = {
         "bookmark": ("history_commands:bookmark", "Name a state of a database, and keep it."),
     },
     "Databases": {
-        "databases": ("lifecycle_commands:databases", "List all databases."),
+        "databases": ("lifecycle_commands:databases", "List all databases, or the dropped ones."),
         "top": ("top_command:top", "Show which databases and statements take the most time."),
         "inspect": (
             "lifecycle_commands:inspect",
             "Show a database's state, and the reasons for it.",
         ),
         "create": ("create_command:create", "Create an empty database."),
-        "set": ("lifecycle_commands:set_", "Change when a database sleeps, or its replicas."),
+        "set": ("lifecycle_commands:set_", "Show or change the settings of a database."),
         "sleep": ("lifecycle_commands:sleep", "Let a database fall asleep now."),
         "wake": ("lifecycle_commands:wake", "Wake a database before its clients come."),
         "drop": ("lifecycle_commands:drop", "Drop a database."),
-        "dropped": ("recovery:dropped", "List the dropped databases."),
         "undrop": ("recovery:undrop", "Bring a dropped database back."),
         "recover": ("recovery:recover", "Recover databases that lost most of their machines."),
     },
     "Machines": {
-        "status": ("node_commands:status", "Show the state of this node, and what is wrong."),
+        "status": ("node_commands:status", "Show what is wrong, the backup and this node."),
         "audit": ("audit_command:audit", "Show who has changed what."),
         "console": ("node_commands:console", "Print the link to the console."),
         "nodes": ("node_commands:nodes", "List all nodes."),
         "node": ("node_commands:node", "Make a join token; decommission or retire a node."),
         "upgrade": ("node_commands:upgrade", "Finish an upgrade to a new release."),
-        "backup": ("backup_commands:backup", "Show the backup, or do without one."),
+        "backup": ("backup_commands:backup", "Do without a backup."),
         "secret": ("secret_commands:secret", "Rotate the cluster secret."),
         "gateway": ("node_commands:gateway", "Restart the processes that answer queries."),
         "plan": ("simulator_commands:plan", "Find out what machines a load needs."),
@@ -83,9 +78,6 @@ SECTIONS: Final = {
 """The commands, by their section in ``torpor --help``. Each has its ``module:function`` in this
 package, and its line of help."""
 _PLACES: Final = {name: place for part in SECTIONS.values() for name, (place, _) in part.items()}
-DATA_DIR: Final = Path("data")
-"""The default of ``node.data_dir``. It is repeated here, because loading the settings takes longer
-than most commands do."""
 
 
 class _Commands(click.Group):
@@ -98,7 +90,9 @@ class _Commands(click.Group):
         if cmd_name not in _PLACES:
             return None
         module, _, name = _PLACES[cmd_name].partition(":")
-        return getattr(import_module(f"runtime.cli.{module}"), name)
+        command = getattr(import_module(f"runtime.cli.{module}"), name)
+        global_options.add_to(command)
+        return command
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:  # noqa: ARG002
         width = max(map(len, _PLACES))
@@ -107,64 +101,18 @@ class _Commands(click.Group):
                 formatter.write_dl([(n.ljust(width), line) for n, (_, line) in commands.items()])
 
 
-@click.group(cls=_Commands, context_settings={"help_option_names": ["-h", "--help"]})
-@click.option(
-    "--data-dir",
-    type=click.Path(path_type=Path),
-    envvar="TORPOR_DATA_DIR",
-    help="The node's node.data_dir.",
+@click.group(
+    cls=_Commands,
+    params=global_options.declare(hidden=False),
+    context_settings={"help_option_names": ["-h", "--help"]},
 )
-@click.option(
-    "--config",
-    type=click.Path(path_type=Path),
-    help="The node's settings, which name its data directory.",
-)
-@click.option("--profile", envvar="TORPOR_PROFILE", help="A cluster that torpor login has saved.")
-@click.option("--json", "as_json", is_flag=True, help="Print JSON instead of tables.")
 @click.version_option(__version__, prog_name="torpor")
-@click.pass_context
-def main(
-    context: click.Context,
-    data_dir: Path | None,
-    config: Path | None,
-    profile: str | None,
-    *,
-    as_json: bool,
-) -> None:
-    """Manage a cluster. Without --data-dir, --config or --profile, commands go to the node in
-    ./data, or to that of a running `torpor up`, or to TORPOR_URL, or to the current profile."""
-    typed = {
-        name
-        for name in ("data_dir", "config", "profile")
-        if context.get_parameter_source(name) is click.core.ParameterSource.COMMANDLINE
-    }
-    named = bool(data_dir or config)
-    if profile and named:  # An option on the command line overrides the environment.
-        if not typed or ("profile" in typed and len(typed) > 1):
-            raise click.UsageError("name either a node of this machine or a profile")
-        profile = profile if "profile" in typed else None
-    directory = (data_dir or _data_dir(config)).absolute()
-    context.obj = Admin(directory, as_json=as_json, named=named, profile=profile)
+def main() -> None:
+    """Manage a cluster. A command goes to the cluster that an option names, or else the
+    environment. Without either, it goes to the node in ./data or of a running `torpor up`, or else
+    to the current profile.
 
-
-def _data_dir(config: Path | None) -> Path:
-    if config is None:
-        return FIRST_NODE if FIRST_NODE.exists() and not _is_of_a_node(DATA_DIR) else DATA_DIR
-    from runtime.settings.load import SettingsError, load
-
-    try:
-        return load(config).node.data_dir
-    except SettingsError as error:
-        raise Unreachable(str(error)) from None
-
-
-def _is_of_a_node(directory: Path) -> bool:
-    """Return whether a directory has a node's store. Its existence alone is not enough, because
-    many projects have a folder ``data`` of their own."""
-    try:
-        return (directory / STORE).exists()
-    except PermissionError:  # The directory probably belongs to the node of another user.
-        return True
+    The global options may stand before or after a command's name."""
 
 
 if __name__ == "__main__":

@@ -13,8 +13,9 @@ from typing import BinaryIO, Final, cast
 
 import httpx
 
+from runtime.cli.errors import Failed, Unusable
 from runtime.cli.progress import progress
-from runtime.cli.target import Failed, GatewayUnreachable, Target, failed
+from runtime.cli.target import Target, failed
 from torpor import calls
 from torpor.errors import error_of
 from torpor.policy import Answered, problem_of
@@ -45,17 +46,16 @@ def export(target: Target, file: Path, at: str | None = None) -> int:
 
 def _fetch(target: Target, into: BinaryIO, at: str | None) -> int:
     """Write the answer piece by piece, because a database may be larger than the memory. This makes
-    only one try."""
+    only one try, at the first gateway, which has just responded if there are several."""
     call = calls.backup(target.database, at)
-    spoken = wire(target.app, [target.url], target.key, target.tls, 1)
+    url = target.gateways.urls[0]
+    spoken = wire(target.app, [url], target.gateways.key, target.gateways.tls, 1)
     size = 0
     try:
         with (
             progress(f"Exporting {target.app}/{target.database}", unit="bytes") as advance,
             httpx.Client(**spoken.options()) as http,
-            http.stream(
-                call.method, target.url.rstrip("/") + call.path, timeout=timeouts(LONGEST_S)
-            ) as answer,
+            http.stream(call.method, url + call.path, timeout=timeouts(LONGEST_S)) as answer,
         ):
             if answer.status_code != 200:
                 outcome = Answered(
@@ -67,5 +67,5 @@ def _fetch(target: Target, into: BinaryIO, at: str | None) -> int:
                 size += len(piece)
                 advance(len(piece))
     except httpx.RequestError as error:
-        raise (Failed if size else GatewayUnreachable)(f"{target.url}: {error}") from None
+        raise (Failed if size else Unusable)(f"{url}: {error}") from None
     return size

@@ -108,7 +108,7 @@ export function Connect({ db, cluster }) {
         ${secure && html`
           <label class="row">
             <input type="checkbox" checked=${ownCa} onChange=${(event) => chooseCa(event.target.checked)} />
-            <span>The gateway uses the cluster's own CA. Get its certificate with <code>${`torpor ca > ${CA_FILE}`}</code></span>
+            <span>The gateway uses the cluster's own CA. Get its certificate with <code>${`torpor profile --ca > ${CA_FILE}`}</code></span>
           </label>`}
       </section>
       ${viewer.admin && html`

@@ -47,12 +47,10 @@ function Chart({ title, values, format }) {
 
 /** The cluster's backup is as far behind as its slowest node, and unknown if one does not say. */
 function Backup({ cluster }) {
-  const backup = useLoad((signal) => admin.get("backup/status", {}, signal), [], 3000);
-  if (!backup.data) return html`<${Pending} of=${backup} />`;
-  const { waived, nodes } = backup.data;
+  const { waived, nodes } = cluster.data.backup;
   const urls = [...new Set(nodes.map((node) => node.url).filter(Boolean))];
   if (!urls.length) {
-    const change = () => report(admin.post("backup/waive", { undo: waived })).then(() => (backup.reload(), cluster.reload()));
+    const change = () => report(admin.post("backup/waive", { undo: waived })).then(() => cluster.reload());
     const action = html`<${Button} onClick=${change}>${waived ? "Report it again" : "Waive the backup"}<//>`;
     return html`<${Notice} action=${action}>This cluster has no backup.${waived && " An operator has accepted that."}<//>`;
   }

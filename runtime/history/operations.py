@@ -412,37 +412,6 @@ RECOVER: Final = Operation(
 )
 
 
-class NodeBackup(Struct, frozen=True):
-    """One node's part in the backup; nothing is known of it unless it `responds`. `url` is empty if
-    it has no bucket. `lag_seconds`: null if unknown. `tested_at`: Unix seconds of its last restore
-    test since it started, or null. `skipped`: no test has failed, but one could not be made."""
-
-    name: str = ""
-    responds: bool = False
-    url: str = ""
-    lag_seconds: float | None = None
-    tested_at: float | None = None
-    passed: bool = False
-    skipped: bool = False
-
-
-class Backup(Struct, frozen=True):
-    """`waived`: an operator has accepted that the cluster has no backup."""
-
-    waived: bool
-    nodes: list[NodeBackup]
-
-
-BACKUP_STATUS: Final = Operation(
-    name="backup",
-    access="operator",
-    takes=Arguments,
-    gives=Backup,
-    path="backup/status",
-    summary="Each node's bucket, its lag, and its last restore test",
-)
-
-
 class WaiveBackup(Arguments, frozen=True, kw_only=True):
     """`undo`: report a missing backup again."""
 

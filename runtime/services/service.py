@@ -51,6 +51,10 @@ class Service:
         """Return the members that the service adds to the JSON of this node's status."""
         return {}
 
+    async def cluster_status_fields(self) -> Mapping[str, Any]:
+        """Return the members of the cluster's status for which the service queries other nodes."""
+        return {}
+
     def metrics(self) -> Mapping[str, Any]:
         """Return values for :mod:`runtime.admin.metrics.exposition`, by name."""
         return {}

@@ -120,7 +120,7 @@ def torpor(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[..., Res
     """The command, on a machine without a node, a profile or any variable."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
-    monkeypatch.setattr("runtime.cli.torpor.FIRST_NODE", tmp_path / "none")
+    monkeypatch.setattr("runtime.cli.resolver.FIRST_NODE", tmp_path / "none")
     for name in ("URL", "KEY", "DATA_DIR", "PROFILE"):
         monkeypatch.delenv(f"TORPOR_{name}", raising=False)
 
@@ -145,7 +145,7 @@ def test_R70_cluster_is_managed_from_a_remote_machine_after_login(
     assert not saved.exists()
     assert "as operator" in torpor(*login, input=three.operator).output
     assert stat.S_IMODE(saved.stat().st_mode) == 0o600
-    assert three.operator not in torpor("profiles", "--json").output
+    assert three.operator not in torpor("profile", "--json").output
 
     assert "3 of 3 are up" in torpor("status").output
     assert "node2" in torpor("nodes").output
@@ -153,7 +153,7 @@ def test_R70_cluster_is_managed_from_a_remote_machine_after_login(
     torpor("sql", "laptop/acme", "-c", "CREATE TABLE t (a)", "-c", "INSERT INTO t VALUES (7)")
     torpor("export", "laptop/acme", "acme.db")
     torpor("import", "acme.db", "laptop/copy")
-    torpor("settings", "laptop/acme", "--foreign-keys", "on")
+    torpor("set", "laptop/acme", "--foreign-keys", "on")
     token = torpor("token", "create", "laptop/acme", "--scope", "read").stdout.strip()
     assert torpor("sql", "laptop/acme", "-c", ".tables", "--key", token).stdout == "t\n"
     torpor("token", "revoke", "laptop/acme")
@@ -175,9 +175,9 @@ def test_R70_cluster_is_managed_from_a_remote_machine_after_login(
     assert "no key" in torpor("create", "laptop/x", "--url", three.urls[0], code=2).output
     torpor("--profile", "localhost", "key", "revoke", id_of(key))
     assert "revoked" in torpor("databases", code=2).output
-    torpor("logout")
+    torpor("profile", "--delete", "app")
     assert "torpor login" in torpor("status", code=2).output, "no other profile takes its place"
-    torpor("profiles", "--use", "localhost")
+    torpor("profile", "--use", "localhost")
 
     entries = json.loads(torpor("audit", "--app", "laptop", "--json").stdout)["entries"]
     assert [
@@ -200,7 +200,7 @@ def test_R70_on_a_node_with_tls_commands_need_no_url_no_ca_and_no_key(
     local = partial(torpor, "--data-dir", str(three.shared[2].data))
     Path("ca.pem").write_text(AUTHORITY.certificate())
     listens = ("--url", three.shared[2].gateway, "--key", three.operator)
-    by_address = local("create", "onnode/a", *listens, env={"SSL_CERT_FILE": "ca.pem"}, code=2)
+    by_address = torpor("create", "onnode/a", *listens, env={"SSL_CERT_FILE": "ca.pem"}, code=2)
     assert "mismatch" in by_address.output, "the certificate is not valid for the node's address"
     local("create", "onnode/a")
     local("sql", "onnode/a", "-c", "CREATE TABLE t (a)")
@@ -369,8 +369,8 @@ def test_R70_both_python_clients_have_every_operation(three: Cluster, tmp_path: 
         with pytest.raises(Refused, match="not a known node"):
             await call("rotate_secret", trust=["nobody"])
         await call("waive_backup")
-        assert (await call("backup_status")).waived
-        assert (await call("secret_status")).number == 0
+        assert (await call("status")).backup.waived
+        assert (await call("status")).secret.number == 0
         assert await call("restart_gateway") >= 1
         assert (await call("audit", limit=1)).entries[0].operation == "restart-gateway"
         await call("disconnect")

@@ -44,7 +44,7 @@ async def until(node: Node, do: str, seen: Callable[[Any], object]) -> Any:
 
 
 def settled(status: Any) -> bool:
-    return not status["lacking"] and not status["awake"]
+    return not status["secret"]["lacking"] and not status["secret"]["awake"]
 
 
 def serves(view: dict[str, Any]) -> bool:
@@ -170,7 +170,7 @@ async def test_P77_two_secret_rotations_under_load_lock_out_a_retired_machine(
                 both.start_soon(admin.rotate_secret)
                 both.start_soon(node_rpc, second, "secret rotate")
             for node in nodes:
-                await until(node, "secret", settled)
+                await until(node, "cluster status", settled)
             await until_all(nodes, serves)
             over.set()
         rows = await first.rows("users", "SELECT n FROM t ORDER BY n")
@@ -184,7 +184,7 @@ async def test_P77_two_secret_rotations_under_load_lock_out_a_retired_machine(
         assert not await forwards(gone, first)
         assert kinds(await node_rpc(first, "cluster status")) == set()
 
-        code, text = await torpor(second, "secret", "status")
+        code, text = await torpor(second, "status")
         assert (code, "tokens stay valid" in text) == (0, True), text
         assert await rejections(nodes, token) == [None] * 3
         code, text = await torpor(second, "secret", "rotate", "--yes", "--end-tokens", "0s")
@@ -216,7 +216,7 @@ async def test_P77_node_that_missed_a_rotation_gets_the_new_secret_but_a_peer_th
         await first.execute("users", TABLE)
         await stop(late)
         assert (await node_rpc(first, "secret rotate"))["lacking"] == ["node2"]
-        await until(first, "secret", lambda status: not status["awake"])
+        await until(first, "cluster status", lambda status: not status["secret"]["awake"])
         await first.execute("users", "INSERT INTO t VALUES (1)")
         token = await new_token(first)
         await until(first, "cluster status", lambda status: kinds(status) == {"secret-rotating"})
@@ -234,7 +234,11 @@ async def test_P77_node_that_missed_a_rotation_gets_the_new_secret_but_a_peer_th
             await node.start()
         assert await gone.process.wait() == 1
         assert identity.load(gone.data).keyring.rotations == ()
-        await until(late, "secret", lambda status: status["number"] == 1 and settled(status))
+        await until(
+            late,
+            "cluster status",
+            lambda status: status["secret"]["number"] == 1 and settled(status),
+        )
         assert await rejections(nodes, token) == [None] * 3
         assert await late.rows("users", "SELECT n FROM t") == [{"n": 1}]
         assert [await forwards(gone, node) for node in nodes] == [False] * 3
@@ -247,7 +251,7 @@ async def test_P77_node_that_missed_a_rotation_gets_the_new_secret_but_a_peer_th
         since = len(gone.lines)
         await gone.start()
         await gone.until(merged, since=since)
-        await until(first, "secret", settled)
+        await until(first, "cluster status", settled)
         assert identity.load(gone.data).keyring == identity.load(first.data).keyring
 
 
@@ -268,12 +272,12 @@ async def test_open_transaction_delays_the_restart_for_a_rotation_only_until_a_d
             for node in nodes:
                 assert await node.rows("endless", "SELECT n FROM t") == []
             if "short" in open_ and trio.current_time() > began + 2 * RETRY_S:
-                assert (await node_rpc(first, "secret"))["awake"] == 2
+                assert (await node_rpc(first, "cluster status"))["secret"]["awake"] == 2
                 await open_.pop("short").commit()
             await trio.sleep(0.5)
         assert failure == "transaction-gone"
         assert trio.current_time() > began + FORCE_AFTER_S
-        await until(first, "secret", settled)
+        await until(first, "cluster status", settled)
         await first.execute("endless", "INSERT INTO t VALUES (2)")
         assert await first.rows("endless", "SELECT n FROM t") == [{"n": 2}]
         assert await first.rows("short", "SELECT n FROM t") == [{"n": 1}]

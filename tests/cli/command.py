@@ -15,12 +15,16 @@ from tests.launcher import Node
 async def torpor(node: Node, *arguments: str) -> tuple[int | None, str]:
     """Run the command on a node, in a process of its own. Returns its exit code, and its standard
     output followed by its standard error."""
-    given = ["--data-dir", str(node.data), *arguments]
-    code, out, errors = await trio.to_thread.run_sync(run_command, given, os.environ)
+    code, out, errors = await _run(node, *arguments)
     return code, out + errors
 
 
 async def answer(node: Node, *arguments: str) -> Any:
-    code, text = await torpor(node, "--json", *arguments)
-    assert code == 0, text
-    return json.loads(text)
+    code, out, errors = await _run(node, "--json", *arguments)
+    assert code == 0, out + errors
+    return json.loads(out)
+
+
+async def _run(node: Node, *arguments: str) -> tuple[int | None, str, str]:
+    given = ["--data-dir", str(node.data), *arguments]
+    return await trio.to_thread.run_sync(run_command, given, os.environ)

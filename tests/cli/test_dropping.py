@@ -26,7 +26,7 @@ async def test_R8_dropped_database_is_not_found_until_undrop_restores_it(
         await w.execute("orders", "CREATE TABLE t (n INTEGER, at DEFAULT CURRENT_TIMESTAMP)")
         await w.execute("orders", "INSERT INTO t(n) VALUES (1), (2)")
         name = f"{APP}/orders"
-        assert await answer(w, "dropped") == []
+        assert await answer(w, "databases", "--dropped") == []
         assert (await torpor(w, "drop", f"{APP}/other", "--yes"))[0] != 0
         await answer(w, "set", name, "--sleep-after", "never")
         code, text = await torpor(w, "drop", name, "--yes")
@@ -50,7 +50,7 @@ async def test_R8_dropped_database_is_not_found_until_undrop_restores_it(
         await w.execute("orders", "CREATE TABLE t (n)")
         code, text = await torpor(w, "undrop", name)
         assert (code, "name the incarnation" in text) == (1, True), text
-        first = ("--incarnation", (await answer(w, "dropped"))[-1]["incarnation"])
+        first = ("--incarnation", (await answer(w, "databases", "--dropped"))[-1]["incarnation"])
         code, text = await torpor(w, "undrop", name, *first)
         assert (code, "exists" in text, "--replace" in text) == (1, True, True), text
         code, text = await torpor(w, "undrop", name, *first, "--replace")
@@ -67,7 +67,7 @@ async def test_R8_R80_export_import_and_undrop_keep_the_setting_and_virtual_tabl
     ):
 
         async def run(*command: str) -> None:
-            code, text = await torpor(w, *command, "--key", w.key, "--url", w.gateway)
+            code, text = await torpor(w, *command, "--key", w.key)
             assert code == 0, text
 
         name, awake, asleep = f"{APP}/orders", tmp_path / "awake.db", tmp_path / "asleep.db"

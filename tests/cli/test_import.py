@@ -18,6 +18,7 @@ import trio
 from attrs import evolve
 
 from runtime.admin import rpc
+from runtime.cli.remote import Gateways
 from runtime.cli.target import Target
 from runtime.cli.transfers import export
 from runtime.machine import uploads
@@ -58,9 +59,13 @@ def values(where: Target, sql: str = "SELECT a FROM t") -> list[Any]:
 
 
 def post(where: Target, path: str, once: str = "", **body: Any) -> httpx.Response:
-    headers = {"authorization": f"Bearer {where.key}"} | ({"idempotency-key": once} if once else {})
+    headers = {"authorization": f"Bearer {where.gateways.key}"} | (
+        {"idempotency-key": once} if once else {}
+    )
     given = {"database": where.database} | body
-    return httpx.post(f"{where.url}/v1/database/{path}", json=given, headers=headers, timeout=60)
+    return httpx.post(
+        f"{where.gateways.urls[0]}/v1/database/{path}", json=given, headers=headers, timeout=60
+    )
 
 
 def execute(where: Target, sql: str) -> None:
@@ -68,7 +73,10 @@ def execute(where: Target, sql: str) -> None:
 
 
 def command(where: Target, *words: object) -> tuple[int | None, str]:
-    environment = os.environ | {"TORPOR_URL": where.url, "TORPOR_KEY": where.key}
+    environment = os.environ | {
+        "TORPOR_URL": where.gateways.urls[0],
+        "TORPOR_KEY": where.gateways.key,
+    }
     code, out, errors = run_command([*map(str, words)], environment)
     return code, out + errors
 
@@ -165,8 +173,11 @@ def turso_uploads_into_an_empty_database(where: Target, place: Path) -> None:
     """The definitions in an uploaded file can do no more than those of a statement."""
     script = f"{NEW}; CREATE VIEW w AS SELECT load_extension('x')"
     file, where = made(place, script).read_bytes(), evolve(where, database="up")
-    api, key = f"/v1/organizations/{APP}/databases", {"authorization": f"Bearer {where.key}"}
-    with httpx.Client(base_url=where.url, headers=key, timeout=60) as http:
+    api, key = (
+        f"/v1/organizations/{APP}/databases",
+        {"authorization": f"Bearer {where.gateways.key}"},
+    )
+    with httpx.Client(base_url=where.gateways.urls[0], headers=key, timeout=60) as http:
 
         def upload(token: str) -> int:
             given = {"authorization": f"Bearer {token}"}
@@ -216,7 +227,7 @@ async def test_R80_import_is_atomic(tmp_path: Path) -> None:
             a_write_during_the_last_step_stays,
         )
         for story, node in zip(stories, cycle(nodes)):
-            where = Target(APP, "users", node.gateway, node.key)
+            where = Target(APP, "users", Gateways((node.gateway,), node.key))
             await trio.to_thread.run_sync(story, where, tmp_path)
 
 
@@ -224,7 +235,7 @@ def test_import_of_a_folder_resumes_and_keeps_a_database_that_differs(
     three: list[Node], tmp_path: Path
 ) -> None:
     node = three[0]
-    a, b, c = (Target(node.app, f"t-{name}", node.gateway, node.key) for name in "abc")
+    a, b, c = (Target(node.app, f"t-{name}", Gateways((node.gateway,), node.key)) for name in "abc")
     given = ("import", tmp_path, f"{node.app}/t-*")
     the_file(tmp_path)
     (tmp_path / "given.db").rename(tmp_path / "a.db")
@@ -249,7 +260,7 @@ def test_import_of_a_folder_resumes_and_keeps_a_database_that_differs(
 def test_upload_of_a_libsql_file_is_translated_in_the_sandbox(
     three: list[Node], tmp_path: Path
 ) -> None:
-    where = Target(three[0].app, "random", three[0].gateway, three[0].key)
+    where = Target(three[0].app, "random", Gateways((three[0].gateway,), three[0].key))
     edit = "PRAGMA writable_schema = ON; UPDATE sqlite_schema SET sql = sql || ' RANDOM ROWID'"
     script = f"PRAGMA journal_mode = WAL; CREATE TABLE t AS SELECT 1 AS a; {edit}"
     bring(where, made(tmp_path, script))
@@ -257,15 +268,20 @@ def test_upload_of_a_libsql_file_is_translated_in_the_sandbox(
 
 
 def test_piped_script_that_begins_with_pragmas_creates_its_database(three: list[Node]) -> None:
-    where = Target(three[0].app, "piped", three[0].gateway, three[0].key)
+    where = Target(three[0].app, "piped", Gateways((three[0].gateway,), three[0].key))
     pragmas = "PRAGMA defer_foreign_keys=TRUE; PRAGMA journal_mode = WAL; PRAGMA foreign_keys=OFF"
     script = f"{pragmas}; CREATE TABLE t (a REFERENCES missing); INSERT INTO t VALUES (1)"
     assert command(where, "sql", f"{where.app}/piped", "-c", script) == (0, "")
     assert values(where) == [1]
-    peers = [where.url]
+    peers = [where.gateways.urls[0]]
     with closing(
         dbapi.connect(
-            app=where.app, database="new", key=where.key, peers=peers, create=False, autocommit=True
+            app=where.app,
+            database="new",
+            key=where.gateways.key,
+            peers=peers,
+            create=False,
+            autocommit=True,
         )
     ) as connection:
         connection.execute("PRAGMA writable_schema = ON")

@@ -18,11 +18,11 @@ import apsw.shell
 import libsql
 import pytest
 
+from runtime.cli.errors import Failed
 from runtime.cli.importing.download import Remote
 from runtime.cli.importing.folders import tenants
 from runtime.cli.importing.report import report
 from runtime.cli.importing.sources import digest, opened
-from runtime.cli.target import Failed
 from runtime.sql.sandbox.import_build import copy
 from runtime.sql.sandbox.sqlite_file import connected
 from tests.sql.movies import MOVIES
@@ -183,7 +183,7 @@ def test_violated_and_mismatched_foreign_keys_are_reported(tmp_path: Path) -> No
     assert mismatch.startswith('foreign key mismatch - "by_rowid" referencing "p"')
     assert missing.startswith("table lost refers to the missing table dropped")
     assert enforced.startswith("foreign keys (4) are enforced")
-    assert enforced.endswith("torpor settings app/name --foreign-keys off")
+    assert enforced.endswith("torpor set app/name --foreign-keys off")
 
 
 def test_only_a_table_that_is_left_out_is_mentioned(tmp_path: Path) -> None:

@@ -12,8 +12,8 @@ from pathlib import Path
 import httpx
 import pytest
 
+from runtime.cli.errors import Failed
 from runtime.cli.importing.sources import Trust, opened
-from runtime.cli.target import Failed
 from runtime.sql.sandbox.import_check import definitions
 from tests.gateway.gateway_world import Rqlited
 

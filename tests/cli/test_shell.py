@@ -22,6 +22,7 @@ from prompt_toolkit.output import DummyOutput
 from rich.console import Console
 
 from runtime.cli import results, terminal
+from runtime.cli.remote import Gateways
 from runtime.cli.session import Session
 from runtime.cli.statements import joined, statements
 from runtime.cli.target import Target
@@ -113,9 +114,9 @@ def test_shell_completes_table_names_keywords_and_dot_commands() -> None:
 def at_a_terminal(node: Node, typed: str, tmp_path: Path) -> Iterator[str]:
     """Type this text into the shell at a terminal, and return what the shell shows."""
     out = io.StringIO()
-    where = Target(APP, "notes", node.gateway, node.key)
+    where = Target(APP, "notes", Gateways((node.gateway,), node.key))
     connection = dbapi.connect(
-        app=APP, database="notes", key=node.key, peers=[where.url], autocommit=True
+        app=APP, database="notes", key=node.key, peers=[where.gateways.urls[0]], autocommit=True
     )
     with closing(connection), where.client() as client, create_pipe_input() as keys:
         keys.send_text(typed)
@@ -159,7 +160,8 @@ def torpor(
         name: value for name, value in os.environ.items() if not name.startswith("TORPOR_K")
     }
     environment["TORPOR_KEY"] = node.key if key is None else key
-    code, out, errors = run_command(["--data-dir", str(node.data), *arguments], environment, stdin)
+    local = [] if "--url" in arguments else ["--data-dir", str(node.data)]
+    code, out, errors = run_command([*local, *arguments], environment, stdin)
     assert node.key not in out + errors
     return code, out, errors
 
@@ -213,8 +215,9 @@ def _a_session(node: Node, tmp_path: Path) -> None:
     orphan = ("sql", name, "-c", "INSERT INTO c VALUES (8)", "-c", "SELECT count(*) AS n FROM c")
     code, _, err = torpor(node, *orphan)
     assert (code, "FOREIGN KEY constraint failed" in err) == (1, True)
-    assert torpor(node, "settings", name) == (0, f"{name}: foreign keys are on\n", "")
-    code, out, _ = torpor(node, "settings", name, "--foreign-keys", "off", "--json")
+    shown = "foreign keys are on\nsleeps after: database.hibernation_timeout\nreplicas: 1\n"
+    assert torpor(node, "set", name) == (0, f"{name}: {shown}", "")
+    code, out, _ = torpor(node, "set", name, "--foreign-keys", "off", "--json")
     assert (code, json.loads(out)) == (0, {"foreign_keys": False})
     assert torpor(node, *orphan) == (0, "n\n2\n", "")
     many = "WITH c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c LIMIT 25000) SELECT x FROM c"

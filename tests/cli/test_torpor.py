@@ -198,7 +198,7 @@ async def test_waiver_of_the_backup_holds_for_all_nodes_and_outlasts_a_restart(
     await until_missing(0)
     await first.stop()
     await first.start()
-    assert (await answer(first, "backup", "status"))["waived"]
+    assert (await answer(first, "status"))["backup"]["waived"]
 
 
 async def until_advised(w: Node, text: str) -> None:

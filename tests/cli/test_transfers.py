@@ -8,9 +8,11 @@ from typing import BinaryIO
 import pytest
 
 from runtime.cli import transfers
-from runtime.cli.target import Failed, Target
+from runtime.cli.errors import Failed
+from runtime.cli.remote import Gateways
+from runtime.cli.target import Target
 
-TARGET = Target("app", "db", "http://127.0.0.1:1", "key")
+TARGET = Target("app", "db", Gateways(("http://127.0.0.1:1",), "key"))
 
 
 def test_export_does_not_overwrite_a_file_that_appears_meanwhile(

@@ -105,7 +105,7 @@ async def test_import_and_shell_succeed_under_a_low_rate_limit(tmp_path: Path) -
             made.executescript(f"CREATE TABLE t{n} (n); INSERT INTO t{n} VALUES ({n})")
     async with single_node(tmp_path) as w:
         await answer(w, "app", "set", APP, "--max-rate", "1")
-        keyed = ("--key", w.key, "--url", w.gateway)
+        keyed = ("--key", w.key)
         code, text = await torpor(w, "import", str(file), f"{APP}/users", *keyed)
         assert code == 0, text
         code, text = await torpor(w, "sql", f"{APP}/users", "-c", "SELECT n FROM t11", *keyed)

@@ -110,6 +110,13 @@ async def test_a_command_counts_durations_from_the_time_of_the_cluster(
     created = await trio.run_process([*command, *create], capture_stdout=True)
     assert json.loads(created.stdout)["expires"] == pytest.approx(time.time() + 3600, abs=60)
 
+    command[2] = program.replace(str(-MONTH), str(MONTH))
+    listed = await trio.run_process(
+        [*command, "key", "list", "--app", node.app], capture_stdout=True
+    )
+    assert b"good" in listed.stdout
+    assert b"expired" not in listed.stdout
+
 
 async def test_only_a_majority_of_the_clocks_lets_anything_expire(tmp_path: Path) -> None:
     bucket = tmp_path / "bucket"
@@ -153,7 +160,7 @@ async def test_only_a_majority_of_the_clocks_lets_anything_expire(tmp_path: Path
             assert [file for file in files if not file.exists()] == []
             assert await inspected(other, "preview")
             assert await numbers(wrong, at=moment) == [1]
-            for row in await answer(wrong, "dropped"):
+            for row in await answer(wrong, "databases", "--dropped"):
                 assert row["dropped"] == pytest.approx(time.time(), abs=600)
 
             clocks.set(other, MONTH)

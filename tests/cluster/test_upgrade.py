@@ -150,7 +150,10 @@ async def test_three_nodes_are_upgraded_under_load_and_one_is_rolled_back(
 
             assert await torpor(first, "upgrade", "finalize") == (
                 0,
-                f"the cluster now uses protocol version {PROTOCOL}\n",
+                (
+                    f"the cluster now uses protocol version {PROTOCOL}\n"
+                    f"On the cluster of the node in {first.data}:\n"
+                ),
             )
             for node in nodes:
                 await node.until(event("new message", because=RELEASE), within=60)

@@ -226,7 +226,7 @@ async def test_database_whose_only_member_lost_its_store_is_recovered_or_importe
         await alone.process.wait()
         (kept,) = (alone.data / f"{APP}_users").glob("*/rqlite")
         await answer(other, "drop", NAME, "--yes")
-        keyed = ("--key", other.key, "--url", other.gateway)
+        keyed = ("--key", other.key)
         code, text = await torpor(other, "import", str(kept), NAME, *keyed)
         assert code == 0, text
         assert await rows_of(other) == [2]

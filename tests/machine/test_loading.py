@@ -10,7 +10,8 @@ from typing import Any
 import click
 import pytest
 
-from runtime.cli.torpor import DATA_DIR, main
+from runtime.cli.resolver import DATA_DIR
+from runtime.cli.torpor import main
 from runtime.settings.load import load
 from tests.spawned.leftovers import REPOSITORY
 

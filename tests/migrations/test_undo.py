@@ -386,7 +386,7 @@ def test_R94_a_restore_undoes_a_delete_and_prints_its_own_undo(
     newest = [entry.statements[0] for entry in shop.history(limit=3).entries]
     assert (newest[0], newest[1][:14], newest[2]) == (INSERT, "-- restored to", STORY[-1])
 
-    undo = shlex.split(text.partition("to undo this: torpor ")[2])
+    undo = shlex.split(text.partition("to undo this: torpor ")[2].splitlines()[0])
     assert audited(three, "restore", "shop")[0]["arguments"]["undo"] == undo[-1]
     sleep(three, "shop")
     redo = blocking(answer, node, *undo)["undo"]

@@ -345,7 +345,7 @@ async def test_login_sends_its_key_only_to_the_pinned_ca(
     async with impostor(ours.issue(["127.0.0.1"]), who) as (url, received):
         assert "logged in" in await torpor("login", url, pin)
         assert "logged in" in await torpor("login", url)  # the pin stays
-    assert await torpor("--profile=127.0.0.1", "ca") == ours.pem
+    assert await torpor("--profile=127.0.0.1", "profile", "--ca") == ours.pem
     assert ClusterCa(b"our secret", "ours").pem == ours.pem  # as on another node
 
     async with impostor(theirs, who) as (url, received):

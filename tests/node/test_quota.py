@@ -83,9 +83,9 @@ async def test_repeatedly_filling_and_dropping_a_database_does_not_fill_the_disk
                 await w.execute("mine", INSERT)
             assert (await torpor(w, "drop", f"{APP}/mine", "--yes"))[0] == 0
         with trio.fail_after(20):
-            while len(kept := await answer(w, "dropped", "--app", APP)) > 2:  # noqa: ASYNC110
+            while len(kept := await answer(w, "databases", "--dropped", "--app", APP)) > 2:  # noqa: ASYNC110
                 await trio.sleep(POLL_INTERVAL)
-        assert len(await answer(w, "dropped", "--app", ELSE)) == 1
+        assert len(await answer(w, "databases", "--dropped", "--app", ELSE)) == 1
         assert len([*w.data.glob(".history/*")]) == len(kept) + 1
         await answer(w, "undrop", f"{APP}/mine", "--incarnation", kept[0]["incarnation"])
         assert await w.rows("mine", "SELECT count(*) AS n FROM t") == [{"n": 15}], "the last one"

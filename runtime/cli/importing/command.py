@@ -8,19 +8,21 @@ from __future__ import annotations
 
 import tempfile
 from collections import Counter
+from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Final, get_args
+from typing import Final, get_args
 
 import click
 from attrs import evolve, frozen
 
 from runtime.cli.admin import Admin, pass_admin
+from runtime.cli.errors import Failed
 from runtime.cli.importing import folders
 from runtime.cli.importing.download import Remote, is_url
 from runtime.cli.importing.report import ENFORCED, report
 from runtime.cli.importing.sources import Source, Trust, digest, opened
 from runtime.cli.progress import progress
-from runtime.cli.target import Failed, Failures, Target, failed, options, pattern_target, target
+from runtime.cli.target import Failures, Target, failed, pattern_target, target
 from runtime.cli.transfers import LONGEST_S, export
 from runtime.pages.convert import read_trailer
 from runtime.rqlited.salvage import RAFT_LOG
@@ -49,7 +51,6 @@ _THERE: Final = "SELECT type, name FROM sqlite_schema WHERE name NOT GLOB 'sqlit
     type=click.Choice(get_args(Trust)),
     help="If Raft's log and db.sqlite in the directory of an rqlite differ: which one is imported.",
 )
-@options
 @pass_admin
 def import_(
     admin: Admin,
@@ -60,7 +61,6 @@ def import_(
     dry_run: bool,
     token: str | None,
     trust: Trust | None,
-    **way: Any,
 ) -> None:
     """Copy SOURCE into a database, all of it or nothing. The key needs the scope admin.
 
@@ -69,14 +69,16 @@ def import_(
 
     SOURCE may also be a folder with a file for each tenant. Then NAME has a *, which stands for
     each file's name without its extension, as in 'shop/*'. Run the command again to resume."""
-    how = _Import(replace=replace, dry_run=dry_run, trust=trust)
+    how = _Import(replace=replace, dry_run=dry_run, trust=trust, command_line=admin.command_line)
     origin = Remote.of(source, token) if is_url(source) else Path(source)
     if isinstance(origin, Path) and not origin.exists():
         raise click.UsageError(f"{source} does not exist")
+    if replace and not dry_run:
+        admin.name_cluster()
     if isinstance(origin, Remote) or not origin.is_dir() or (origin / RAFT_LOG).exists():
-        how.one(origin, target(database, admin, **way))
+        how.one(origin, target(database, admin))
     elif database.partition("/")[2].count("*") == 1:
-        how.folder(origin, pattern_target(database, admin, **way))
+        how.folder(origin, pattern_target(database, admin))
     else:
         raise click.UsageError(
             f"{source} is not the data directory of an rqlite. To import each of its files, give a "
@@ -100,6 +102,8 @@ class _Import:
     replace: bool
     dry_run: bool
     trust: Trust | None
+    command_line: Callable[..., str]
+    """Returns the text of another command for the same cluster."""
 
     def one(self, origin: Path | Remote, where: Target) -> None:
         # A wrong key or name is found before a large file is read.
@@ -138,7 +142,7 @@ class _Import:
         if with_notes:
             click.echo(f"read the notes above for: {', '.join(with_notes)}")
         if with_keys:
-            switch = f"torpor settings {pattern.app}/NAME --foreign-keys off"
+            switch = f"torpor set {pattern.app}/NAME --foreign-keys off"
             click.echo(f"the foreign keys of {with_keys} databases {ENFORCED} {switch}")
         failures.check("correct that and run the command again, which skips what is imported")
 
@@ -175,7 +179,7 @@ class _Import:
             return details, found.notes, "would be replaced" if dropped else "would be imported"
         undo, outcome = _upload(where, source, replace=self.replace), "imported"
         if undo and self.replace:
-            outcome += f"; to undo it: torpor restore {_name(where)} --at {undo}"
+            outcome += f"; to undo it: {self.command_line('restore', _name(where), '--at', undo)}"
         return [f"created {each}" for each in found.contents], found.notes, outcome
 
 

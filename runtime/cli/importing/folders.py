@@ -9,7 +9,7 @@ from typing import Final
 import click
 
 from protocol.ids import DatabaseName, InvalidName
-from runtime.cli.target import Failed
+from runtime.cli.errors import Failed
 
 _EXTENSIONS: Final = ("db", "db3", "sqlite", "sqlite3", "sql", "dump")
 _SOURCE: Final = re.compile(rf"(.+)\.(?:{'|'.join(_EXTENSIONS)})(?:\.gz)?", re.IGNORECASE)

@@ -81,5 +81,5 @@ def _foreign_keys(database: Database, tables: list[str], name: str) -> list[str]
         ]
     if not keys:
         return []
-    switch = f"torpor settings {name} --foreign-keys off"
+    switch = f"torpor set {name} --foreign-keys off"
     return [*problems, f"foreign keys ({keys:,}) {ENFORCED} {switch}"]

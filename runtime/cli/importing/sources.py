@@ -19,9 +19,9 @@ from typing import Final, Literal
 import apsw
 from attrs import frozen
 
+from runtime.cli.errors import Failed
 from runtime.cli.importing import scripts
 from runtime.cli.importing.download import Remote
-from runtime.cli.target import Failed
 from runtime.pages import outer
 from runtime.pages.convert import DamagedTrailer
 from runtime.pages.layout import is_outer_file

@@ -523,7 +523,8 @@ class AsyncAdmin:
         )
 
     async def status(self) -> Status:
-        """Return what is wrong in the cluster, and which nodes are up. For operators."""
+        """Return what is wrong in the cluster, which nodes are up, the state of the backup, and how
+        far the last rotation of the secret is. For operators."""
         return await self._client.request(managed.get("status", Status))
 
     async def replicas(self, name: str, *, app: str | None = None) -> managed.Replicas:
@@ -586,10 +587,6 @@ class AsyncAdmin:
         """
         return await self._client.request(managed.change("upgrade/finalize"))
 
-    async def backup_status(self) -> managed.Backup:
-        """Return each node's bucket, its lag, and its last restore test. For operators."""
-        return await self._client.request(managed.get("backup/status", managed.Backup))
-
     async def waive_backup(self, *, undo: bool = False) -> str:
         """Accept that the cluster has no backup, so that it stops reporting that. For operators.
 
@@ -606,17 +603,13 @@ class AsyncAdmin:
     ) -> Rotation:
         """Replace the cluster secret, so that retired machines cannot come back. For operators.
 
-        Awake databases are restarted afterwards; :meth:`secret_status` shows how many are left.
+        Awake databases are restarted afterwards; :meth:`status` shows how many are left.
 
         Args:
             end_tokens: Seconds after which all tokens that were issued so far end. None: never.
             trust: The nodes that have joined after a retirement, and shall get the new secret.
         """
         return await self._client.request(managed.rotate(end_tokens=end_tokens, trust=list(trust)))
-
-    async def secret_status(self) -> Rotation:
-        """Show how far the last rotation is, and what an older secret opens. For operators."""
-        return await self._client.request(managed.get("secret/status", Rotation))
 
     async def restart_gateway(self) -> int:
         """Replace the workers of the responding gateway, and return their number. For operators."""

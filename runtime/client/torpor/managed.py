@@ -24,10 +24,12 @@ Figure: TypeAlias = Literal["requests", "errors", "seconds", "mean_seconds", "ma
 Force: TypeAlias = Literal["running", "lose-writes"]
 
 
+def _one(kind: type[T]) -> Callable[[Any], T]:
+    return lambda item: item if isinstance(item, kind) else calls.made(kind, item)
+
+
 def _each(kind: type[T]) -> Callable[[list[Any]], tuple[T, ...]]:
-    return lambda items: tuple(
-        item if isinstance(item, kind) else calls.made(kind, item) for item in items
-    )
+    return lambda items: tuple(map(_one(kind), items))
 
 
 @frozen
@@ -168,21 +170,6 @@ class Finding:
 
 
 @frozen
-class Status:
-    """The cluster's ``problems``, worst first. ``name``, ``version`` and ``syncing`` are those of
-    the node that responded. ``protocol``: the protocol version in use."""
-
-    cluster: str
-    name: str
-    version: str
-    protocol: int
-    syncing: bool
-    databases: int
-    peers: tuple[NodeInfo, ...] = field(converter=_each(NodeInfo))
-    problems: tuple[Finding, ...] = field(converter=_each(Finding))
-
-
-@frozen
 class AuditEntry:
     """One change, or an attempt. ``key`` is the caller's key id, or ``"local"``. ``outcome`` is
     ``"ok"``, ``"unknown"`` or a problem type."""
@@ -306,6 +293,26 @@ class Rotation:
     awake: int
     tokens_until: int | None
     remaining: list[str]
+
+
+@frozen
+class Status:
+    """The cluster's ``problems``, worst first. ``name``, ``version`` and ``syncing`` are those of
+    the node that responded. ``protocol``: the protocol version in use. ``gateways``: each node's
+    URL by its peer id, which is None if the node does not respond, and empty if it has a
+    certificate of your own."""
+
+    cluster: str
+    name: str
+    version: str
+    protocol: int
+    syncing: bool
+    databases: int
+    peers: tuple[NodeInfo, ...] = field(converter=_each(NodeInfo))
+    problems: tuple[Finding, ...] = field(converter=_each(Finding))
+    gateways: dict[str, str | None]
+    backup: Backup = field(converter=_one(Backup))
+    secret: Rotation = field(converter=_one(Rotation))
 
 
 @frozen

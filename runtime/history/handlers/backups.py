@@ -15,11 +15,12 @@ from protocol.effects import Answer
 from protocol.inputs import SetLimits
 from protocol.report.advice import Finding
 from protocol.wire.records import UNSET, AppLimit
+from runtime.admin.operations import Backup, NodeBackup
 from runtime.history import operations
 from runtime.history.bucket.service import Bucket
-from runtime.history.operations import Backup, NodeBackup, WaiveBackup
+from runtime.history.operations import WaiveBackup
 from runtime.network.peer_query import PeerQuery
-from runtime.requests.operations import Arguments, Rejected
+from runtime.requests.operations import Rejected
 from runtime.services.local_node import LocalNode
 from runtime.services.service import Service, handles
 from runtime.sql.sets import SYSTEM_APP
@@ -72,8 +73,10 @@ class Backups(Service):
             if self._waived:
                 await self._set(waived=False)
 
-    @handles(operations.BACKUP_STATUS)
-    async def status(self, _given: Arguments) -> Backup:
+    async def cluster_status_fields(self) -> dict[str, Any]:
+        return {"backup": msgspec.to_builtins(await self._of_all_nodes())}
+
+    async def _of_all_nodes(self) -> Backup:
         """What each known node reports."""
         reports, names = await self._reports.send(self._node.live()), self._node.names.shown()
         nodes = [
@@ -87,7 +90,7 @@ class Backups(Service):
     async def waive(self, given: WaiveBackup) -> dict[str, str]:
         """Waive the backup, or withdraw the waiver. Raises :class:`Rejected`, for example if a node
         has a bucket."""
-        with_bucket = [node.name for node in (await self.status(Arguments())).nodes if node.url]
+        with_bucket = [node.name for node in (await self._of_all_nodes()).nodes if node.url]
         if with_bucket and not given.undo:
             detail = f"{with_bucket[0]} has a bucket: give all nodes the same history.url, or none"
             raise Rejected(detail, "conflict")

@@ -320,7 +320,8 @@ class Dropped(Service):
             await trio.sleep(_POLL_S)
         if not found:
             raise Rejected(
-                f"no live node has a dropped {given.app}/{given.name}; see torpor dropped",
+                f"no live node has a dropped {given.app}/{given.name}; "
+                "see torpor databases --dropped",
                 "no-such-database",
             )
         if len(found) > 1:

@@ -135,8 +135,8 @@ CASES = [
     Case(ADMINS, "POST /v1/database/drop"),
     Case(ADMINS, f"DELETE {PLATFORM}databases/{{name}}"),
     # The cluster.
-    *cases(OPERATOR, "GET /v1/admin/", "status audit node/list node/usage backup/status"),
-    *cases(OPERATOR, "GET /v1/admin/", "database/inspect database/replicas secret/status"),
+    *cases(OPERATOR, "GET /v1/admin/", "status audit node/list node/usage"),
+    *cases(OPERATOR, "GET /v1/admin/", "database/inspect database/replicas"),
     Case(OPERATOR, "GET /v1/admin/node/check"),
     Case(OPERATOR, "POST /v1/admin/key/create", {"scope": "operator"}),
     Case(OPERATOR, "POST /v1/admin/database/sleep", {"all": True}),

@@ -87,7 +87,7 @@ async def heal(machines: Machines, databases: Sequence[Database], journal: Journ
 
 async def is_backed_up(machines: Machines) -> bool:
     try:
-        backup = await node_rpc(machines.present[0].node, "backup")
+        backup = (await node_rpc(machines.present[0].node, "cluster status"))["backup"]
     except (Rejected, Unreachable):
         return False
     lags = [node["lag_seconds"] for node in backup["nodes"] if node["responds"]]

@@ -117,7 +117,7 @@ async def test_a_skipped_restore_test_shows_in_the_status_until_it_is_made(
         await fill(node, "users", 1)
         await sleep([node], "users")
         await eventually(is_reported)
-        assert "skipped" in (await torpor(node, "backup", "status"))[1]
+        assert "skipped" in (await torpor(node, "status"))[1]
         obstacle.unlink()
         await node.until(event("restore tested"))
         assert not await is_reported()
