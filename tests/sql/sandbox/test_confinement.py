@@ -118,12 +118,6 @@ KINDS: dict[Start, tuple[str, ...]] = {
     run_replay: ("runtime.history.replay",),
 }
 """The programs that each function starts."""
-CONFINED_BY = {
-    SQL: "runtime.sql.session.process",
-    REHEARSAL.module: "runtime.scans.sandbox",
-    QUERY.module: "runtime.scans.sandbox",
-}
-"""The module that confines a program, if that is not the program itself."""
 Takeover = Callable[..., set[str]]
 
 
@@ -184,14 +178,14 @@ def test_escape_attempts_succeed_on_a_kernel_that_cannot_confine(take_over: Take
 
 def test_every_program_that_confines_itself_is_attacked() -> None:
     root = Path(limits.__file__).parents[3]
+    confining = ("confine(", "sandbox.start(", "process.main(")
     callers = {
         ".".join(file.relative_to(root).with_suffix("").parts)
         for file in root.glob("runtime/**/*.py")
-        if "confine(" in file.read_text() and '__name__ == "__main__"' in file.read_text()
+        if any(call in file.read_text() for call in confining)
+        and '__name__ == "__main__"' in file.read_text()
     }
-    attacked = {
-        CONFINED_BY.get(program, program) for programs in KINDS.values() for program in programs
-    }
+    attacked = {program for programs in KINDS.values() for program in programs}
     assert {name for name in callers if not name.startswith("runtime.rqlited.")} == attacked
 
 
