@@ -380,7 +380,9 @@ def follow(turn: Turn, replica: Replica) -> None:
         or replica.discard
     ):
         return
-    replica.drop.epoch, replica.drop.round, replica.error = 0, None, ""
+    replica.drop.epoch = 0
+    replica.drop.round = None
+    replica.clear_error()
     process.reset_backoff(replica)
     turn.erase(f"withdrawn/{replica.incarnation}")
     turn.cancel("prepared", replica.incarnation)

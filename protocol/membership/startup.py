@@ -27,10 +27,6 @@ PERMANENT = ("binary_missing", "data_missing", "data_foreign", "origin_missing")
 """The causes of failure that another try within the wake's deadline will not fix."""
 
 
-LATE = "not awake after"
-"""The words that begin the error of a start that took too long."""
-
-
 def on_deadline(turn: Turn, replica: Replica) -> None:
     """Handle a start that is overdue. A wake ends in ``active``, or in an error that names the
     cause. A crashed database is restarted indefinitely, but its waiting clients get their error
@@ -52,8 +48,9 @@ def on_deadline(turn: Turn, replica: Replica) -> None:
         return
     seconds = turn.state.config.wake_deadline / limits.SECOND
     reason = replica.error or "rqlited did not answer a strong read"
-    detail = reason if reason.startswith(LATE) else f"{LATE} {seconds:g} s: {reason}"
-    set_error(turn, replica, replica.problem if replica.error else "wake-timeout", detail)
+    detail = reason if replica.error_is_late else f"not awake after {seconds:g} s: {reason}"
+    problem = replica.problem if replica.error else "wake-timeout"
+    set_error(turn, replica, problem, detail, cause=replica.error_cause, late=True)
     give_up(turn, replica)
 
 
@@ -111,15 +108,13 @@ def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, stopped: bool) 
     """Handle a start that has failed. Retry with a backoff until the deadline, unless the cause is
     permanent. ``stopped`` means that this node has ended a hung start. That does not raise the
     backoff, because two members that need each other's votes could then alternate for ever, one
-    pausing whenever the other runs.
-
-    ``stopped``: this node ended a hung start. That causes no backoff, or two members that need each
-    other's votes could alternate for ever, one pausing whenever the other runs."""
+    pausing whenever the other runs."""
     if stopped and replica.membership.copied:
         process.begin(turn, replica)
         return
     if stopped:
-        replica.process.failures, replica.error = 0, ""
+        replica.process.failures = 0
+        replica.clear_error()
         turn.decide("started again", replica, "it got no quorum in time, and its exit is observed")
         process.retry_later(turn, replica)
         return
@@ -128,6 +123,7 @@ def on_exit(turn: Turn, replica: Replica, exited: ProcessExited, stopped: bool) 
         replica,
         "instance-failed",
         f"{exited.cause}: {exited.detail}" if exited.detail else exited.cause,
+        cause=exited.cause,
     )
     replica.process.failures += 1
     turn.decide("rqlited failed", replica, replica.error, attempt=replica.process.failures)

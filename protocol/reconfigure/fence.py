@@ -126,7 +126,8 @@ def _resume(turn: Turn, replica: Replica) -> None:
     """Resume the replica in the new generation, now that the old generation's process has
     exited."""
     record = replica.record
-    replica.fence.superseded, replica.error = False, ""
+    replica.fence.superseded = False
+    replica.clear_error()
     gates.forget(turn, replica)
     hibernation.forget_generation(replica)
     process.reset_backoff(replica)

@@ -12,6 +12,7 @@ from attrs import define
 from protocol import limits
 from protocol.charts.lifecycle import LIFECYCLE
 from protocol.effects import Problem, Snapshot
+from protocol.inputs import Cause
 from protocol.local import gates, hibernation
 from protocol.replica import process
 from protocol.state.replica import SERVING, STARTING, Replica
@@ -85,7 +86,8 @@ class Subject:
 
     def open_gate(self) -> None:
         hibernation.on_serving(self.turn, self.replica)
-        self.replica.error, self.replica.process.requested = "", False
+        self.replica.clear_error()
+        self.replica.process.requested = False
         gates.open(self.turn, self.replica)
         gates.schedule_idle_check(self.turn, self.replica)
 
@@ -183,7 +185,18 @@ def reject_waiters(turn: Turn, replica: Replica) -> None:
     replica.waiters.clear()
 
 
-def set_error(turn: Turn, replica: Replica, problem: Problem, detail: str) -> None:
+def set_error(
+    turn: Turn,
+    replica: Replica,
+    problem: Problem,
+    detail: str,
+    *,
+    cause: Cause | None = None,
+    late: bool = False,
+) -> None:
     """Keep the cause of a failure, for waiting requests and for the status."""
-    replica.problem, replica.error = problem, detail[: limits.DETAIL]
+    replica.problem = problem
+    replica.error = detail[: limits.DETAIL]
+    replica.error_cause = cause
+    replica.error_is_late = late
     turn.state.troubled.add(replica.incarnation)

@@ -551,7 +551,7 @@ def _damaged(turn: Turn, replica: Replica) -> Finding | None:
     """Report a damaged or missing replica of a database with one or two members. Such a replica is
     not given up automatically, because no quorum would be left."""
     record, name = replica.record, replica.record.creation.label
-    unusable = "crashed: " in replica.error or "data_damaged: " in replica.error
+    unusable = replica.error_cause in ("crashed", "data_damaged")
     crashes = unusable and replica.process.failures > 1 and len(record.joined) <= 2
     missing = replica.membership.lost == "missing" or replica.incarnation in turn.state.vanished
     if not (crashes or (missing and len(record.members) == 1)):

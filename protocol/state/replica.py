@@ -15,6 +15,7 @@ from attrs import Factory, define, frozen
 from protocol.config import Config
 from protocol.effects import Decision, Problem, Start
 from protocol.ids import Peer
+from protocol.inputs import Cause
 from protocol.state import rounds
 from protocol.wire.records import Record, Seal
 from protocol.wire.rows import Accepted, EpochPromise, Unstarted
@@ -354,6 +355,10 @@ class Replica:
     error: str = ""
     """``problem`` and ``error`` describe the replica's last failure, for the waiting requests and
     for the status."""
+    error_cause: Cause | None = None
+    """If that failure was the exit of a starting rqlited, its cause."""
+    error_is_late: bool = False
+    """``error`` already says that the wake has missed its deadline."""
     decisions: tuple[Decided, ...] = ()
     """The last few, for operators. An empty deque would take 760 bytes for each database."""
 
@@ -468,3 +473,8 @@ class Replica:
         """Return the database's idle time before hibernation (µs). 0 means that it never
         hibernates."""
         return config.sleeps_after(self.record)
+
+    def clear_error(self) -> None:
+        self.error = ""
+        self.error_cause = None
+        self.error_is_late = False

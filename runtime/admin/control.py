@@ -6,8 +6,9 @@ directory that the node owns), and is an operator. Each connection has one reque
 both bounded. A wrong request gets an answer that names the error, and never harms the node.
 
 A request is one line of JSON, ``{"do": "status"}``; the answer is one line, ``{"ok": …}`` or
-``{"error": "…"}``. A page of a listing also has ``"cursor"``, with which the next page is
-requested. A gateway worker sends the same requests as frames, with the identity of their caller.
+``{"error": "…", "problem": TYPE}``. A page of a listing also has ``"cursor"``, with which the next
+page is requested. A gateway worker sends the same requests as frames, with the identity of their
+caller.
 
 A request that changes something goes to the engine as an input like any other, so the flight
 recorder has it."""
@@ -109,7 +110,8 @@ class Control:
                 return json.dumps({"ok": answer.rows, "cursor": answer.cursor}).encode()
             return json.dumps({"ok": answer}, default=_plain).encode()
         except Exception as error:  # noqa: BLE001 (logged there)
-            return json.dumps({"error": str(self._rejection(error))}).encode()
+            rejected = self._rejection(error)
+            return json.dumps({"error": str(rejected), "problem": rejected.problem}).encode()
 
     def from_gateway(self, frame: frames.Operate | frames.Audited) -> None:
         """Take a worker's request, or its report of a change that it has made itself."""

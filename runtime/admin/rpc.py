@@ -80,7 +80,7 @@ def _exchange(data_dir: Path, do: str, arguments: dict[str, object]) -> tuple[An
         raise Unreachable(f"the node of {data_dir} does not answer: {error}") from None
     answer = json.loads(received) if received else {"error": "the node ended before it answered"}
     if "error" in answer:
-        raise Rejected(answer["error"])
+        raise Rejected(answer["error"], answer.get("problem", "rejected"))
     return answer["ok"], answer.get("cursor", "")
 
 

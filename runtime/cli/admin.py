@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from runtime.admin import rpc
-from runtime.cli.errors import Failed, Unusable
+from runtime.cli.errors import NodeRejected, Unusable
 from runtime.cli.resolver import Local, Options, Remote, resolve
 from runtime.requests.registry import OPERATIONS
 
@@ -76,7 +76,7 @@ class Admin:
         try:
             return rpc.request(self.cluster.data_dir, do, **arguments)
         except rpc.Rejected as rejected:
-            raise Failed(str(rejected)) from None
+            raise NodeRejected(str(rejected), rejected.problem) from None
         except rpc.Unreachable as unreachable:
             named = self.options.data_dir or self.options.config
             advice = "" if named else ", or use torpor login URL"

@@ -11,6 +11,14 @@ class Failed(click.ClickException):
     exit_code = 1
 
 
+class NodeRejected(Failed):
+    """An operation has failed. ``problem`` is its type in :mod:`runtime.requests.problems`."""
+
+    def __init__(self, message: str, problem: str) -> None:
+        super().__init__(message)
+        self.problem = problem
+
+
 class Unusable(Failed):
     """The command cannot use the cluster: it is not clear which one is meant, no node is reachable,
     or the key is not accepted."""

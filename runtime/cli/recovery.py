@@ -9,7 +9,7 @@ from typing import Any, Final
 import click
 
 from runtime.cli.admin import Admin, name_of, pass_admin
-from runtime.cli.errors import Failed, Unusable
+from runtime.cli.errors import Failed, NodeRejected, Unusable
 from runtime.cli.progress import progress
 
 _AT_ONCE: Final = 8
@@ -39,8 +39,8 @@ def undrop(admin: Admin, database: str, into: str | None, **how: object) -> None
     with progress(f"Undropping {database}"):
         try:
             answer = admin.request("undrop", into=into, **named, **how)
-        except click.ClickException as error:
-            if error.message.endswith("use another name"):
+        except NodeRejected as error:
+            if error.problem == "not-empty" and not how["replace"]:
                 raise Failed(f"{error.message} (--replace, or --into NAME)") from None
             raise
     admin.show(answer, f"{named['app']}/{into or named['name']}: {answer['detail']}")

@@ -10,7 +10,7 @@ from typing import Any, Final
 from attrs import evolve, field, frozen
 
 from runtime.admin.rpc import all_pages
-from runtime.cli.errors import Failed, Unusable
+from runtime.cli.errors import NodeRejected, Unusable
 from runtime.cli.resolver import Remote
 from runtime.requests.registry import OPERATIONS
 from torpor import Client, Forbidden, TorporError, Unauthorized, Unreachable, calls
@@ -72,7 +72,7 @@ class Gateways:
                 if error.may_have_committed
                 else ""
             )
-            raise Failed(error.detail + unknown) from None
+            raise NodeRejected(error.detail + unknown, error.type) from None
         finally:
             client.disconnect()
 

@@ -156,7 +156,9 @@ class Rollouts(Service):
                         nursery.cancel_scope.cancel()
 
         do = self._restore if migration_set.state == "undoing" else self._migrate
-        errors, unreached, given_up = dict[str, Fault](), dict[str, Fault](), False
+        errors: dict[str, Fault] = {}
+        unreached: dict[str, Fault] = {}
+        given_up = False
         try:
             await self._store.load()
             records = iter(await self._due(app, migration_set))

@@ -17,8 +17,11 @@ PREFIX: Final = "urn:torpor:problem:"
 PROBLEM: Final = "application/problem+json"
 LOST_NODE: Final = "this gateway's node has stopped or hangs: retry, or use another node"
 """The detail of ``stopping`` in a worker that has lost its node."""
-IN_DOUBT: Final = "; it may still happen: repeat it only with its idempotency key"
-"""The end of the detail of a write whose outcome is unknown."""
+_IN_DOUBT: Final = (
+    "it may have happened, or may still happen: repeat it only with its idempotency key"
+)
+"""The advice for a write whose outcome is unknown. It is appended only when the error is sent,
+because other dialects give other advice, and because the outcome may become known before that."""
 
 _TABLE: Final[dict[str, tuple[int, str]]] = {
     # The request.
@@ -154,11 +157,14 @@ class ApiError(Exception):
     def document(self, request_id: str) -> bytes:
         """The ``application/problem+json`` body."""
         status, title = status_and_title(self.type)
+        detail = self.detail or title
+        if self.type == "may-have-committed":
+            detail = f"{detail}; {_IN_DOUBT}"
         members: dict[str, Any] = {
             "type": PREFIX + self.type,
             "title": title,
             "status": status,
-            "detail": self.detail or title,
+            "detail": detail,
             "request_id": request_id,
         }
         if self.may_have_committed:

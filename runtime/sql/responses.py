@@ -34,6 +34,10 @@ _UNAUTHORIZED: Final = 401
 wrong password. Nothing of the request has run."""
 
 
+class StaleRead(ApiError):
+    """rqlited has rejected a read that only a leader passes."""
+
+
 def results_of(response: Response, *, write: bool) -> list[dict[str, Any]]:
     """Return the results in rqlited's response, including errors of single statements. Raises
     :class:`ApiError` for rqlited's own failures."""
@@ -62,4 +66,6 @@ def failure(text: str, *, write: bool) -> ApiError:
     detail = f"{cause} (rqlited: {text[:200]})"
     if write and not any(known in text.lower() for known in _NOT_APPLIED):
         return ApiError("may-have-committed", detail, may_have_committed=True)
+    if "stale read" in text:
+        return StaleRead("unavailable", detail)
     return ApiError("unavailable", detail)

@@ -38,7 +38,7 @@ from attrs import define, frozen
 from runtime.encoding.compression import decompress
 from runtime.machine import clock
 from runtime.requests.calls import Call
-from runtime.requests.problems import IN_DOUBT, ApiError, Retry
+from runtime.requests.problems import ApiError, Retry
 from runtime.rqlited.log_check import Row
 from runtime.sql import batch
 from runtime.sql.batch import Batch, Key, Sql
@@ -539,8 +539,7 @@ class Writer:
             doubtful = error.may_have_committed if isinstance(error, ApiError) else sent
             happened = await self._resolve(permit, position, deadline) if doubtful else False
             if happened is None:
-                detail = f"{detail}{IN_DOUBT}"
-                raise ApiError("may-have-committed", detail, True) from None
+                raise ApiError("may-have-committed", detail, may_have_committed=True) from None
             if not happened:
                 raise Retry(ApiError("unavailable", detail)) from None
             return
@@ -556,7 +555,9 @@ class Writer:
         if error := results[-1].get("error"):
             # The batch is in the log, so the other members and a replay may apply it.
             raise ApiError(
-                "may-have-committed", f"the leader has failed to store it: {error}", True
+                "may-have-committed",
+                f"the leader has failed to store it: {error}",
+                may_have_committed=True,
             )
         if not batch.is_accepted(results):
             # A missed entry never gives a file a higher fencing token than its log.
@@ -566,9 +567,13 @@ class Writer:
         try:
             row = await self._replica.reached(permit, after, deadline)
         except Retry as retry:
-            raise ApiError("may-have-committed", retry.problem.detail, True) from None
+            raise ApiError(
+                "may-have-committed", retry.problem.detail, may_have_committed=True
+            ) from None
         if (committed := _has_committed(position, row)) is None:
-            raise ApiError("may-have-committed", "other writers have taken over", True)
+            raise ApiError(
+                "may-have-committed", "other writers have taken over", may_have_committed=True
+            )
         return committed
 
     async def _resolve(self, permit: Permit, position: WriterState, deadline: float) -> bool | None:
@@ -587,12 +592,12 @@ class Writer:
         member. A keyed write of that batch cannot take effect twice, because the next writer's
         takeover either fences the batch or finds its key."""
         self._diverts = True
-        detail = f"its leader was lost{IN_DOUBT}"
+        detail = "its leader was lost"
         for write in (*self._group, *self._queue):
             if not write.sent:
                 _answer(write, not_leading())
             elif write.call.repeatable:
-                _answer(write, ApiError("may-have-committed", detail, True))
+                _answer(write, ApiError("may-have-committed", detail, may_have_committed=True))
         waiting, self._waiting = self._waiting, set()
         for timeout in waiting:
             if not timeout.expired():

@@ -29,7 +29,7 @@ from attrs import define
 from runtime.gateway.routing import messages
 from runtime.gateway.routing.messages import Export, Problem, Work
 from runtime.requests.calls import Call, Sink
-from runtime.requests.problems import IN_DOUBT, ApiError
+from runtime.requests.problems import ApiError
 from runtime.sql.messages import encode
 from runtime.sql.upstream.connection import Broken, NotSent
 
@@ -355,8 +355,7 @@ def interrupted(call: Call, link: Link, error: Broken | TimeoutError) -> ApiErro
     if isinstance(error, TimeoutError):
         raise ApiError("query-timeout", call.too_late, call.writes and link.established) from None
     if not call.repeatable:
-        detail = f"{error}{IN_DOUBT}"
-        raise ApiError("may-have-committed", detail, True) from None
+        raise ApiError("may-have-committed", str(error), may_have_committed=True) from None
     call.doubt.exists = call.writes
     return ApiError("unavailable", str(error))
 

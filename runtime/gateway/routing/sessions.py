@@ -29,7 +29,7 @@ from runtime.gateway.routing.router import Local, Router
 from runtime.gateway.routing.siblings import Siblings
 from runtime.machine import clock
 from runtime.requests.calls import Call
-from runtime.requests.problems import IN_DOUBT, ApiError, Retry
+from runtime.requests.problems import ApiError, Retry
 from runtime.sql import lexer
 from runtime.sql.gates import Permit
 from runtime.sql.messages import (
@@ -370,10 +370,8 @@ class Sessions:
             elif (session := self._find(call, token)) is not None:
                 if (outcome := await self._in_order(call, session, request, step)) is not None:
                     return outcome
-                # Remove the warning of doubt from the cause, because the cause is reported only
-                # once the outcome is certain.
-                because = session.because.partition(IN_DOUBT)[0]
-                failure = Failure(GONE, because, "SQLITE_INTERRUPT" if session.timed_out else "")
+                code = "SQLITE_INTERRUPT" if session.timed_out else ""
+                failure = Failure(GONE, session.because, code)
                 if session.committed is False:
                     return Outcome(error=failure, nonce=step.nonce)
         except Retry:

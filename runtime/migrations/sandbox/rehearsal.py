@@ -75,7 +75,8 @@ class Rehearsal:
                 plan, [name for name in plan.names if name in standing.has]
             )
             drift = [
-                text[: sandbox.CHARACTERS] for text in differences(expected, migrator.schema(plan))
+                text[: sandbox.CHARACTERS]
+                for _, text in differences(expected, migrator.schema(plan))
             ]
             finding.drift = drift[:_DRIFTS]
             if len(drift) > _DRIFTS:
@@ -88,8 +89,8 @@ class Rehearsal:
         table that another has changed, the result depends on their order."""
         plan, folder_order = self._task.plan, self._task.folder_order
         found = migrator.expected(plan, plan.names)
-        for text in differences(migrator.expected(plan, folder_order or plan.names), found):
-            if not text.startswith("defines"):  # such as by the order of columns
+        for kind, text in differences(migrator.expected(plan, folder_order or plan.names), found):
+            if kind != "changed":  # such as by the order of columns
                 raise Failed(
                     "sql-refused",
                     "a migration sorts before one that was pushed, and has to run after it. But "

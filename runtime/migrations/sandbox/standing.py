@@ -10,7 +10,7 @@ See ``specs/design/migrations.md#which-migrations-a-database-has``.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any, Final
+from typing import Any, Final, Literal, NamedTuple
 
 from attrs import define, field, frozen
 
@@ -61,21 +61,27 @@ def _word(token: str) -> str:
     return token if token[0] == "'" else lexer.unquoted(token).lower()
 
 
-def differences(expected: Schema, found: Schema) -> Iterator[str]:
-    """Yield a description of each difference. Each begins with ``lacks``, ``has an extra`` or
-    ``defines``."""
+class Difference(NamedTuple):
+    """One way in which a schema differs from the expected one."""
+
+    kind: Literal["missing", "extra", "changed"]
+    text: str
+    """A predicate for a message, such as ``lacks the table users``."""
+
+
+def differences(expected: Schema, found: Schema) -> Iterator[Difference]:
     for key in sorted(expected.keys() | found.keys()):
         if key not in found:
-            yield f"lacks the {key}"
+            yield Difference("missing", f"lacks the {key}")
         elif key not in expected:
-            yield f"has an extra {key}"
+            yield Difference("extra", f"has an extra {key}")
         elif (wanted := expected[key].columns) != (columns := found[key].columns):
             for column in sorted(wanted - columns):
-                yield f"lacks the column {column} in the {key}"
+                yield Difference("missing", f"lacks the column {column} in the {key}")
             for column in sorted(columns - wanted):
-                yield f"has an extra column {column} in the {key}"
+                yield Difference("extra", f"has an extra column {column} in the {key}")
         elif expected[key] != found[key]:
-            yield f"defines the {key} differently"
+            yield Difference("changed", f"defines the {key} differently")
 
 
 @define
@@ -176,8 +182,8 @@ def _by_evidence(
         return standing
     names = plan.through(baseline)
     for difference in differences(expected(names), schema):
-        if difference.startswith("lacks"):
-            standing.error = f"it is behind the baseline {baseline}, since it {difference}"
+        if difference.kind == "missing":
+            standing.error = f"it is behind the baseline {baseline}, since it {difference.text}"
             standing.error += "" if standing.replaced else f": {advice}"
             return standing
     # The set's baseline was not given with this database in mind, so its schema may overrule it.

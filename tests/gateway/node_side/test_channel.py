@@ -225,7 +225,9 @@ def test_every_problem_is_an_rfc_9457_document(kind: str) -> None:
     assert document["type"] == f"urn:torpor:problem:{kind}"
     assert 400 <= document["status"] <= 599
     assert document["title"]
-    assert (document["detail"], document["request_id"]) == ("because", "r1")
+    cause, _, advice = document["detail"].partition("; ")
+    assert (cause, document["request_id"]) == ("because", "r1")
+    assert ("idempotency key" in advice) if kind == "may-have-committed" else not advice
     assert "may_have_committed" not in document
     assert (
         orjson.loads(problems.ApiError(kind, "", True).document("r1"))["may_have_committed"] is True

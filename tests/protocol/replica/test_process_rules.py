@@ -135,6 +135,13 @@ def test_clients_get_the_cause_of_the_failure_at_the_wake_deadline() -> None:
         assert ("Terminate" in trial.emitted) != (trial.replica.process.state == "none")
 
 
+def test_error_keeps_its_cause_and_names_the_deadline_once_however_often_that_passes() -> None:
+    late = both(passes("wake"), AWAKE_BY_RECORD)
+    replica = starting(exits("port_taken")).take(late).take(late).replica
+    assert replica.error.count("not awake after") == 1
+    assert replica.error_cause == "port_taken"
+
+
 def test_late_restart_rejects_its_clients_and_keeps_trying() -> None:
     late = both(passes("wake"), AWAKE_BY_RECORD, AWAITED)
     assert {"Answer", "Terminate"} <= starting(late).emitted

@@ -16,7 +16,7 @@ import orjson
 from msgspec import Meta, Struct
 
 from runtime.gateway.api.bodies import check_allocations
-from runtime.requests.problems import IN_DOUBT, ApiError, status_and_title
+from runtime.requests.problems import ApiError, status_and_title
 
 T = TypeVar("T")
 Id = Annotated[int, Meta(ge=-(2**31), lt=2**31)]
@@ -167,8 +167,7 @@ def error_of(problem: ApiError) -> Error:
     """Translate a problem into the error that a libSQL client gets."""
     detail = problem.detail or status_and_title(problem.type)[1]
     if problem.may_have_committed:
-        cause = detail.partition(IN_DOUBT)[0]
-        return Error(OUTCOME_UNKNOWN, f"the write may have been committed, so check it: {cause}")
+        return Error(OUTCOME_UNKNOWN, f"the write may have been committed, so check it: {detail}")
     if (problem.type, problem.code) == ("transaction-gone", "SQLITE_INTERRUPT"):
         return Error("TRANSACTION_TIMEOUT", f"the transaction was rolled back, because {detail}")
     if problem.type != "sql-error":
