@@ -54,15 +54,11 @@ Problem = Literal[
     "bad-request",
     "busy",
     "not-a-member",
-    "not-retired",
-    "not-drained",
-    "not-finalized",
-    "key-refused",
+    "rejected",
     "members-unheard",
     "no-such-database",
     "exists",
     "quota-reached",
-    "origin-unavailable",
     "storage-low",
 ]
 """The reasons for which a request can be rejected. Each comes with a detail that names the cause

@@ -47,10 +47,10 @@ def on_create(turn: Turn, order: CreateKey) -> None:
             databases=order.databases,
         )
     except ValueError as error:
-        turn.answer(order.request, "key-refused", str(error))
+        turn.answer(order.request, "rejected", str(error))
         return
     if any(known.id == key.id for known in state.keys.values()):
-        turn.answer(order.request, "key-refused", f"there is a key {key.id} already: try again")
+        turn.answer(order.request, "rejected", f"there is a key {key.id} already: try again")
     else:
         turn.broadcast(KeyUpdate(key))
         detail = f"key {key.id} of {_owner(key)} is created, scope {key.scope}"
@@ -64,9 +64,7 @@ def on_revoke(turn: Turn, order: RevokeKey) -> None:
         syncing = (
             "; this node is still syncing, and may not know it yet" if turn.state.syncing else ""
         )
-        turn.answer(
-            order.request, "key-refused", f"no key {order.id[:64]!r} is known here{syncing}"
-        )
+        turn.answer(order.request, "rejected", f"no key {order.id[:64]!r} is known here{syncing}")
         return
     left = [key for key in found if not key.revoked]
     for key in left:

@@ -211,7 +211,7 @@ def on_retire(turn: Turn, order: Retire) -> None:
     if peer == turn.me:
         turn.answer(
             order.request,
-            "not-retired",
+            "rejected",
             "a node does not retire itself: give the command to another one",
         )
     elif peer in state.retired:
@@ -219,13 +219,13 @@ def on_retire(turn: Turn, order: Retire) -> None:
     elif peer not in state.known:
         turn.answer(
             order.request,
-            "not-retired",
+            "rejected",
             f"{peer} is not a known node; the nodes are {', '.join(state.known)}",
         )
     elif len(state.retired) >= limits.RETIRED:
         turn.answer(
             order.request,
-            "not-retired",
+            "rejected",
             f"{limits.RETIRED} nodes are retired, which is the most that a cluster can store",
         )
     else:

@@ -45,7 +45,7 @@ def on_decommission(turn: Turn, order: Decommission) -> None:
     peer = order.peer
     if not liveness.is_live(turn, peer):
         detail = f"{peer} is down; if its machine is gone for good: torpor node retire {peer}"
-        turn.answer(order.request, "not-drained", detail)
+        turn.answer(order.request, "rejected", detail)
         return
     turn.send(peer, DecommissionOrder(order.begin))
     count = turn.state.catalog.per_node[peer]

@@ -157,7 +157,7 @@ def finalize(turn: Turn, request: int, down: list[Peer]) -> None:
             if down
             else "this node is still syncing; try again"
         )
-        turn.answer(request, "not-finalized", detail)
+        turn.answer(request, "rejected", detail)
         return
     target = possible(state)
     all_of = {peer: announced(state, peer) or UNKNOWN for peer in state.known}
@@ -173,6 +173,6 @@ def finalize(turn: Turn, request: int, down: list[Peer]) -> None:
             if release.newest == target
         )
         detail = f"install Torpor {latest.release} on these nodes first: {behind}"
-        turn.answer(request, "not-finalized", detail)
+        turn.answer(request, "rejected", detail)
     else:
         turn.answer(request, None, f"the cluster already uses protocol version {target}")

@@ -30,7 +30,7 @@ def on_drop(turn: Turn, order: DropDatabase) -> None:
 
 def on_retire(turn: Turn, order: Retire) -> None:
     if order.peer != turn.me and order.force != "lose-writes" and (why := _objection(turn, order)):
-        turn.answer(order.request, "not-retired", f"{order.peer} is not retired: {why}")
+        turn.answer(order.request, "rejected", f"{order.peer} is not retired: {why}")
     else:
         directory_sync.on_retire(turn, order)
 

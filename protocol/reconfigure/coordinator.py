@@ -343,7 +343,7 @@ def _after_prefetch(turn: Turn, work: ReconfigurationRound, complete: bool) -> N
             f"{peer}: {response.error}" for peer, response in sorted(got.items()) if response.error
         ]
         few = f"only {', '.join(sorted(witnesses)) or 'none'} of its members can take part"
-        problem = "origin-unavailable" if errors else "members-unheard"
+        problem = "rejected" if errors else "members-unheard"
         _fail(turn, work, f"nothing was changed: {errors[0] if errors else few}", problem)
 
 
@@ -468,7 +468,7 @@ def _choose(turn: Turn, work: ReconfigurationRound, waited: bool) -> None:
         chosen = successor.choose(record, goal, work.offers, counted.values(), version)
     if chosen is None or not chosen.members:
         detail = "no node has a copy of it, and the bucket has none; drop it to free its name"
-        _fail(turn, work, detail if chosen is None else "no node takes it", "origin-unavailable")
+        _fail(turn, work, detail if chosen is None else "no node takes it", "rejected")
         return
     work.unfenced = {listed.peer: work.token for listed in record.joined if listed.peer not in got}
     work.not_before = _lease_ends(turn) if work.unfenced and not idle else 0
@@ -510,7 +510,7 @@ def _publish(turn: Turn, work: ReconfigurationRound, complete: bool) -> None:
             f"{peer}: {response.error}" for peer, response in sorted(got.items()) if response.error
         ]
         if complete and errors:
-            _fail(turn, work, errors[0], "origin-unavailable" if work.goal.recovers else None)
+            _fail(turn, work, errors[0], "rejected" if work.goal.recovers else None)
         return
     if turn.now < work.not_before:
         return

@@ -86,7 +86,7 @@ class Applications(Service):
         if request.caller.scope != "operator":
             self._check_own_key(request.caller, given.expires, valid)
         elif len(valid) >= KEYS:
-            raise Rejected(f"the cluster has {KEYS} valid keys: revoke some first", "key-refused")
+            raise Rejected(f"the cluster has {KEYS} valid keys: revoke some first")
         text, digest = new_key()
         key_id = id_of(text) or ""
         facts = (given.app, given.scope, given.expires, given.name, given.databases)
@@ -109,8 +109,7 @@ class Applications(Service):
         if len(own) >= KEYS_OF_APP or len(valid) >= KEYS - KEYS_OF_APP:
             raise Rejected(
                 f"{caller.app} has {len(own)} valid keys, and only an operator can create more: "
-                "revoke some, or give tokens to tenants instead",
-                "key-refused",
+                "revoke some, or give tokens to tenants instead"
             )
         for key in self._node.state.keys.values():
             if key.id == caller.key and key.expires and not 0 < expires <= key.expires:
@@ -122,8 +121,7 @@ class Applications(Service):
         if not self._creations.take(caller.app, self._node.clock() / 1e6):
             raise Rejected(
                 f"{caller.app} may create {KEYS_A_DAY} keys a day: retry in a minute, or give "
-                "tokens to tenants instead",
-                "key-refused",
+                "tokens to tenants instead"
             )
 
     @handles(operations.REVOKE_KEY)
@@ -134,5 +132,5 @@ class Applications(Service):
         if request.caller.scope == "operator":
             request.audited.setdefault("app", min(owners, default=""))
         if given.app and owners != {given.app}:
-            raise Rejected(f"no key {given.id[:64]!r} of {given.app} is known here", "key-refused")
+            raise Rejected(f"no key {given.id[:64]!r} of {given.app} is known here")
         return Changed(await self._node.command(lambda number: RevokeKey(0, number, given.id)))

@@ -132,14 +132,17 @@ class Control:
                 response = frames.Operated(frame.request, _body(operation, caller, answer))
             except Exception as error:  # noqa: BLE001 (logged there)
                 rejected = self._rejection(error)
-                response = frames.Answer(frame.request, rejected.problem, str(rejected))
+                response = frames.Answer(
+                    frame.request, rejected.problem, str(rejected), rejected.limit
+                )
             self._send(frame.worker, response)
 
     def _rejection(self, error: Exception) -> Rejected:
         """Turn any error into a rejection for the caller. An unexpected error is logged for the
         operator, because a bug in a view must not end the node."""
         if isinstance(error, Rejected):
-            return Rejected(with_names(str(error), self._node.names.shown()), error.problem)
+            detail = with_names(str(error), self._node.names.shown())
+            return Rejected(detail, error.problem, limit=error.limit)
         log.error("control request failed", exc_info=error)
         return Rejected("the node could not answer; see its log", "internal-error")
 
@@ -203,7 +206,7 @@ def _body(operation: Operation[Any], caller: Identity, answer: Any) -> bytes:
         {"items": answer, "next_cursor": cursor} if operation.many else answer
     )
     if len(body) > frames.FRAME_BYTES - 1024:
-        raise Rejected("the result is too large: name an application", "result-too-large")
+        raise Rejected("the result is too large: name an application", "too-large", limit="result")
     return body
 
 

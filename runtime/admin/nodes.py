@@ -95,8 +95,7 @@ class Nodes(Service):
         if upgrade.inactive(state):
             waiting = ", ".join(self._node.names.shown()[peer] for peer in upgrade.inactive(state))
             raise Rejected(
-                f"the upgrade waits for {waiting}, and goes on by itself; see torpor status",
-                "not-finalized",
+                f"the upgrade waits for {waiting}, and goes on by itself; see torpor status"
             )
         return Changed(detail)
 

@@ -176,6 +176,7 @@ class Answer:
     request: Request
     type: str = ""
     detail: str = ""
+    limit: str = ""
 
 
 @frozen
@@ -319,6 +320,7 @@ class Submitted:
     body: bytes = field(default=b"", repr=False)
     type: str = ""
     detail: str = ""
+    limit: str = ""
 
 
 @frozen

@@ -68,9 +68,9 @@ def _arguments(given: list[Any] | dict[str, Any]) -> list[Any] | dict[str, Any]:
 
 def _explained(error: Failed, seconds: float) -> Failed:
     """Name the limits of a query across databases, in place of those of the gateway."""
-    if error.failure.type == "result-too-large":
+    if error.failure.limit == "result":
         detail = f"its result exceeds {RESULT_BYTES >> 10} KiB: query this database by itself"
-        return Failed(error.failure.type, detail)
+        return Failed("too-large", detail, limit="result")
     if error.failure.type == "query-timeout":
         return Failed(error.failure.type, f"the query takes longer than its timeout, {seconds:g} s")
     return error

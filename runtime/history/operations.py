@@ -36,7 +36,7 @@ Point = Annotated[
 ]
 
 _READ_PROBLEMS: Final = ("not-in-history",)
-_CHANGE_PROBLEMS: Final = ("not-in-history", "conflict", "rejected", "origin-unavailable")
+_CHANGE_PROBLEMS: Final = ("not-in-history", "conflict", "rejected")
 _DATABASE: Final = {"database": "docs-example"}
 _BOOKMARK: Final = _DATABASE | {"name": "before-deploy"}
 _COPY: Final = {"name": "docs-example-copy"}

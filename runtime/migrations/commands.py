@@ -99,7 +99,7 @@ class Migrations(Service):
         except OSError as error:
             raise Rejected(f"the folder could not be read: {error}", "busy") from None
         if parsed.too_large:
-            raise Rejected(TOO_LARGE, "body-too-large")
+            raise Rejected(TOO_LARGE, "too-large", limit="body")
         if not parsed.migrations:
             raise Rejected(parsed.error, "bad-request")
         return parsed.migrations

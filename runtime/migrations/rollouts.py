@@ -235,7 +235,7 @@ class Rollouts(Service):
             timeout_s = self._gateway.config.migration_timeout_s
             response = await self._gateway.submit(app, ENDPOINT, body, timeout_s)
         except ApiError as problem:
-            raise Rejected(problem.detail, problem.type) from None
+            raise Rejected(problem.detail, problem.type, limit=problem.limit) from None
         result = msgspec.json.decode(response, type=Migrated)
         if woken:
             await self._node.operate(lambda number: PutToSleep(0, number, record.incarnation))

@@ -159,14 +159,14 @@ class SetStore(Service):
         ``changed`` is called again if another change comes first. Returns its last result.
 
         Raises:
-            Rejected: What ``changed`` raises; ``body-too-large``; ``members-unheard`` if the change
+            Rejected: What ``changed`` raises; ``too-large``; ``members-unheard`` if the change
                 may have happened.
         """
         await self.load()
         while (new := changed(old := self.of_app.get(app, ()))) != old:
             text = msgspec.json.encode(new)
             if len(text) > LARGEST:
-                raise Rejected(TOO_LARGE, "body-too-large")
+                raise Rejected(TOO_LARGE, "too-large", limit="body")
             args = [app, secrets.token_hex(8), text.decode(), self._revisions.get(app, "")]
             try:
                 done = await self._send(

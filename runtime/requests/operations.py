@@ -47,11 +47,12 @@ Name = Annotated[
 
 class Rejected(Exception):
     """The request cannot be done. The text is one line that names the cause. ``problem`` is its
-    type in :mod:`runtime.requests.problems`."""
+    type in :mod:`runtime.requests.problems`, and ``limit`` names the limit of ``too-large``."""
 
-    def __init__(self, detail: str, problem: str = "rejected") -> None:
+    def __init__(self, detail: str, problem: str = "rejected", *, limit: str = "") -> None:
         super().__init__(detail)
         self.problem = problem
+        self.limit = limit
 
 
 # The arguments and results that several features use.

@@ -1,8 +1,10 @@
 """Every way in which a request can fail, in one table.
 
-Errors are problem documents (RFC 9457), with a stable ``type``, a title, a status fixed by the
-type, and a detail that says what happened and what to do. ``may_have_committed`` is true exactly
-when the failed request may have written; such a request must not be repeated blindly.
+Errors are problem documents (RFC 9457), with a stable ``type``, a title, a status, and a detail
+that says what happened and what to do. ``may_have_committed`` is true exactly when the failed
+request may have written; such a request must not be repeated blindly.
+
+Add a type only if a program would handle it differently from all others. People read the detail.
 """
 
 from __future__ import annotations
@@ -44,20 +46,12 @@ _TABLE: Final[dict[str, tuple[int, str]]] = {
     "transaction-gone": (410, "The transaction is over, and nothing of it has happened"),
     "not-empty": (409, "The database is not empty"),
     "quota-reached": (409, "The database or its application has reached its quota"),
-    "body-too-large": (413, "The request is too large"),
-    "sql-too-long": (413, "The statement is too long"),
-    "sql-too-deep": (422, "The statement is nested too deeply"),
-    "too-many-parameters": (422, "The statement has too many parameters"),
-    "file-too-large": (413, "The file is too large"),
+    "too-large": (413, "The request or its result is too large"),
     "invalid-file": (422, "The file is not a database that can be imported"),
     "idempotency-key-reused": (422, "The idempotency key belongs to another request"),
-    "too-many-statements": (422, "The transaction has too many statements"),
-    "too-many-rows": (422, "The result has too many rows"),
-    "result-too-large": (422, "The result is too large"),
     "value-not-exact": (422, "The result has a text that is not UTF-8"),
     "limit-exceeded": (422, "The statement needs more than a session may have"),
     "rate-limited": (429, "The key or its application has made too many requests"),
-    "head-too-large": (431, "The head of the request is too large"),
     "internal-error": (500, "The gateway failed"),
     "storage-failed": (500, "The database's storage failed"),
     "storage-low": (507, "The node's disk is nearly full"),
@@ -66,7 +60,6 @@ _TABLE: Final[dict[str, tuple[int, str]]] = {
     "may-have-committed": (503, "The outcome of the write is not known"),
     "busy": (503, "Too many requests at once"),
     "stopping": (503, "This gateway is stopping"),
-    "listening": (503, "This node is still syncing with its cluster"),
     "schema-behind": (503, "The database lacks a migration that the request needs"),
     "query-timeout": (504, "The query took too long"),
     # From the node: creation and wake.
@@ -79,14 +72,25 @@ _TABLE: Final[dict[str, tuple[int, str]]] = {
     "create-timeout": (504, "The database was not created in time"),
     # From the node: an operator's command.
     "rejected": (409, "The node has rejected the operation"),
-    "origin-unavailable": (409, "The members cannot get the contents to begin with"),
     "migration-failed": (409, "The rehearsal of a migration has failed"),
-    "not-retired": (409, "The node is not retired"),
-    "not-finalized": (409, "The upgrade was not finalized"),
-    "not-drained": (409, "The node is not being decommissioned"),
-    "key-refused": (409, "The API key is neither created nor revoked"),
     "wake-timeout": (504, "The database did not open in time"),
 }
+
+LIMITS: Final = {
+    "head": 431,
+    "body": 413,
+    "file": 413,
+    "sql": 413,
+    "statements": 422,
+    "parameters": 422,
+    "depth": 422,
+    "rows": 422,
+    "result": 422,
+}
+"""The limits that a problem of the type ``too-large`` can name, each with its HTTP status. The
+status varies because HTTP reserves 413 for a request's content, and 431 for its head."""
+RESULT_LIMITS: Final = ("rows", "result")
+"""The limits that concern the result, and not the request."""
 
 NODE: Final = frozenset(
     {
@@ -107,7 +111,6 @@ RETRY_AFTER: Final = frozenset(
         "unavailable",
         "busy",
         "stopping",
-        "listening",
         "schema-behind",
         "insufficient-nodes",
         "members-unheard",
@@ -137,6 +140,11 @@ def status_and_title(kind: str) -> tuple[int, str]:
     return _TABLE.get(kind, _TABLE["unavailable"])
 
 
+def statuses(kind: str) -> list[int]:
+    """Return all HTTP statuses that a problem of this type can have, in ascending order."""
+    return sorted({*LIMITS.values()}) if kind == "too-large" else [status_and_title(kind)[0]]
+
+
 @frozen
 class ApiError(Exception):
     """A failed request. It may be raised anywhere below an endpoint, and becomes a response in
@@ -148,22 +156,24 @@ class ApiError(Exception):
     headers: tuple[tuple[str, str], ...] = ()
     code: str = ""
     """SQLite's extended result code, by its name."""
+    limit: str = ""
+    """For the type ``too-large``, the key in :data:`LIMITS` of the limit that was exceeded."""
 
     @property
     def status(self) -> int:
-        """The HTTP status of the type."""
-        return status_and_title(self.type)[0]
+        """The HTTP status of the response."""
+        return LIMITS.get(self.limit) or status_and_title(self.type)[0]
 
     def document(self, request_id: str) -> bytes:
         """The ``application/problem+json`` body."""
-        status, title = status_and_title(self.type)
+        _, title = status_and_title(self.type)
         detail = self.detail or title
         if self.type == "may-have-committed":
             detail = f"{detail}; {_IN_DOUBT}"
         members: dict[str, Any] = {
             "type": PREFIX + self.type,
             "title": title,
-            "status": status,
+            "status": self.status,
             "detail": detail,
             "request_id": request_id,
         }
@@ -171,6 +181,8 @@ class ApiError(Exception):
             members["may_have_committed"] = True
         if self.code:
             members["code"] = self.code
+        if self.limit:
+            members["limit"] = self.limit
         return orjson.dumps(members)
 
 

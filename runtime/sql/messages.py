@@ -16,6 +16,7 @@ import msgspec
 from msgspec import Meta, Struct
 from msgspec.structs import force_setattr, replace
 
+from protocol.wire.versions import Since
 from runtime.pages.layout import AppliedMigration, Edits
 from runtime.requests.problems import is_known
 from runtime.sql.lexer import WRITES
@@ -90,12 +91,13 @@ class State(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Failure(Struct, frozen=True, omit_defaults=True):
-    """An error. ``type`` is the type of a problem document, and ``code`` is the name of SQLite's
-    extended result code."""
+    """An error. ``type`` is the type of a problem document, ``code`` is the name of SQLite's
+    extended result code, and ``limit`` names the limit of the type ``too-large``."""
 
     type: str
     detail: str
     code: _Short = ""
+    limit: Annotated[_Short, Since(3)] = ""
 
     def __post_init__(self) -> None:
         """Bound the fields, also when a reply is decoded. The message is truncated because it can

@@ -290,7 +290,7 @@ def test_R70_audit_log_merges_all_nodes_in_order_and_contains_no_secret(three: C
             pages.append(operator.audit(key=id_of(key), limit=3, cursor=pages[-1].next_cursor))
     failed, *entries = (entry for page in pages for entry in page.entries)
     assert [(len(page.entries), page.missing) for page in pages] == [(3, []), (3, []), (2, [])]
-    assert (failed.outcome, failed.arguments) == ("key-refused", {"id": f"torpor_{made[0].id}_…"})
+    assert (failed.outcome, failed.arguments) == ("rejected", {"id": f"torpor_{made[0].id}_…"})
     assert [(entry.node, entry.arguments["id"]) for entry in reversed(entries)] == [
         (f"node{number % 3}", new_key.id) for number, new_key in enumerate(made)
     ]

@@ -369,7 +369,8 @@ async def test_R20_dbapi_connection_behaves_as_specified_on_a_real_gateway(
         (Problem("quota-reached", "", 409), dbapi.OperationalError),
         (Problem("unauthorized", "", 401), dbapi.OperationalError),
         (Problem("limit-exceeded", "", 422), dbapi.OperationalError),
-        (Problem("body-too-large", "", 413), dbapi.DataError),
+        (Problem("too-large", "", 413, limit="body"), dbapi.DataError),
+        (Problem("too-large", "", 422, limit="depth"), dbapi.OperationalError),
         (Problem("timeout", "", may_have_committed=True), dbapi.InternalError),
     ],
 )

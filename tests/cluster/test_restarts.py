@@ -120,7 +120,7 @@ async def test_P61_syncing_node_is_healthy_but_not_ready(tmp_path: Path) -> None
         await die(first, second)
         since = len(second.lines)
         await second.start()
-        said = await readiness(second, "listening")
+        said = await readiness(second, "unavailable")
         assert said["status"] == 503
         assert "syncing with a majority" in said["detail"]
         async with second.client() as client:

@@ -15,7 +15,7 @@ import pytest
 
 from protocol.wire import messages
 from runtime import __version__
-from runtime.requests.problems import TYPES, status_and_title
+from runtime.requests.problems import TYPES, status_and_title, statuses
 from runtime.requests.registry import OPERATIONS
 from runtime.settings.load import fields_of
 from runtime.settings.sections import GatewaySettings
@@ -313,9 +313,9 @@ def test_no_file_refers_to_a_local_path_or_a_registry_host() -> None:
 
 def test_http_reference_lists_every_problem_type() -> None:
     page = (ROOT / "specs/reference/http.md").read_text("utf-8").partition("\n## Problems\n")[2]
-    rows = re.findall(r"^\| `([a-z-]+)` \| (\d+) \| (.+) \|$", page, re.MULTILINE)
-    listed = {kind: (int(status), title) for kind, status, title in rows}
-    assert listed == {kind: status_and_title(kind) for kind in TYPES}
+    rows = re.findall(r"^\| `([a-z-]+)` \| ([\d, ]+) \| (.+) \|$", page, re.MULTILINE)
+    listed = {kind: ([*map(int, status.split(","))], title) for kind, status, title in rows}
+    assert listed == {kind: (statuses(kind), status_and_title(kind)[1]) for kind in TYPES}
 
 
 def test_http_reference_lists_every_gateway_limit() -> None:

@@ -501,7 +501,8 @@ async def keyed(
 
 
 def kind_of(answer: httpx.Response) -> str:
-    """The problem's kind, of a response that must be a whole problem document."""
+    """The problem's kind, of a response that must be a whole problem document. If the document names
+    a limit, that follows in parentheses, as in ``too-large (rows)``."""
     assert answer.headers["content-type"] == "application/problem+json", answer.text
     document = answer.json()
     assert document["status"] == answer.status_code
@@ -512,7 +513,7 @@ def kind_of(answer: httpx.Response) -> str:
     kind: str = document["type"].removeprefix("urn:torpor:problem:")
     described = _described().get((answer.request.method, answer.request.url.path))
     assert described is None or kind in described, f"{kind} is not in the OpenAPI document"
-    return kind
+    return f"{kind} ({document['limit']})" if "limit" in document else kind
 
 
 @functools.cache

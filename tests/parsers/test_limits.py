@@ -59,7 +59,7 @@ def test_a_body_of_too_many_objects_is_not_decoded(worker: Worker) -> None:
     ):
         with pytest.raises(ApiError) as rejected:
             send(endpoint, objects)
-        assert rejected.value.type == "body-too-large"
+        assert (rejected.value.type, rejected.value.limit) == ("too-large", "body")
 
 
 def test_brackets_inside_a_json_string_do_not_count_as_objects(worker: Worker) -> None:

@@ -263,7 +263,7 @@ BAD_STATEMENTS = [
     ("CREATE TRIGGER w AFTER INSERT ON e_vector_chunks00 BEGIN SELECT 1; END", "sql-refused"),
     ("SELECT CAST(x'ff' AS TEXT)", "value-not-exact"),
     ("DELETE FROM c RETURNING CAST(x'ff' AS TEXT)", "value-not-exact"),
-    (f"DELETE FROM c; {COUNT.format(10_001)} INSERT INTO p(n) SELECT i FROM n RETURNING id", "too-many-rows"),
+    (f"DELETE FROM c; {COUNT.format(10_001)} INSERT INTO p(n) SELECT i FROM n RETURNING id", "too-large"),
     ("UPDATE p SET n = concat_ws(printf('%.*c', 34359739, 'x')" + ", 1" * 126 + ")", "sql-error"),
     ("UPDATE p SET n = randomblob(900000000)", "limit-exceeded"),
 ]  # fmt: skip

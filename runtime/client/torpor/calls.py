@@ -442,7 +442,13 @@ def _session_step(body: bytes) -> SessionStep:
     problem = None
     if error := members.get("error"):
         kind = error["type"].removeprefix(PREFIX)
-        problem = Problem(kind, error["detail"], error.get("status", 400), code=error.get("code"))
+        problem = Problem(
+            kind,
+            error["detail"],
+            error.get("status", 400),
+            code=error.get("code"),
+            limit=error.get("limit"),
+        )
     return SessionStep(
         _results_in(members, tagged),
         problem,

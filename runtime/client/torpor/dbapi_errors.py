@@ -93,7 +93,8 @@ def translated(error: TorporError) -> Error:
             kind = InternalError
         case SQLRefused():
             kind = NotSupportedError
-        case TooLarge():
+        # For a statement that is nested too deeply, sqlite3 raises an OperationalError.
+        case TooLarge() if error.limit != "depth":
             kind = DataError
         case _:
             primary = (code or "").removeprefix("SQLITE_").partition("_")[0]

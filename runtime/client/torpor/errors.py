@@ -30,6 +30,8 @@ class Problem:
     """The key of the write. With this key, it may be repeated."""
     code: str | None = None
     """SQLite's extended result code, such as ``SQLITE_CONSTRAINT_UNIQUE``."""
+    limit: str | None = None
+    """The limit that a problem of the type ``too-large`` has exceeded."""
 
 
 class TorporError(Exception):
@@ -112,6 +114,12 @@ class CursorReset(Refused):
 class TooLarge(Refused):
     """The request or its result is larger than the gateway allows."""
 
+    @property
+    def limit(self) -> str | None:
+        """What is too large: the request's ``head``, ``body``, ``file``, ``sql``, ``statements``,
+        ``parameters`` or ``depth``, the number of ``rows``, or the size of the ``result``."""
+        return self.problem.limit
+
 
 class LimitExceeded(Refused):
     """A statement took too much time or memory, or changed too much. It had no effect."""
@@ -152,12 +160,7 @@ _BY_TYPE: Final[dict[str, type[TorporError]]] = {
     "no-such-database": NoSuchDatabase,
     "not-in-history": NotInHistory,
     "cursor-reset": CursorReset,
-    "body-too-large": TooLarge,
-    "sql-too-long": TooLarge,
-    "too-many-parameters": TooLarge,
-    "too-many-statements": TooLarge,
-    "too-many-rows": TooLarge,
-    "result-too-large": TooLarge,
+    "too-large": TooLarge,
     "limit-exceeded": LimitExceeded,
     "conflict": Conflict,
     "exists": Conflict,

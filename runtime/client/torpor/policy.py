@@ -246,9 +246,10 @@ def problem_of(answer: Answered, *, unsure: bool) -> Problem:
         detail = str(document["detail"])
         request_id, unknown = document.get("request_id"), document.get("may_have_committed") is True
         code = document.get("code")
+        limit = document.get("limit")
     except (ValueError, LookupError, TypeError, AttributeError):
         known = unknown = False
-        kind = detail = request_id = code = None
+        kind = detail = request_id = code = limit = None
     if kind is None or detail is None or not known:
         passes = answer.status in _UNKNOWN or answer.status == 429
         return Problem(
@@ -265,6 +266,7 @@ def problem_of(answer: Answered, *, unsure: bool) -> Problem:
         unknown,
         _seconds(answer.headers.get("retry-after")),
         code=code,
+        limit=limit,
     )
 
 

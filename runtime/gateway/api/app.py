@@ -88,7 +88,7 @@ class Gateway:
             problems=("stopping",),
             summary="Whether this worker serves",
         )
-        unready = ("stopping", "listening")
+        unready = ("stopping", "unavailable")
         readyz = Endpoint(
             "/readyz",
             ("GET",),
@@ -240,7 +240,9 @@ class Gateway:
             return Submitted(self._worker, frame.number, await run(call))
         except Exception as error:  # noqa: BLE001 (as for a client)
             problem = error if isinstance(error, ApiError) else self._bug(request_id, call, error)
-            return Submitted(self._worker, frame.number, b"", problem.type, problem.detail)
+            return Submitted(
+                self._worker, frame.number, b"", problem.type, problem.detail, problem.limit
+            )
 
     def _shown_path(self, path: str) -> str:
         """Return the path for logs and metrics. What a client has chosen is left out, because it
@@ -302,7 +304,7 @@ class Gateway:
         if not await self._callers.complete():
             waits = "a majority of its cluster"
             raise ApiError(
-                "listening",
+                "unavailable",
                 f"this node is still syncing with {waits}: see `torpor status` and its log",
             )
 

@@ -363,7 +363,7 @@ class Health(Struct, frozen=True):
 
 class Problem(Struct, frozen=True):
     """A failure (RFC 9457). ``may_have_committed``: the write may have happened although the
-    request has failed. ``code``: SQLite's extended result code."""
+    request has failed. ``code``: SQLite's extended result code. ``limit``: what is too large."""
 
     type: str
     title: str
@@ -372,6 +372,7 @@ class Problem(Struct, frozen=True):
     request_id: str
     may_have_committed: bool | msgspec.UnsetType = msgspec.UNSET
     code: str | msgspec.UnsetType = msgspec.UNSET
+    limit: str | msgspec.UnsetType = msgspec.UNSET
 
 
 T = TypeVar("T")
@@ -396,7 +397,7 @@ def check_allocations(body: bytes, marks: bytes = b"[{:") -> None:
         detail = (
             f"the body has more than {ALLOCATIONS} arrays, objects and members: send less at a time"
         )
-        raise ApiError("body-too-large", detail)
+        raise ApiError("too-large", detail, limit="body")
 
 
 def decode(body: bytes, kind: type[T]) -> T:

@@ -31,9 +31,7 @@ SendError = Callable[[R, ApiError], Awaitable[None]]
 
 DATABASE: Final = (
     "bad-request",
-    "body-too-large",
     "invalid-name",
-    "result-too-large",
     "storage-failed",
     "storage-low",
     "quota-reached",
@@ -45,7 +43,7 @@ DATABASE: Final = (
 )
 """The problems that any call about a database can end with."""
 DIRECTORY: Final = (
-    *("bad-request", "body-too-large", "invalid-name", "busy", "stopping", "query-timeout"),
+    *("bad-request", "invalid-name", "busy", "stopping", "query-timeout"),
     *("no-such-database", "members-unheard", "instance-failed"),
 )
 """The problems of a call that needs only the directory's record of a database."""

@@ -85,8 +85,9 @@ class Imports:
                 size += len(piece)
                 if 0 < limit < size:
                     raise ApiError(
-                        "file-too-large",
+                        "too-large",
                         f"the file has more than {limit} bytes: raise database.max_size",
+                        limit="file",
                     )
                 if len(pending) >= _PIECE:
                     await asyncio.to_thread(file.write, pending)
@@ -125,7 +126,7 @@ class Imports:
         except TimeoutError:
             raise ApiError("query-timeout", f"{call.too_late} (gateway.transfer_timeout)") from None
         except ApiError as problem:
-            if problem.type != "file-too-large":
+            if problem.limit != "file":
                 raise
             if limit == room:
                 raise ApiError(

@@ -29,14 +29,7 @@ from runtime.requests.registry import OPERATIONS
 from runtime.sql.storage import Storage
 
 LONGEST_REST_S: Final = 0.25
-_PROBLEMS: Final = (
-    *DATABASE,
-    "rejected",
-    "key-refused",
-    "not-retired",
-    "not-drained",
-    "not-finalized",
-)
+_PROBLEMS: Final = (*DATABASE, "rejected")
 
 N = TypeVar("N", bound=Named)
 

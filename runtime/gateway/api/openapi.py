@@ -16,11 +16,11 @@ import orjson
 from runtime.gateway.api.bodies import Named, Problem
 from runtime.gateway.api.endpoint import Bounds, Endpoint, File, Page
 from runtime.requests.calls import Call, public_path
-from runtime.requests.problems import PREFIX, status_and_title
+from runtime.requests.problems import PREFIX, status_and_title, statuses
 
 _REF: Final = "#/components/schemas/{name}"
 _SQLITE: Final = "application/vnd.sqlite3"
-OF_CONNECTIONS: Final = ("head-too-large", "request-timeout")
+OF_CONNECTIONS: Final = ("too-large", "request-timeout")
 """Problems that any request can end with."""
 KEYED: Final = ("unauthorized", "forbidden", "rate-limited", "unavailable", "internal-error")
 """Problem types of every endpoint that needs a key."""
@@ -260,7 +260,8 @@ def _failures(endpoint: Endpoint) -> dict[str, Any]:
     )
     by_status: dict[int, list[str]] = {}
     for kind in kinds:
-        by_status.setdefault(status_and_title(kind)[0], []).append(kind)
+        for status in statuses(kind):
+            by_status.setdefault(status, []).append(kind)
     return {str(status): _failure(by_status[status]) for status in sorted(by_status)}
 
 

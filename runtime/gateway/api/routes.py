@@ -14,11 +14,8 @@ from runtime.gateway.api.tokens import TokenEndpoints
 from runtime.gateway.callers.scheduler import Slots
 
 PAST: Final = (*DATABASE, "not-in-history")
-SQL: Final = (
-    *("sql-error", "sql-refused", "sql-too-long", "sql-too-deep"),
-    *("too-many-parameters", "too-many-statements", "limit-exceeded", "schema-behind"),
-)
-ROWS: Final = ("too-many-rows", "value-not-exact")
+SQL: Final = ("sql-error", "sql-refused", "limit-exceeded", "schema-behind")
+ROWS: Final = ("value-not-exact",)
 
 _EXAMPLE: Final = {"database": "docs-example"}
 _CREATE: Final = "CREATE TABLE IF NOT EXISTS notes (id INTEGER PRIMARY KEY, text TEXT)"
@@ -210,7 +207,6 @@ def endpoints_of(sql: Handlers, tokens: TokenEndpoints) -> tuple[Endpoint, ...]:
                 "conflict",
                 "not-empty",
                 "migration-failed",
-                "file-too-large",
                 "invalid-file",
             ),
             summary="Create or replace a database from an SQLite file",

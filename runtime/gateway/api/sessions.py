@@ -16,14 +16,13 @@ from runtime.gateway.api import bodies, statements
 from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.routing.sessions import GONE
 from runtime.requests.calls import Call, checked
-from runtime.requests.problems import ApiError
+from runtime.requests.problems import RESULT_LIMITS, ApiError
 from runtime.sql import lexer
 from runtime.sql.messages import Outcome, Request, State, Statement, Step, writes
 
 _HOLDING: Final = lexer.CONTROL | {"create temp"}
 """After a statement with one of these verbs, a session may hold a transaction or a temporary
 object."""
-_TOO_LARGE: Final = ("too-many-rows", "result-too-large")
 
 
 async def session(sql: Handlers, call: Call) -> bytes:
@@ -38,7 +37,7 @@ async def session(sql: Handlers, call: Call) -> bytes:
         holds = any(statement.verb in _HOLDING for statement in request.statements)
         if not holds and not (pages and call.writes):
             outcome = await sql.executor.execute(call, request)
-            if not (pages and outcome.error is not None and outcome.error.type in _TOO_LARGE):
+            if not (pages and outcome.error is not None and outcome.error.limit in RESULT_LIMITS):
                 return _response_of(request, outcome)  # otherwise it needs a cursor
         call = replace(call, creates=sql.config.writes_create and writes(request.statements))
     request.step = Step(body.session or "", body.n, close=body.close)

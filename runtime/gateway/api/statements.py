@@ -35,7 +35,7 @@ def all_given(queries: Sequence[str | bodies.Statement], config: WorkerConfig) -
             f"the request has {len(queries)} statements; at most {config.statements} are allowed "
             "(gateway.max_statements)"
         )
-        raise ApiError("too-many-statements", detail)
+        raise ApiError("too-large", detail, limit="statements")
     return [
         (query, None) if isinstance(query, str) else (query.sql, query.args) for query in queries
     ]
@@ -66,16 +66,17 @@ async def parse(
             await scheduler.yield_if_large(call.app, call.body)
         if is_longer(sql, config.sql_bytes):
             raise ApiError(
-                "sql-too-long",
+                "too-large",
                 f"the SQL has more than {config.sql_bytes} bytes (gateway.max_sql): split it, or "
                 "send large values as arguments",
+                limit="sql",
             )
         if given and len(given) > config.parameters:
             detail = (
                 f"the statement has {len(given)} arguments; at most {config.parameters} are "
                 "allowed (gateway.max_parameters)"
             )
-            raise ApiError("too-many-parameters", detail)
+            raise ApiError("too-large", detail, limit="parameters")
         if isinstance(given, dict):
             args = {name: _value(value) for name, value in given.items()}
         else:
@@ -83,8 +84,9 @@ async def parse(
         parts = lexer.split(sql, limit)
         if len(statements) + len(parts) > limit:
             raise ApiError(
-                "too-many-statements",
+                "too-large",
                 f"the request has more than {limit} statements (gateway.max_statements): split it",
+                limit="statements",
             )
         if len(parts) > 1 and args and isinstance(args, list):
             detail = "a text with several statements takes only named arguments"
@@ -188,7 +190,7 @@ def remarks(outcome: Outcome) -> bytes:
 
 
 def error_of(failure: Failure, where: str = "") -> ApiError:
-    return ApiError(failure.type, where + failure.detail, code=failure.code)
+    return ApiError(failure.type, where + failure.detail, code=failure.code, limit=failure.limit)
 
 
 def check(statements: Sequence[Statement], outcome: Outcome, *, numbered: bool = False) -> None:

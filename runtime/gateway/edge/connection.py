@@ -334,8 +334,9 @@ class Connection(Accepted):
         if self._unread > HEAD_BYTES and self._phase in (_HEAD, _BODY):
             self.reject(
                 ApiError(
-                    "head-too-large",
+                    "too-large",
                     f"the URL and the headers have more than {HEAD_BYTES} bytes: shorten them",
+                    limit="head",
                 )
             )
         elif self._phase == _BODY and not (self._exchanges or self._input.unparsed):
@@ -397,7 +398,9 @@ class Connection(Accepted):
         self._fields += 1
         if self._fields > HEADERS:
             raise ApiError(
-                "head-too-large", f"the request has more than {HEADERS} headers: send fewer"
+                "too-large",
+                f"the request has more than {HEADERS} headers: send fewer",
+                limit="head",
             )
         if self._phase == _HEAD:  # a trailer must not change a request that has begun
             name, headers = name.lower(), self._headers

@@ -149,8 +149,9 @@ class Exchange(ClientRequest):
             self.held += len(parts[-1])
         if size > limit:
             raise ApiError(
-                "body-too-large",
+                "too-large",
                 f"the request's body has more than {limit} bytes: send less at a time",
+                limit="body",
             )
         return b"".join(parts)
 

@@ -390,7 +390,7 @@ class GatewayHost:
         finally:
             del self._submitted[key]
         if found.type:
-            raise ApiError(found.type, found.detail)
+            raise ApiError(found.type, found.detail, limit=found.limit)
         return found.body
 
     def _use_certificate(self, pair: Pair) -> None:

@@ -195,5 +195,5 @@ def _unless_behind(outcome: Outcome) -> Outcome:
     """Return the outcome, or raise its error if the database lacks a migration. That fails the
     whole call, even in a dialect that reports an error for each statement."""
     if outcome.error is not None and outcome.behind:
-        raise ApiError(outcome.error.type, outcome.error.detail)
+        raise ApiError(outcome.error.type, outcome.error.detail, limit=outcome.error.limit)
     return outcome

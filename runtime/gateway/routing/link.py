@@ -335,7 +335,13 @@ class Link(_Frames):
                 pending.answer.set_result(message)
             else:
                 sent = messages.decode_problem(message)
-                problem = ApiError(sent.type, sent.detail, sent.may_have_committed, code=sent.code)
+                problem = ApiError(
+                    sent.type,
+                    sent.detail,
+                    sent.may_have_committed,
+                    code=sent.code,
+                    limit=sent.limit,
+                )
                 pending.answer.set_exception(problem)
         except msgspec.DecodeError as error:
             pending.answer.set_exception(Broken(f"{self._peer} is not understood: {error}"))
@@ -418,7 +424,9 @@ class IncomingLink(_Frames):
             detail = f"this gateway does not understand the call of another one: {error}"
             self._send(Kind.PROBLEM, number, encode(Problem("unavailable", detail, False, "")))
         except ApiError as error:
-            problem = Problem(error.type, error.detail, error.may_have_committed, error.code)
+            problem = Problem(
+                error.type, error.detail, error.may_have_committed, error.code, error.limit
+            )
             self._send(Kind.PROBLEM, number, encode(problem))
         finally:
             # Clean up here, because a done callback on the task would cost a loop iteration.

@@ -86,6 +86,7 @@ class Problem(Struct, array_like=True):
     detail: str
     may_have_committed: bool
     code: str
+    limit: str
 
 
 _decode_forwarded: Final = msgspec.msgpack.Decoder(Forwarded).decode

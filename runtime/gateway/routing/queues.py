@@ -14,7 +14,7 @@ from collections.abc import Callable
 from itertools import product
 from typing import Any, Final
 
-from attrs import define, field
+from attrs import define, evolve, field
 
 from protocol.workers import DatabaseRequest, Described, DescribeDatabase, Hop, RevokeTokens, Route
 from runtime.channel.frames import (
@@ -229,7 +229,7 @@ class Queues:
             await self._answer(order, deadline)
         except ApiError as problem:
             unknown = problem.type in _UNKNOWN
-            raise ApiError(problem.type, problem.detail, may_have_committed=unknown) from None
+            raise evolve(problem, may_have_committed=unknown) from None
 
     async def operate(self, operation: Operation[Any], call: Call, arguments: bytes) -> bytes:
         """Have the node run an operation, and return the body of the response. Raises
@@ -241,7 +241,7 @@ class Queues:
             return (await self._answer(order, call.deadline)).body
         except ApiError as problem:
             unknown = operation.changes and problem.type in (*_UNKNOWN, "internal-error")
-            raise ApiError(problem.type, problem.detail, may_have_committed=unknown) from None
+            raise evolve(problem, may_have_committed=unknown) from None
 
     async def others(self, app: str, name: str, deadline: float) -> tuple[Hop, ...]:
         """Fetch the gateways of the other members that serve this database. Raises
@@ -290,7 +290,7 @@ class Queues:
 
     def answered(self, answer: Answer) -> None:
         """Apply the node's response. A late or unknown one changes nothing."""
-        problem = ApiError(answer.type, answer.detail) if answer.type else None
+        problem = ApiError(answer.type, answer.detail, limit=answer.limit) if answer.type else None
         direct = self._direct.get(answer.request)
         if direct is not None and not direct.done():
             direct.set_exception(problem) if problem else direct.set_result(None)

@@ -116,7 +116,7 @@ def _certain(call: Call, result: T) -> T:
     commit. Any other error is raised as one that may have committed."""
     error = result.error if isinstance(result, Outcome) and not result.repeated else None
     if error is not None and error.type not in FINAL:
-        raise ApiError(error.type, error.detail, True, code=error.code)
+        raise ApiError(error.type, error.detail, True, code=error.code, limit=error.limit)
     call.doubt.exists = False
     return result
 

@@ -48,8 +48,7 @@ _MARGIN_S: Final = 2.0
 failure of that migration."""
 _ITS_FAULT: Final = frozenset(
     {
-        *("sql-error", "sql-refused", "sql-too-deep", "too-many-parameters", "internal-error"),
-        *("too-many-rows", "result-too-large", "value-not-exact"),
+        *("sql-error", "sql-refused", "too-large", "value-not-exact", "internal-error"),
         *("limit-exceeded", "query-timeout", "quota-reached"),
     }
 )
@@ -225,5 +224,5 @@ class SchemaGate:
         request = Request([Statement("SELECT 1", "select")], schema=schema, database=name)
         outcome = await local.replica.read(call, permit, request, "weak")
         if outcome.error is not None and not outcome.behind:
-            raise ApiError(outcome.error.type, outcome.error.detail)
+            raise ApiError(outcome.error.type, outcome.error.detail, limit=outcome.error.limit)
         return not outcome.behind

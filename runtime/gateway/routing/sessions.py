@@ -256,7 +256,7 @@ class Sessions:
                 raise
             if not (session.committed or isinstance(error, Crashed) or problem.type == "conflict"):
                 raise
-            outcome.error = Failure(problem.type, problem.detail, problem.code)
+            outcome.error = Failure(problem.type, problem.detail, problem.code, problem.limit)
         if step.close or not session.holds_something:
             self.end(session)
         else:
@@ -284,7 +284,7 @@ class Sessions:
                     "its commit arrived: run it again",
                 )
             if ran.error is not None and ran.behind:
-                raise ApiError(ran.error.type, ran.error.detail)
+                raise ApiError(ran.error.type, ran.error.detail, limit=ran.error.limit)
             done, rest = rest[: len(ran.results)], rest[len(ran.results) :]
             # The sandbox stops at each commit, so sending all remaining statements every time would
             # take quadratic time.

@@ -32,7 +32,7 @@ async def restore(
         unless_after: See :class:`protocol.inputs.Restore`.
 
     Raises:
-        Rejected: ``origin-unavailable`` if too few members could fetch the origin: nothing has
+        Rejected: ``rejected`` if too few members could fetch the origin: nothing has
             changed. ``members-unheard`` if too few have responded: the restore may still take
             effect, so repeat it with the same key. Also ``no-such-database``.
     """
@@ -60,7 +60,7 @@ async def recover(
 
     Raises:
         Rejected: ``bad-request`` if it needs no recovery, ``members-unheard`` if a member is
-            neither live nor retired, and ``origin-unavailable`` if there is no copy.
+            neither live nor retired, and ``rejected`` if there is no copy.
     """
     key = _new_key()
     answer = await node.operate(lambda number: Recover(0, number, incarnation, key, bucket, record))

@@ -411,4 +411,4 @@ def _short(text: str) -> str:
 
 def _reworded(error: Failed, detail: str) -> Failed:
     kind = Aborted if isinstance(error, Aborted) else Failed
-    return kind(error.failure.type, detail, error.failure.code)
+    return kind(error.failure.type, detail, error.failure.code, error.failure.limit)

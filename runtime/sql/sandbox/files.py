@@ -59,7 +59,9 @@ async def _import_step(module: str, *arguments: str) -> None:
         await child.end()
     if answer:
         kind, _, detail = answer.decode(errors="replace").partition(" ")
-        raise ApiError(kind if kind in ("file-too-large", "forbidden") else "invalid-file", detail)
+        if kind == "too-large":
+            raise ApiError(kind, detail, limit="file")
+        raise ApiError(kind if kind == "forbidden" else "invalid-file", detail)
 
 
 async def exported(paths: Sequence[str], *, as_sql: bool = False) -> BinaryIO:
@@ -84,7 +86,7 @@ async def exported(paths: Sequence[str], *, as_sql: bool = False) -> BinaryIO:
                 await child.end()
             if damage == TOO_LARGE:
                 detail = f"as SQL the database has over {sql_bytes} bytes: use `torpor export`"
-                raise ApiError("result-too-large", detail)
+                raise ApiError("too-large", detail, limit="result")
             if damage:
                 raise ApiError("storage-failed", damage.decode(errors="replace"))
             return into.open("rb")

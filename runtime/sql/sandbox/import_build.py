@@ -63,7 +63,7 @@ def copy(source: Path, into: Path, max_bytes: int, *, foreign_keys: bool, admin:
             of migrations, and may not have virtual tables.
 
     Raises:
-        ApiError: ``invalid-file``, ``file-too-large`` or ``forbidden``.
+        ApiError: ``invalid-file``, ``too-large`` or ``forbidden``.
     """
     check_whole(source)
     plain = Path(f"{into}-source")
@@ -73,7 +73,9 @@ def copy(source: Path, into: Path, max_bytes: int, *, foreign_keys: bool, admin:
         if is_outer:
             with outer.opened(source) as replica:
                 if 0 < 2 * max_bytes < replica.page_count * PAGE:  # free pages have no rows
-                    raise ApiError("file-too-large", f"it has more than {max_bytes} bytes of pages")
+                    raise ApiError(
+                        "too-large", f"it has more than {max_bytes} bytes of pages", limit="file"
+                    )
                 brought = convert.unwrap(replica, plain)
             readable = plain
         else:
@@ -83,7 +85,9 @@ def copy(source: Path, into: Path, max_bytes: int, *, foreign_keys: bool, admin:
         metadata = brought if brought and admin else convert.Metadata(foreign_keys)
         convert.append_trailer(into, metadata)
     except apsw.FullError:
-        raise ApiError("file-too-large", f"its contents need more than {max_bytes} bytes") from None
+        raise ApiError(
+            "too-large", f"its contents need more than {max_bytes} bytes", limit="file"
+        ) from None
     except apsw.ConstraintError as error:
         raise ApiError("invalid-file", f"{error}: {import_libsql.VIOLATION}") from None
     except (apsw.Error, UnicodeError, OverflowError) as error:

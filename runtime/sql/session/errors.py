@@ -17,11 +17,11 @@ NO_MEMORY: Final = Failure(
     "it needs more memory than gateway.max_session_memory allows: do less at a time",
     "SQLITE_NOMEM",
 )
-_BY_TEXT: Final = (
-    ("Expression tree is too large", "sql-too-deep"),
-    ("Recursion limit", "sql-too-deep"),
-    ("parser stack overflow", "sql-too-deep"),
-    ("too many SQL variables", "too-many-parameters"),
+_LIMIT_BY_TEXT: Final = (
+    ("Expression tree is too large", "depth"),
+    ("Recursion limit", "depth"),
+    ("parser stack overflow", "depth"),
+    ("too many SQL variables", "parameters"),
 )
 _READ_ONLY_TABLE: Final = (" may not be modified", " may not be dropped", " may not be altered")
 
@@ -29,8 +29,8 @@ _READ_ONLY_TABLE: Final = (" may not be modified", " may not be dropped", " may 
 class Failed(Exception):
     """A statement has failed. Its transaction goes on, unless SQLite has rolled it back."""
 
-    def __init__(self, type: str, detail: str, code: str = "") -> None:
-        self.failure = Failure(type, detail, code)
+    def __init__(self, type: str, detail: str, code: str = "", limit: str = "") -> None:
+        self.failure = Failure(type, detail, code, limit)
         super().__init__(self.failure.detail)
 
 
@@ -66,5 +66,7 @@ def failed(error: apsw.Error) -> Failed:
         return Failed("storage-failed", text, code)
     if code == "SQLITE_ERROR" and text.endswith(_READ_ONLY_TABLE):
         return Failed("sql-refused", text, code)
-    kind = next((kind for begin, kind in _BY_TEXT if text.startswith(begin)), "sql-error")
-    return Failed(kind, text, code)
+    for beginning, limit in _LIMIT_BY_TEXT:
+        if text.startswith(beginning):
+            return Failed("too-large", text, code, limit)
+    return Failed("sql-error", text, code)

@@ -61,12 +61,14 @@ class Cursor:
             size += len(part)
             if size > max_bytes:
                 detail = "the result is too large (gateway.max_result): use LIMIT, or a cursor"
-                raise Failed("result-too-large", detail)
+                raise Failed("too-large", detail, limit="result")
             if page and size > PAGE_BYTES:
                 break
         count = self.count - first
         if count > max_rows:
-            raise Failed("too-many-rows", f"more than {max_rows} rows: use LIMIT, or a cursor")
+            raise Failed(
+                "too-large", f"more than {max_rows} rows: use LIMIT, or a cursor", limit="rows"
+            )
         rows = b",".join(parts)
         if self._form.hrana:
             return b'"rows":[%b]' % rows

@@ -324,7 +324,7 @@ class Runner:
             columns = hrana_columns(() if cursor is None else cursor.description)
             self._bytes_left -= len(columns)
             if self._bytes_left < 0:  # the statement has run, so what it has written is discarded
-                raise Aborted("result-too-large", _TOO_MANY_COLUMNS)
+                raise Aborted("too-large", _TOO_MANY_COLUMNS, limit="result")
             changed = b'"affected_row_count":%d' % (counts[0] if counts else 0)
             return Result(b'%b,%b,"last_insert_rowid":%b' % (columns, changed, rowid), rows)
         if counts is None:

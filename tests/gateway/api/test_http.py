@@ -211,28 +211,30 @@ async def test_bodies_statements_arguments_rows_and_results_are_bounded(tmp_path
             world.client() as client,
         ):
             long = await post(client, "query", sql=f"SELECT '{'x' * 20_000}'")
-            assert (kind_of(long), long.status_code) == ("sql-too-long", 413)
+            assert (kind_of(long), long.status_code) == ("too-large (sql)", 413)
             large = await post(client, "query", sql="SELECT ?", args=["x" * 40_000])
-            assert (kind_of(large), large.status_code) == ("body-too-large", 413)
+            assert (kind_of(large), large.status_code) == ("too-large (body)", 413)
             many = await post(client, "query", sql="SELECT 1", args=[1] * 11)
-            assert (kind_of(many), many.status_code) == ("too-many-parameters", 422)
+            assert (kind_of(many), many.status_code) == ("too-large (parameters)", 422)
             numbers = (
                 "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c LIMIT {}) "
                 "SELECT x FROM c"
             )
             assert (await post(client, "query", sql=numbers.format(100))).json()["count"] == 100
-            assert kind_of(await post(client, "query", sql=numbers.format(101))) == "too-many-rows"
+            assert (
+                kind_of(await post(client, "query", sql=numbers.format(101))) == "too-large (rows)"
+            )
             assert (
                 kind_of(await post(client, "query", sql="SELECT hex(zeroblob(30000)) AS x"))
-                == "result-too-large"
+                == "too-large (result)"
             )
             wide = numbers.format(100).replace("SELECT x FROM", f'SELECT x AS "{"n" * 2000}" FROM')
-            assert kind_of(await post(client, "query", sql=wide)) == "result-too-large", (
+            assert kind_of(await post(client, "query", sql=wide)) == "too-large (result)", (
                 "column names count towards the size"
             )
             assert (await post(client, "query", sql=wide, format="rows")).json()["count"] == 100
             deep = await post(client, "query", sql=f"SELECT {'1 + ' * 4_500}1")
-            assert kind_of(deep) == "sql-too-deep"
+            assert kind_of(deep) == "too-large (depth)"
             assert (await post(client, "query", sql="SELECT 1 AS x")).json()["items"] == [{"x": 1}]
             assert world.engine.frames
 

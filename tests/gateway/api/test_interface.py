@@ -138,7 +138,7 @@ async def test_the_statements_of_a_transaction_are_bounded(served: World) -> Non
     async with served.client() as client:
         assert (
             kind_of(await post(client, "transaction", queries=["DELETE FROM t"] * 1001))
-            == "too-many-statements"
+            == "too-large (statements)"
         )
         assert kind_of(await post(client, "transaction", queries=[])) == "bad-request"
         assert (

@@ -74,7 +74,7 @@ async def test_every_endpoint_is_described_with_its_problems() -> None:
                 kind.removeprefix(problems.PREFIX)
                 for kind in schema["allOf"][1]["properties"]["type"]["enum"]
             ]
-            assert {problems.ApiError(kind).status for kind in kinds} == {int(status)}
+            assert all(int(status) in problems.statuses(kind) for kind in kinds)
             documented |= set(kinds)
     assert problems.TYPES - documented == {
         "method-not-allowed",

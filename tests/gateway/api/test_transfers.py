@@ -76,7 +76,7 @@ async def test_oversized_import_and_invalid_transfer_parameters_are_rejected(ser
     async with served.client() as client:
         for file in (bytes(1_200_001), database("CREATE TABLE t AS SELECT zeroblob(300000)")):
             refused = await client.post(IMPORT, content=file)
-            assert (kind_of(refused), refused.status_code) == ("file-too-large", 413)
+            assert (kind_of(refused), refused.status_code) == ("too-large (file)", 413)
         for target in ("/v1/database/import", f"{IMPORT}&x=1", f"{IMPORT}&database=b"):
             assert kind_of(await client.post(target, content=b"x")) == "bad-request"
         assert kind_of(await client.get("/v1/database/export?database=../x")) == "invalid-name"

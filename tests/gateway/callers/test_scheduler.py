@@ -378,10 +378,10 @@ def test_the_large_bodies_of_one_application_are_bounded_together() -> None:
         scheduler = Scheduler(10, lambda: False)
         scheduler.hold("one", BODIES - (6 << 20))
         kind, held = await read(scheduler, "one")
-        assert kind == "body-too-large"
+        assert kind == "too-large"
         assert (await read(scheduler, "one"))[0] == "busy"
-        assert (await read(scheduler, "two"))[0] == "body-too-large"
+        assert (await read(scheduler, "two"))[0] == "too-large"
         scheduler.leave("one", held)
-        assert (await read(scheduler, "one"))[0] == "body-too-large"
+        assert (await read(scheduler, "one"))[0] == "too-large"
 
     asyncio.run(story())

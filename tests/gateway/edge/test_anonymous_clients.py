@@ -75,7 +75,7 @@ def chunked(size: int) -> bytes:
     [
         (chunked(1), b"too many small pieces"),
         (chunked(PIECE_BYTES), b"200 OK"),
-        (b"a: b\r\n" * HEADERS + b"\r\n", b"head-too-large"),
+        (b"a: b\r\n" * HEADERS + b"\r\n", b'"limit":"head"'),
     ],
     ids=["tiny chunks", "chunks", "headers"],
 )

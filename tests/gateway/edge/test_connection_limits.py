@@ -147,7 +147,7 @@ def test_oversized_head_and_trailers_are_rejected() -> None:
                         break
                 said = rest(client)
                 if said:  # what we sent after its end may have taken the response away
-                    problem(said, 431, "head-too-large")
+                    problem(said, 431, "too-large")
         with served.client() as client:  # as large as allowed, piece by piece
             client.sendall(b"GET / HTTP/1.1\r\nX: ")
             for _ in range(7):

@@ -214,7 +214,7 @@ async def test_P61_gateway_is_healthy_but_not_ready_while_its_node_syncs() -> No
             with trio.fail_after(20):
                 while (answer := await client.get("/readyz")).is_success != complete:
                     pass  # until the frame has been read
-            assert complete or kind_of(answer) == "listening"
+            assert complete or kind_of(answer) == "unavailable"
             assert (await client.get("/healthz")).status_code == 200
 
 

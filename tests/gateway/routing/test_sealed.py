@@ -152,7 +152,7 @@ async def test_stale_read_cannot_be_strong_and_obeys_the_row_limit(
         strong = await post(client, "query", sql="SELECT 1", max_stale="1h", consistency="strong")
         assert kind_of(strong) == "bad-request"
         large = await post(client, "query", sql="SELECT * FROM t", max_stale="1h")
-        assert kind_of(large) == "too-many-rows"
+        assert kind_of(large) == "too-large (rows)"
 
 
 async def test_P34_closing_a_sealed_replica_interrupts_its_readers_and_reports_when_none_is_left(

@@ -313,7 +313,7 @@ def test_R36_key_with_an_invalid_field_or_a_revoked_id_is_rejected(
 ) -> None:
     bench = Bench(key(1, revoked=True))
     bench.given = ip.CreateKey(bench.now, -1, "0000000b", bytes(32), "myapp", "read")
-    assert bench.take(given(**fields)).first(fx.Answer).problem == "key-refused"
+    assert bench.take(given(**fields)).first(fx.Answer).problem == "rejected"
 
 
 def test_exchange_sends_only_the_digest_leaf_that_differs() -> None:

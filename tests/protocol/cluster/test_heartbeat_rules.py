@@ -232,9 +232,7 @@ def test_R68_peer_is_decommissioning_while_its_last_heartbeat_says_so() -> None:
         bench.heartbeats("2", decommissioning=begin).does(ip.Decommission, -1, "p2", begin)
         assert bench.effects.sends == (fx.Send("p2", ms.DecommissionOrder(begin)),)
         assert maintenance.is_decommissioning(bench.waits(HOUR).turn, "p2") == begin
-        assert (
-            bench.does(ip.Decommission, -1, "p2", begin).first(fx.Answer).problem == "not-drained"
-        )
+        assert bench.does(ip.Decommission, -1, "p2", begin).first(fx.Answer).problem == "rejected"
 
 
 def test_R68_cancelled_decommission_adopts_the_databases_assigned_meanwhile() -> None:

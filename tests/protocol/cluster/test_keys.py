@@ -171,9 +171,9 @@ def test_R36_rejected_key_command_states_its_reason() -> None:
         (fields("00000003", expires=-1), "a key expires at a time after 1970"),
     ):
         answer = answer_to(solo, ip.CreateKey, **refused)
-        assert (answer.problem, why in answer.detail) == ("key-refused", True), answer.detail
+        assert (answer.problem, why in answer.detail) == ("rejected", True), answer.detail
     answer = answer_to(solo, ip.RevokeKey, id="12345678")
-    assert (answer.problem, answer.detail) == ("key-refused", "no key '12345678' is known here")
+    assert (answer.problem, answer.detail) == ("rejected", "no key '12345678' is known here")
     answer_to(solo, ip.RevokeKey, id=ID)
     assert answer_to(solo, ip.RevokeKey, id=ID).detail == f"key {ID} of myapp was revoked before"
 
@@ -332,7 +332,7 @@ def test_R36_duplicate_key_id_is_rejected_among_several_keys() -> None:
     solo = Solo()
     answer_to(solo, ip.CreateKey, **fields())
     assert answer_to(solo, ip.CreateKey, **fields("00000002")).problem is None
-    assert answer_to(solo, ip.CreateKey, **fields()).problem == "key-refused"
+    assert answer_to(solo, ip.CreateKey, **fields()).problem == "rejected"
 
 
 def test_R36_key_name_of_exactly_the_maximum_length_is_accepted() -> None:

@@ -158,7 +158,7 @@ def test_R61_R68_down_node_cannot_be_decommissioned() -> None:
     world.crash("p3")
     world.run(5 * SECOND)
     answer = decommission(world, "p1", "p3")
-    assert answer.problem == "not-drained"
+    assert answer.problem == "rejected"
     assert "torpor node retire p3" in answer.detail
 
 

@@ -85,7 +85,7 @@ def test_P64_retired_node_stays_retired_with_an_empty_store() -> None:
 def test_P64_retiring_oneself_or_an_unknown_node_is_rejected_with_the_reason() -> None:
     world = formed()
     itself, unknown = world.retire("p1", "p1"), world.retire("p1", "p9")
-    assert (itself.problem, unknown.problem) == ("not-retired", "not-retired")
+    assert (itself.problem, unknown.problem) == ("rejected", "rejected")
     assert "does not retire itself" in itself.detail
     assert "p9 is not a known node; the nodes are p1, p2, p3" in unknown.detail
     assert world.state("p1").retired == set()
@@ -214,7 +214,7 @@ def test_P64_heartbeat_of_the_largest_cluster_fits_into_a_message() -> None:
 def test_P64_no_more_nodes_are_retired_than_a_heartbeat_can_name() -> None:
     world = formed()
     world.state("p1").retired |= {f"q{n}" for n in range(limits.RETIRED)}
-    assert world.retire("p1", "p3").problem == "not-retired"
+    assert world.retire("p1", "p3").problem == "rejected"
 
 
 def test_creation_never_waits_for_a_coordinator_that_receives_nothing() -> None:

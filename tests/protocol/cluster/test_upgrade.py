@@ -53,7 +53,7 @@ def test_status_guides_the_operator_through_an_upgrade() -> None:
         "mixed-versions": "The nodes run different releases: new on p2; old on p1, p3."
     }
     answer = world.command("p1", ip.FinalizeUpgrade)
-    assert answer.problem == "not-finalized"
+    assert answer.problem == "rejected"
     assert answer.detail == "install Torpor new on these nodes first: p1 (old), p3 (old)"
     install(world, "new", "p1", "p3")
     assert "torpor upgrade finalize" in status(world)["upgrade-unfinalized"]

@@ -130,7 +130,7 @@ def test_H4_origin_that_cannot_be_fetched_changes_nothing() -> None:
     world = created()
     disks = Disks(world)
     disks.error = "1.2 is missing"
-    assert disks.problem(disks.restore("p2")) == "origin-unavailable"
+    assert disks.problem(disks.restore("p2")) == "rejected"
     assert not world.events("fenced")
     assert set(world.states().values()) == {"active"}
 
@@ -176,7 +176,7 @@ def test_lease_that_arrives_after_a_failed_restore_starts_no_new_one() -> None:
     request = disks.restore("p4")
     run_until(world, lambda: len(leases) == 2)
     world.step("p1", ip.Received, sender="p4", message=leases[0])
-    assert disks.problem(request) == "origin-unavailable"
+    assert disks.problem(request) == "rejected"
     disks.error, world.lose = "", nothing
     world.step("p1", ip.Received, sender="p4", message=leases[1])
     world.run(5 * SECOND)

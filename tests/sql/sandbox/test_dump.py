@@ -74,5 +74,5 @@ def test_import_takes_a_dump_back(tmp_path: Path) -> None:
 
 def test_small_database_cannot_fill_the_disk_with_its_dump(tmp_path: Path) -> None:
     rows = "WITH s(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM s WHERE i < 5000) SELECT i FROM s"
-    with pytest.raises(ApiError, match="result-too-large"):
+    with pytest.raises(ApiError, match=r"too-large.*as SQL the database has over"):
         dumped(tmp_path, f"CREATE TABLE {'t' * 10_000} AS {rows}")

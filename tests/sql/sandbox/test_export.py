@@ -167,4 +167,4 @@ def test_outer_file_cannot_fill_the_disk_with_free_pages(tmp_path: Path) -> None
     stored(tmp_path / uploads.UPLOADED, large, "DROP TABLE t")
     with pytest.raises(ApiError) as rejected:
         asyncio.run(files.build(tmp_path, 1 << 20, foreign_keys=True, admin=True))
-    assert rejected.value.type == "file-too-large"
+    assert (rejected.value.type, rejected.value.limit) == ("too-large", "file")

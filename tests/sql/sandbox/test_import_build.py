@@ -189,7 +189,7 @@ def test_confined_import_sorts_on_disk_and_enforces_its_size_limit(tmp_path: Pat
     made(tmp_path, f"{table}; {grown}; {EDIT} sql = 'CREATE INDEX i ON t (b)' WHERE name = 'i'")
     with pytest.raises(ApiError) as rejected:
         asyncio.run(files.build(tmp_path, 1 << 20, foreign_keys=True, admin=True))
-    assert rejected.value.type == "file-too-large"
+    assert (rejected.value.type, rejected.value.limit) == ("too-large", "file")
     asyncio.run(files.build(tmp_path, 1 << 30, foreign_keys=True, admin=True))
     assert contents(exported(tmp_path / uploads.BUILT))["integrity_check"] == [(("text", b"ok"),)]
 

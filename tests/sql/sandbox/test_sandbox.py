@@ -173,7 +173,7 @@ async def test_large_answers_are_exact_or_rejected(tmp_path: Path) -> None:
         answer = await post(client, "query", sql=f"{numbers} AS `{name}` FROM c")
         assert answer.json()["items"][0] == {name: 1}
         escaped = await post(client, "query", sql=f"{numbers} AS `{4000 * chr(1)}` FROM c")
-        assert kind_of(escaped) == "result-too-large"
+        assert kind_of(escaped) == "too-large (result)"
 
 
 async def test_small_request_cannot_write_more_than_its_database_may_hold(

@@ -16,7 +16,7 @@ import orjson
 from msgspec import Meta, Struct
 
 from runtime.gateway.api.bodies import check_allocations
-from runtime.requests.problems import ApiError, status_and_title
+from runtime.requests.problems import RESULT_LIMITS, ApiError, status_and_title
 
 T = TypeVar("T")
 Id = Annotated[int, Meta(ge=-(2**31), lt=2**31)]
@@ -152,8 +152,6 @@ _CODES: Final = {
     "conflict": "SQLITE_BUSY",
     "busy": "OVERLOADED",
     "transaction-gone": TRANSACTION_CLOSED,
-    "too-many-rows": "RESPONSE_TOO_LARGE",
-    "result-too-large": "RESPONSE_TOO_LARGE",
     "quota-reached": "SQLITE_FULL",
     "storage-low": "SQLITE_FULL",
     "forbidden": "BLOCKED",
@@ -170,6 +168,8 @@ def error_of(problem: ApiError) -> Error:
         return Error(OUTCOME_UNKNOWN, f"the write may have been committed, so check it: {detail}")
     if (problem.type, problem.code) == ("transaction-gone", "SQLITE_INTERRUPT"):
         return Error("TRANSACTION_TIMEOUT", f"the transaction was rolled back, because {detail}")
+    if problem.limit in RESULT_LIMITS:
+        return Error("RESPONSE_TOO_LARGE", detail)
     if problem.type != "sql-error":
         return Error(_CODES.get(problem.type, problem.type.upper().replace("-", "_")), detail)
     if problem.code == "SQLITE_RANGE":

@@ -195,7 +195,7 @@ class Socket:
         """The next message has this many bytes so far. Raises :class:`ApiError` if too many."""
         limit = self._limit if self.application else _ANONYMOUS_BYTES
         if size > limit:
-            raise ApiError("body-too-large", f"a message may have {limit} bytes")
+            raise ApiError("too-large", f"a message may have {limit} bytes", limit="body")
         self._scheduler.hold(self.application, size - self._arriving)
         self._arriving = size
 
@@ -408,7 +408,9 @@ class Socket:
         try:
             self._scheduler.hold(self.application, opened.stream.result_bytes)
         except ApiError as problem:
-            raise evolve(problem, type="result-too-large", may_have_committed=True) from None
+            raise evolve(
+                problem, type="too-large", limit="result", may_have_committed=True
+            ) from None
         opened.entries, opened.held = entries, opened.stream.result_bytes
         return b'{"type":"open_cursor"}'
 

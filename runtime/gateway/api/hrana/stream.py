@@ -63,7 +63,7 @@ _ONE: Final = Result(
 _ONE_DESCRIBED: Final = Result(
     b'"params":[],"is_explain":false,"is_readonly":true,"cols":[{"name":"1","decltype":null}]', b""
 )
-_OF_STATEMENT: Final = (*SQL, *ROWS, "result-too-large", FORBIDDEN)
+_OF_STATEMENT: Final = (*SQL, *ROWS, "too-large", FORBIDDEN)
 """Problems that concern only their statement. After any other one, the rest of the client's message
 fails too: it was written for a database that works, and BEGIN may be what has failed."""
 
@@ -144,7 +144,9 @@ class Texts:
                 raise violation(f"the SQL text {statement.sql_id} is not stored")
             length += len(statement.sql)
         if length > limit:
-            raise ApiError("body-too-large", "its SQL texts are too long: send fewer at a time")
+            raise ApiError(
+                "too-large", "its SQL texts are too long: send fewer at a time", limit="body"
+            )
         return length
 
 
@@ -223,7 +225,7 @@ class Stream:
         if self._statements_left < 0:
             limit = PER_TEXT * self._config.statements
             detail = f"a message may have {limit} statements: send fewer at a time"
-            self._broken = messages.error_of(ApiError("too-many-statements", detail))
+            self._broken = messages.error_of(ApiError("too-large", detail, limit="statements"))
             raise self._broken
 
     async def _statements_of(self, text: str, limit: int) -> tuple[tuple[str, str], ...]:
@@ -233,7 +235,7 @@ class Stream:
         await self._runs.scheduler.yield_if_large(self._call.caller.app, text)
         if is_longer(text, longest):
             detail = f"a statement or script may have {longest} bytes (gateway.max_sql)"
-            raise Error("SQL_TOO_LONG", detail)
+            raise messages.error_of(ApiError("too-large", detail, limit="sql"))
         return lexer.split(text, limit)
 
     async def _step(self, stmt: messages.Stmt, split: _Split, *, describe: bool = False) -> Step:
@@ -467,7 +469,9 @@ class Stream:
         if len(statements) == 1 and time.monotonic() + timeout_s < call.deadline:
             call = replace(call, timeout_s=timeout_s, deadline=time.monotonic() + timeout_s)
         if self.result_bytes > self._config.result_bytes:
-            return ApiError("result-too-large", "the results of this message are too large")
+            return ApiError(
+                "too-large", "the results of this message are too large", limit="result"
+            )
         if time.monotonic() >= call.deadline:
             return ApiError("query-timeout", call.too_late)
         try:
