@@ -60,28 +60,22 @@ gateway:
   wake_timeout: 8s              # queries that wait for a sleeping database fail after this
   max_body: 32MiB               # of a request
   max_sql: 1MiB                 # of a statement or a script
-  max_depth: 1000               # levels to which a statement may be nested
   max_rows: 10000               # of an answer
   max_result: 32MiB
   max_session_memory: 1GiB      # of one statement or transaction; a write moves its changed pages to the disk
-  max_parameters: 32766         # of a statement
   max_statements: 1000          # of a transaction
-  max_transfers: 4              # exports of one worker at one time, and as many imports
-  max_waiting: 2000             # queries that wait for one database to open, for each worker
   max_requests_per_second: 0    # of one key, for each worker; 0: no limit
   max_concurrent_requests: 0    # of one key at one time, for each worker; 0: no limit
   max_in_flight: 4000           # queries of one worker
   max_connections: 4000         # of clients to one worker
   domain: ""                    # with db.example.org, libsql://shop.db.example.org names a database
   cors_origins: []              # sites whose pages may call this gateway: ["https://app.example.org"]
-  client_timeout: 20s           # for the head of a request; bodies and answers may take 1s more for each 32KiB
 
 rqlite:
   binary: ""                    # else $TORPOR_RQLITED, else rqlited on PATH, else the one that `make` installed
   allow_untested: false         # true: run another rqlite 8 than 8.26.7 or 8.26.8
   confine: auto                 # each to its own directories, by Landlock; require: not without it; off
   heartbeat_timeout: 1s         # shorter: a faster failover, more CPU while idle
-  stop_timeout: 5s              # from SIGTERM to SIGKILL
   max_memory: 2GiB              # of one rqlited: one that takes more is killed and restarted
 
 history:
@@ -119,5 +113,4 @@ logging:
 
 recorder:                       # every step of the protocol, without keys, statements or rows: python -m sim replay data/recorder
   enabled: true
-  segment_bytes: 8MiB           # of one file, in data_dir/recorder
-  segments: 8                   # all together at most so many times segment_bytes; the oldest goes first
+  segment_bytes: 8MiB           # of one file in data_dir/recorder, which holds eight times as much

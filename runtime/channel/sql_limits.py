@@ -2,7 +2,14 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from msgspec import Struct
+
+DEPTH: Final = 1_000
+"""How deeply an expression may be nested. This is SQLite's default (SQLITE_MAX_EXPR_DEPTH)."""
+PARAMETERS: Final = 32_766
+"""The most parameters of a statement. This is SQLite's default (SQLITE_MAX_VARIABLE_NUMBER)."""
 
 
 class Limits(Struct, frozen=True):
@@ -15,8 +22,6 @@ class Limits(Struct, frozen=True):
     memory_bytes: int
     database_bytes: int
     """The largest size of a database file; 0 means no limit."""
-    depth: int
-    parameters: int
     scratch: str = ""
     """The directory for temporary files. If it is empty, a sandbox keeps them in memory."""
     keep_free: int = 0

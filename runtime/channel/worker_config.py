@@ -69,10 +69,6 @@ class WorkerConfig:
     """The most connections to one rqlited. Further queries wait for a free connection."""
     body_bytes: int = 2 << 20
     sql_bytes: int = 256 << 10
-    depth: int = 1_000
-    """How deeply a statement may be nested."""
-    parameters: int = 32_766
-    """SQLite's own limit (SQLITE_MAX_VARIABLE_NUMBER)."""
     statements: int = 1_000
     """The most statements in one transaction."""
     idempotency_ttl_s: float = 86400.0
@@ -147,7 +143,7 @@ class WorkerConfig:
     def of_sessions(self) -> Limits:
         """The limits of every sandbox that runs SQL."""
         sizes = self.result_bytes, self.session_bytes, self.database_bytes
-        return Limits(self.rows, *sizes, self.depth, self.parameters, self.scratch, self.keep_free)
+        return Limits(self.rows, *sizes, self.scratch, self.keep_free)
 
     @property
     def of_one_application(self) -> int:

@@ -211,7 +211,6 @@ def engine_config(means: Prerequisites) -> Config:
         max_databases=database.max_databases,
         keep_running=database.keep_running,
         starts=STARTS_PER_CORE * cores.usable(),
-        stop_timeout=round(settings.rqlite.stop_timeout * 1e6),
         leader_lease=round(Timers(settings.rqlite.heartbeat_timeout).lease * 1e6),
         wake_deadline=round(wake * 1e6),
         bucket=settings.history.url and place(settings.history.url, means.cluster),
@@ -441,7 +440,6 @@ async def assemble(
             data_dir / RECORDINGS,
             engine,
             segment_bytes=settings.recorder.segment_bytes,
-            segments=settings.recorder.segments,
         )
     record = recorder.record if recorder is not None else None
 

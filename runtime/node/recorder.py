@@ -46,6 +46,8 @@ LAST_FLUSH: Final = 2.0
 """Seconds that a node's end waits for a disk that hangs."""
 WAITING: Final = 32 << 20
 """Bytes that may wait for a disk that hangs. Beyond them steps are left out."""
+SEGMENTS: Final = 8
+"""The size of the ring, as a multiple of ``recorder.segment_bytes``."""
 FILES: Final = 1_000
 """The most segments that are kept, however small they are: each restart of a node makes a new
 one."""
@@ -163,7 +165,7 @@ class Recorder:
         engine: Node,
         *,
         segment_bytes: int,
-        segments: int,
+        segments: int = SEGMENTS,
         clock: Callable[[], int] = monotonic,
     ) -> None:
         self._engine = engine
@@ -317,8 +319,8 @@ class Recorder:
         self._limit = min(max(self._segment_bytes, 2 * len(state)), self._most // 2)
         if 2 * len(state) > self._limit:
             self._stop(
-                f"the engine's state has {len(state)} bytes: set recorder.segments to "
-                f"{8 * len(state) // self._segment_bytes + 1}"
+                f"the engine's state has {len(state)} bytes: set recorder.segment_bytes to "
+                f"{(len(state) >> 20) + 1}MiB"
             )
             return
         self._number += 1

@@ -15,6 +15,13 @@ REMOVED: Final = {
     "database.rqlite_raft_port": "all databases of a node share one: node.raft_port",
     "database.rqlite_join_address": "members join by themselves: discovery.bootstrap_peers",
     # Removed in 0.4.0.
+    "gateway.max_depth": "a statement may be nested 1,000 levels deep, as in SQLite",
+    "gateway.max_parameters": "a statement may have 32,766 parameters, as in SQLite",
+    "gateway.max_transfers": "each of the gateway.workers runs four exports and four imports",
+    "gateway.max_waiting": "in each of the gateway.workers, 2,000 queries may wait for a database",
+    "gateway.client_timeout": "a client has 20 seconds to send the headers of a request",
+    "rqlite.stop_timeout": "rqlited is killed 5 seconds after SIGTERM",
+    "recorder.segments": "the recorder keeps eight times recorder.segment_bytes",
 }
 """For each dotted key, a clause that says what holds now, or what replaces the setting."""
 

@@ -317,11 +317,6 @@ class GatewaySettings:
         1 << 20,
         "The maximum length of a statement or script.",
     )
-    max_depth: int = setting(
-        integer(10, 1_000),
-        1_000,
-        "How many levels deep a statement may be nested.",
-    )
     max_rows: int = setting(
         integer(1, 10_000_000),
         10_000,
@@ -338,27 +333,10 @@ class GatewaySettings:
         "How much memory one statement or transaction may take. A write moves its changed pages "
         "and its temporary data to the disk. A read sorts in memory.",
     )
-    max_parameters: int = setting(
-        integer(1, 32_766),
-        32_766,
-        "The maximum number of parameters of a statement. SQLite allows 32766.",
-    )
     max_statements: int = setting(
         integer(1, 100_000),
         1_000,
         "The maximum number of statements in a transaction.",
-    )
-    max_transfers: int = setting(
-        integer(1, 64),
-        4,
-        "The maximum number of concurrent exports per worker, and separately of imports. Further "
-        "ones get the error `busy`.",
-    )
-    max_waiting: int = setting(
-        integer(1, 10_000),
-        2_000,
-        "How many queries may wait in each worker for one database to wake. Further ones get the "
-        "error `busy`.",
     )
     max_requests_per_second: int = setting(
         integer(0, 1_000_000),
@@ -394,12 +372,6 @@ class GatewaySettings:
         (),
         "The sites whose pages may call this gateway from a browser, such as "
         "`https://app.example.org`. `*` allows all sites.",
-    )
-    client_timeout: float = setting(
-        duration(1.0, 600.0),
-        20.0,
-        "How long a client may take to send the request headers. It gets one more second for each "
-        "32 KiB of request body or response.",
     )
 
     @property
@@ -440,11 +412,6 @@ class RqliteSettings:
         "Raft's heartbeat and election timeout. Nodes start elections themselves, so wakes do not "
         "wait for it. A leader is replaced when it has been unreachable for 40 % of this time (at "
         "least 250ms, or the whole time). With a shorter one, idle databases need more CPU.",
-    )
-    stop_timeout: float = setting(
-        duration(0.1, 600.0),
-        5.0,
-        "The time from SIGTERM to SIGKILL when a database hibernates.",
     )
     max_memory: int = setting(
         size(256 << 20, 1 << 40),
@@ -584,13 +551,8 @@ class RecorderSettings:
     segment_bytes: int = setting(
         size(64 << 10, 1 << 30),
         8 << 20,
-        "The size at which the recorder starts a new file.",
-    )
-    segments: int = setting(
-        integer(4, 1_000),
-        8,
-        "All files together have at most this many times `segment_bytes`. The oldest ones are "
-        "deleted first.",
+        "The size at which the recorder starts a new file. All files together have at most eight "
+        "times this size, and the oldest ones are deleted first.",
     )
 
 

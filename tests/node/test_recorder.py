@@ -353,7 +353,7 @@ async def test_state_too_large_for_the_ring_gives_a_warning_that_names_the_setti
     async with fed.recorder.running():
         fed.ask()
     assert fed.recorder.steps == 0
-    assert "set recorder.segments to 10" in capsys.readouterr().out
+    assert "set recorder.segment_bytes to 1MiB" in capsys.readouterr().out
 
 
 # --- a real node ----------------------------------------------------------------------------------

@@ -24,8 +24,6 @@ LIMITS = Limits(
     result_bytes=32 << 20,
     memory_bytes=1 << 30,
     database_bytes=0,
-    depth=1000,
-    parameters=32766,
 )
 
 

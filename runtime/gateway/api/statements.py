@@ -10,6 +10,7 @@ from typing import Any, Final
 
 import msgspec
 
+from runtime.channel.sql_limits import PARAMETERS
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.api import bodies
 from runtime.gateway.callers.scheduler import Scheduler
@@ -71,11 +72,8 @@ async def parse(
                 "send large values as arguments",
                 limit="sql",
             )
-        if given and len(given) > config.parameters:
-            detail = (
-                f"the statement has {len(given)} arguments; at most {config.parameters} are "
-                "allowed (gateway.max_parameters)"
-            )
+        if given and len(given) > PARAMETERS:
+            detail = f"the statement has {len(given)} arguments; at most {PARAMETERS} are allowed"
             raise ApiError("too-large", detail, limit="parameters")
         if isinstance(given, dict):
             args = {name: _value(value) for name, value in given.items()}

@@ -38,15 +38,11 @@ def worker_config(settings: Settings) -> WorkerConfig:
         migration_timeout_s=gateway.migration_timeout,
         statements=gateway.max_statements,
         transfer_timeout_s=gateway.transfer_timeout,
-        transfers=gateway.max_transfers,
         import_bytes=limit,
         idempotency_ttl_s=gateway.idempotency_ttl,
-        waiting_per_database=gateway.max_waiting,
         in_flight=gateway.max_in_flight,
         body_bytes=gateway.max_body,
         sql_bytes=gateway.max_sql,
-        depth=gateway.max_depth,
-        parameters=gateway.max_parameters,
         rows=gateway.max_rows,
         result_bytes=gateway.max_result,
         # Twice the reserve is kept free, so that the workers never make the node short of disk
@@ -57,7 +53,6 @@ def worker_config(settings: Settings) -> WorkerConfig:
         # still have room.
         database_bytes=limit + min(SLACK, limit // 8) * 2,
         client_connections=gateway.max_connections,
-        client_timeout_s=gateway.client_timeout,
         origins=gateway.cors_origins,
         domain=gateway.domain,
         access=settings.logging.access,

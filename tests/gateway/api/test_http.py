@@ -198,9 +198,8 @@ async def test_every_error_response_is_a_problem_document(served: World) -> None
 
 async def test_bodies_statements_arguments_rows_and_results_are_bounded(tmp_path: Path) -> None:
     bounds = {
-        "body_bytes": 40_000,
+        "body_bytes": 100_000,
         "sql_bytes": 20_000,
-        "parameters": 10,
         "rows": 100,
         "result_bytes": 50_000,
     }
@@ -212,9 +211,9 @@ async def test_bodies_statements_arguments_rows_and_results_are_bounded(tmp_path
         ):
             long = await post(client, "query", sql=f"SELECT '{'x' * 20_000}'")
             assert (kind_of(long), long.status_code) == ("too-large (sql)", 413)
-            large = await post(client, "query", sql="SELECT ?", args=["x" * 40_000])
+            large = await post(client, "query", sql="SELECT ?", args=["x" * 100_000])
             assert (kind_of(large), large.status_code) == ("too-large (body)", 413)
-            many = await post(client, "query", sql="SELECT 1", args=[1] * 11)
+            many = await post(client, "query", sql="SELECT 1", args=[1] * 32_767)
             assert (kind_of(many), many.status_code) == ("too-large (parameters)", 422)
             numbers = (
                 "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c LIMIT {}) "

@@ -15,6 +15,7 @@ import msgspec
 import orjson
 from msgspec import Meta, Struct
 
+from runtime.channel.sql_limits import PARAMETERS
 from runtime.gateway.api.bodies import check_allocations
 from runtime.requests.problems import RESULT_LIMITS, ApiError, status_and_title
 
@@ -241,12 +242,11 @@ def holds(condition: Condition | None, earlier: Sequence[object], autocommit: bo
             return autocommit
 
 
-def arguments(stmt: Stmt, limit: int) -> tuple[list[Any], dict[str, Any] | None]:
-    """The arguments of a statement by position and by name, at most ``limit`` of each. Raises
-    :class:`Error`."""
+def arguments(stmt: Stmt) -> tuple[list[Any], dict[str, Any] | None]:
+    """The arguments of a statement by position and by name. Raises :class:`Error`."""
     args, named = stmt.args or (), stmt.named_args or ()
-    if max(len(args), len(named)) > limit:
-        raise _arguments(f"a statement may have {limit} arguments (gateway.max_parameters)")
+    if max(len(args), len(named)) > PARAMETERS:
+        raise _arguments(f"a statement may have {PARAMETERS} arguments")
     return [*map(_value, args)], {arg.name: _value(arg.value) for arg in named} if named else None
 
 

@@ -261,7 +261,7 @@ class Stream:
             sql, verb = "BEGIN", "begin"
         if describe:
             return Step(Statement(sql, lexer.DESCRIBE, None, 0))
-        args, named = messages.arguments(stmt, self._config.parameters)
+        args, named = messages.arguments(stmt)
         return Step(Statement(sql, verb, args, 0, named), read_only=read_only)
 
     async def _one(self, stmt: messages.Stmt, *, describe: bool = False) -> Result:
