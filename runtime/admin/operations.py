@@ -192,16 +192,9 @@ WAKE: Final = Operation(
 )
 
 
-DROP: Final = Operation(
-    name="drop",
-    access="admin",
-    takes=OneDatabase,
-    gives=Changed,
-    changes=True,
-    path="database/drop",
-    summary="Drop a database, or one incarnation of its name",
-    example=_DATABASE,
-)
+DROP: Final = Operation(name="drop", access="any", takes=OneDatabase, gives=Changed, changes=True)
+"""This operation has no endpoint of its own. ``POST /v1/database/drop`` requests it, after it has
+checked that the key has the scope admin and opens the database."""
 
 
 # Keys and applications. Their handlers are in ``applications``.

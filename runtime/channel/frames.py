@@ -361,21 +361,6 @@ class ListNames:
 
 
 @frozen
-class DropDatabase:
-    """A client wants to drop this database, with its data (R8)."""
-
-    worker: int
-    request: Request
-    app: str
-    name: str
-    sent_at: float
-    """By the machine's monotonic clock."""
-    incarnation: str = ""
-    """If this is set, only this incarnation is dropped, which the node has described under this
-    name. If it is empty, whichever incarnation has the name is dropped."""
-
-
-@frozen
 class Served:
     """The requests of clients that the worker has answered since its last report (R62)."""
 
@@ -445,7 +430,7 @@ WorkerInput = (
 )
 """The only inputs that a worker can give the engine. No other input can be decoded."""
 
-FromWorker = WorkerInput | ListNames | DropDatabase | ReplicaDamaged
+FromWorker = WorkerInput | ListNames | ReplicaDamaged
 
 ToHost = Alive | Unpinned | Served | Operate | Audited | Submitted
 

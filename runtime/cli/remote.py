@@ -9,12 +9,14 @@ from typing import Any, Final
 
 from attrs import evolve, field, frozen
 
+from runtime.admin.operations import DROP
 from runtime.admin.rpc import all_pages
 from runtime.cli.errors import NodeRejected, Unusable
 from runtime.cli.resolver import Remote
 from runtime.requests.registry import OPERATIONS
 from torpor import Client, Forbidden, TorporError, Unauthorized, Unreachable, calls
 
+_DROPPED: Final = "it is dropped; torpor undrop brings it back within history.keep"
 _PROBE_S: Final = 3.0
 """Seconds within which a gateway must respond, or the next one is preferred."""
 
@@ -48,9 +50,15 @@ class Gateways:
         """Run the operation ``do``, as :func:`runtime.admin.rpc.request` does through a node's
         socket. Raises :class:`Failed`."""
         operation = OPERATIONS[do]
-        client = self.client()
+        # A drop has no endpoint in the management API. It uses the one that applications use.
+        drops = operation is DROP
+        client = self.client(str(arguments["app"]) if drops else None)
 
         def send(given: dict[str, Any]) -> tuple[Any, str]:
+            if drops:
+                drop = calls.drop(given["name"], given["incarnation"] or None)
+                client.request(drop, operation.timeout_s + 5)
+                return {"detail": _DROPPED}, ""
             call = calls.manage(operation.method, operation.path, given, json.loads)
             answer = client.request(call, operation.timeout_s + 5)
             if operation.many:

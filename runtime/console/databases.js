@@ -133,8 +133,8 @@ export function Details({ db, id }) {
     danger: true,
     type: db.title,
     body: html`<p>Its clients and tokens stop working. You can bring it back for as long as history is kept.</p>`,
-    submit: () => admin.post("database/drop", which),
-  }).then((done) => done && (go(link("databases")), toast(done.detail)));
+    submit: () => db.post("drop", { id }),
+  }).then((done) => done && (go(link("databases")), toast(`${db.title} is dropped.`)));
   const decisions = (it.members || [])
     .flatMap(({ name, decisions }) => decisions.map((one) => [name, ...one]))
     .sort((a, b) => a[1] - b[1])

@@ -419,7 +419,6 @@ async def assemble(
         ports=Ports(settings.database.http_ports, settings.database.raft_ports, config.peer),
         gateway=gateway,
         names=partial(views.names, engine.state),
-        incarnation=engine.incarnation,
         directories=means.directories,
         histories=history.histories,
         give_up=history.dropped.take,

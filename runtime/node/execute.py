@@ -100,7 +100,6 @@ class Executor:
         ports: Ports,
         gateway: GatewayHost,
         names: Callable[[str, str, str, int], tuple[tuple[str, ...], str]],
-        incarnation: Callable[[str, str], str | None],
         directories: Directories,
         histories: Histories,
         give_up: Callable[[effects.RemoveReplica], None],
@@ -118,7 +117,6 @@ class Executor:
         self._ports = ports
         self._gateway = gateway
         self._names = names
-        self._incarnation = incarnation
         self._limits = defaultdict[str, dict[str, int]](dict)
         self._directories = directories
         self._histories = histories
@@ -218,14 +216,6 @@ class Executor:
             case frames.ListNames(_, request, app, prefix, cursor):
                 names = frames.Names(request, *self._names(app, prefix, cursor, NAMES_PAGE))
                 self._gateway.send(frames.worker_of(request), names)
-            case frames.DropDatabase(worker, request, app, name, sent_at, named):
-                if (incarnation := named or self._incarnation(app, name)) is None:
-                    nothing = f"there is no database {name}"
-                    self._gateway.send(worker, frames.Answer(request, "no-such-database", nothing))
-                else:
-                    self._report(
-                        inputs.DropDatabase(0, request, incarnation, sent=round(sent_at * 1e6))
-                    )
             case frames.ReplicaDamaged(_, incarnation, because):
                 self._damaged(incarnation, because)
             case _:

@@ -227,8 +227,8 @@ def test_R70_an_admin_key_reaches_no_database_or_key_of_another_application(
         (target,) = operator.list_databases(app="victim").items
         with pytest.raises(Forbidden):
             thief.sleep_all()
-        with pytest.raises(NoSuchDatabase):
-            thief.drop(target.name, incarnation=target.incarnation)
+        with Client("thief", three.urls[:1], own, tls=TLS) as client, pytest.raises(NoSuchDatabase):
+            client.database(target.name).drop(id=target.incarnation)
         for key in (victim, three.operator):
             with pytest.raises(Refused, match=r"no key .* of thief"):
                 thief.revoke_key(id_of(key))
@@ -328,8 +328,9 @@ def test_R70_both_python_clients_have_every_operation(three: Cluster, tmp_path: 
         await call("sleep", **a)
         await call("sleep_all")
         with pytest.raises(NoSuchDatabase):
-            await call("drop", "none", app="python")
-        await call("drop", "b", app="python")
+            await call("wake", "none", app="python")
+        with Client("python", three.urls[:1], three.operator, tls=TLS) as client:
+            client.database("b").drop()
         await call("undrop", "b", app="python")
         assert [database.name for database in await call("list_dropped", app="python")] == ["b"]
         assert (await call("erase", "b", app="python")).done

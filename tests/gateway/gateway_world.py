@@ -42,7 +42,6 @@ from protocol.workers import (
 from runtime.channel.frames import (
     Answer,
     Audited,
-    DropDatabase,
     FromWorker,
     Gate,
     ListNames,
@@ -234,13 +233,17 @@ class FakeEngine:
 
     def managed(self, frame: Operate | Audited) -> None:
         """Respond to a management operation. This engine has no history, so it rejects all but
-        imports. tests/migrations/test_undo.py tests history on real nodes."""
+        imports and drops. tests/migrations/test_undo.py tests history on real nodes."""
         assert self.host is not None
         if isinstance(frame, Operate):
             self.frames.append(frame)
-            imports = frame.operation.startswith("import")
-            problem = "no-such-database" if frame.operation == "changes" else "not-in-history"
-            answer = self._import(frame) if imports else Answer(frame.request, problem)
+            if frame.operation.startswith("import"):
+                answer = self._import(frame)
+            elif frame.operation == "drop":
+                answer = self._drop(frame)
+            else:
+                problem = "no-such-database" if frame.operation == "changes" else "not-in-history"
+                answer = Answer(frame.request, problem)
             self.host.send(frame.worker, answer)
 
     def deliver(self, frame: FromWorker | WorkerLeft) -> None:
@@ -255,9 +258,6 @@ class FakeEngine:
         if isinstance(frame, ReadSealed) and not self.silent:
             nothing = SealedReplica(frame.app, frame.name)
             self.host.send(frame.worker, self.sealed.get((frame.app, frame.name), nothing))
-        if isinstance(frame, DropDatabase):
-            problem = "" if (frame.app, frame.name) in self.urls else "no-such-database"
-            self.host.send(frame.worker, Answer(frame.request, problem))
         if isinstance(frame, DescribeDatabase):
             key = frame.app, frame.name
             found = Described(frame.request, self.outdated.get(key, "-".join(key)), "active")
@@ -277,6 +277,12 @@ class FakeEngine:
                 )
             )
             self.host.send(frame.worker, Names(frame.request, names))
+
+    def _drop(self, frame: Operate) -> Operated | Answer:
+        given = json.loads(frame.arguments)
+        if (given["app"], given["name"]) not in self.urls:
+            return Answer(frame.request, "no-such-database")
+        return Operated(frame.request, b'{"detail":"it is dropped"}')
 
     def _import(self, frame: Operate) -> Operated | Answer:
         """Respond to a step of an import. The import is only noted in ``imported``, and reaches no

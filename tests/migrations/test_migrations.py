@@ -163,7 +163,7 @@ def fleet(three: list[Node], tmp_path: Path) -> Iterator[Fleet]:
     made.torpor("push")
     made.database("t-first").execute("PRAGMA user_version = 1", idempotency_key=True)
     made.database("t-first").fork("old")
-    made.admin().drop("t-first")
+    made.database("t-first").drop()
     made.write(USERS, PLANS)
     yield made
     for client in made.clients:
@@ -322,8 +322,8 @@ def test_database_without_a_migration_record_is_not_migrated_however_it_enters_a
     admin.set_baseline("t-pushed", "1_step")
     fleet.write(first + PLANS)
     assert "fails on 2 of 3" in fleet.torpor("push", "--baseline", "1_step", code=1)
-    admin.drop("t-imported")
-    admin.drop("t-pushed")
+    fleet.database("t-imported").drop()
+    fleet.database("t-pushed").drop()
     assert "1 of 1 databases have schema 2" in fleet.torpor("push", "--baseline", "1_step")
     assert fleet.database("t-forked", 2, schema=2).query(f"{users} ORDER BY id").rows == (
         (1,),

@@ -109,7 +109,7 @@ def test_erasure_also_removes_the_statements_of_a_newer_database_of_that_name(
     """The statistics of the newer database may include the last report about the erased one."""
     with Admin([three[0].gateway], three[0].key) as admin:
         blocking(three[1].execute, "people", "CREATE TABLE people (id, name)")
-        admin.drop("people")
+        blocking(node_rpc, three[0], "drop", app=three[0].app, name="people")
         blocking(three[0].execute, "people", "CREATE TABLE people (id, name)")
         until_counted(admin.top, 1)
         assert admin.erase("people").done

@@ -203,23 +203,6 @@ class AsyncAdmin:
         """
         return await self._client.request(managed.change("database/wake", app=app, name=name))
 
-    async def drop(
-        self, name: str, *, app: str | None = None, incarnation: str | None = None
-    ) -> str:
-        """Drop a database. Its history stays for ``history.keep``, 7 days by default.
-
-        Args:
-            name: The database's name.
-            app: The application. Defaults to the key's; an operator has to name one.
-            incarnation: Drop only this database, and no newer one of the same name.
-
-        Returns:
-            A sentence that says what has happened or begun.
-        """
-        return await self._client.request(
-            managed.change("database/drop", app=app, name=name, incarnation=incarnation)
-        )
-
     async def list_dropped(self, *, app: str | None = None) -> tuple[DroppedInfo, ...]:
         """List the dropped databases that can be brought back, the last one first.
 

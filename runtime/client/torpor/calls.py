@@ -230,11 +230,11 @@ def info(database: str) -> Call[Info]:
     return Call("GET", f"{_BASE}info?database={quote(database, safe='')}", _info)
 
 
-def drop(database: str, id: str) -> Call[bool]:
-    """Return the call that drops a database. The id makes the call safe to repeat, because it never
-    drops a newer database of this name."""
-    body = orjson.dumps({"database": database, "id": id})
-    return Call("POST", f"{_BASE}drop", _success, body, writes=True, once=True)
+def drop(database: str, id: str | None) -> Call[bool]:
+    """Return the call that drops a database. Only an id makes the call safe to repeat, because it
+    then never drops a newer database of this name."""
+    body = orjson.dumps({"database": database} | ({} if id is None else {"id": id}))
+    return Call("POST", f"{_BASE}drop", _success, body, writes=True, once=id is not None)
 
 
 def create_token(database: str, scope: TokenScope, expires_in: float | str | None) -> Call[Token]:

@@ -15,6 +15,7 @@ import orjson
 from attrs import frozen
 from msgspec.structs import replace
 
+from runtime.admin.operations import DROP
 from runtime.channel.worker_config import WorkerConfig
 from runtime.encoding import durations
 from runtime.gateway.api import bodies, statements
@@ -26,6 +27,7 @@ from runtime.gateway.routing.executor import Executor
 from runtime.gateway.routing.messages import Ping, SetForeignKeys
 from runtime.gateway.routing.queues import Queues
 from runtime.requests.calls import Call, checked
+from runtime.requests.operations import OneDatabase
 from runtime.requests.problems import ApiError
 from runtime.sql import lexer
 from runtime.sql.messages import Form, Outcome, Request, Statement, writes
@@ -191,16 +193,23 @@ class Handlers:
         request succeeds if it was dropped already."""
         body = bodies.decode(call.body, bodies.Drop)
         name, incarnation = checked(call, body.database), body.id or ""
-        call.audit("drop", name=name, **({"incarnation": incarnation} if incarnation else {}))
-        if incarnation:
+        arguments = msgspec.json.encode(
+            OneDatabase(app=call.app, name=name, incarnation=incarnation)
+        )
+        try:
+            await self.queues.operate(DROP, call, arguments)
+        except ApiError as problem:
+            if problem.type != "no-such-database" or not incarnation:
+                raise
+            # The node has no such record. The database may be dropped already, or be so new that
+            # the node learns of it only from this lookup.
             found = await self.queues.describe(call.app, name, call.deadline, incarnation)
             if found.phase is None:
                 return _SUCCESS
             if found.incarnation != incarnation:
                 detail = f"nothing was dropped: {name!r} has the id {found.incarnation}"
-                raise ApiError("conflict", detail)
-        call.caller.check()
-        await self.queues.drop(call.app, name, call.deadline, incarnation)
+                raise ApiError("conflict", detail) from None
+            await self.queues.operate(DROP, call, arguments)
         return _SUCCESS
 
 

@@ -19,7 +19,6 @@ from attrs import define, evolve, field
 from protocol.workers import DatabaseRequest, Described, DescribeDatabase, Hop, RevokeTokens, Route
 from runtime.channel.frames import (
     Answer,
-    DropDatabase,
     ListNames,
     Names,
     Operate,
@@ -42,7 +41,7 @@ _LONGEST_PAUSE_S: Final = 0.25
 notices the exit."""
 
 
-_ToNode = DatabaseRequest | ListNames | DropDatabase | DescribeDatabase | RevokeTokens | Operate
+_ToNode = DatabaseRequest | ListNames | DescribeDatabase | RevokeTokens | Operate
 _Key = tuple[str, str, bool, bool]
 """The key of a queue: the application, the database's name, whether the query came from another
 gateway, and whether it may create the database."""
@@ -218,18 +217,6 @@ class Queues:
     async def revoke_tokens(self, incarnation: str, deadline: float) -> None:
         """Have all tokens of a database revoked. Raises :class:`ApiError`."""
         await self._answer(RevokeTokens(0, self._next(), incarnation), deadline)
-
-    async def drop(self, app: str, name: str, deadline: float, incarnation: str = "") -> None:
-        """Request that the node drop a database. If ``incarnation`` is given, only that incarnation
-        is dropped, which the node must have described under this name. Raises :class:`ApiError`."""
-        order = DropDatabase(
-            self._config.worker, self._next(), app, name, time.monotonic(), incarnation
-        )
-        try:
-            await self._answer(order, deadline)
-        except ApiError as problem:
-            unknown = problem.type in _UNKNOWN
-            raise evolve(problem, may_have_committed=unknown) from None
 
     async def operate(self, operation: Operation[Any], call: Call, arguments: bytes) -> bytes:
         """Have the node run an operation, and return the body of the response. Raises

@@ -131,7 +131,7 @@ CASES = [
     *cases(OWNERS, "GET /v1/admin/", "key/list app/list"),
     *cases(OWNERS, "POST /v1/admin/", "key/create key/revoke"),
     *cases(OWNERS, "POST /v1/admin/migration/", "check push baseline pause resume undo forget"),
-    *cases(OWNERS, "POST /v1/admin/database/", "query-all set sleep wake drop undrop erase"),
+    *cases(OWNERS, "POST /v1/admin/database/", "query-all set sleep wake undrop erase"),
     Case(ADMINS, "POST /v1/database/drop"),
     Case(ADMINS, f"DELETE {PLATFORM}databases/{{name}}"),
     # The cluster.

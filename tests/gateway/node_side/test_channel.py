@@ -78,7 +78,6 @@ ANY_FRAME = st.one_of(
     st.builds(frames.Alive, NUMBERS),
     st.builds(workers.DatabaseRequest, NUMBERS, REQUESTS, TEXTS, TEXTS, st.booleans()),
     st.builds(frames.ListNames, NUMBERS, REQUESTS, TEXTS, TEXTS, TEXTS),
-    st.builds(frames.DropDatabase, NUMBERS, REQUESTS, TEXTS, TEXTS, st.floats(0, 1e9)),
     st.builds(workers.GateAck, NUMBERS, NUMBERS, TEXTS, NUMBERS, NUMBERS),
     st.builds(workers.Used, NUMBERS, NUMBERS, TEXTS, NUMBERS, NUMBERS),
 )
