@@ -396,7 +396,8 @@ class KeepCopy:
 @frozen
 class SealedCopy:
     """Grant (``open``) or revoke the permission of ``worker`` to read the file that a clean stop
-    has left. A grant responds to :class:`protocol.inputs.ReadSealed`. → SealedAck"""
+    has left. A grant responds to :class:`protocol.inputs.ReadSealed`, and means that the copy was
+    current after that request (P35). → SealedAck"""
 
     worker: int
     app: str
@@ -407,13 +408,8 @@ class SealedCopy:
     generation: int = 0
     """Within a process, generations only grow."""
     open: bool = False
-    current_at: int = 0
-    """The copy has every write that was acknowledged until this time (µs, the clock of the
-    inputs)."""
     hops: tuple[Hop, ...] = ()
     """Gateways that may have a copy, the best first, when this node has none."""
-    proven: bool = False
-    """Whether the copy was current at the time of the worker's request (P35)."""
     seal: Seal | None = None
     """With ``open``: the runtime passes the permission on only if the file is still the one that a
     :class:`KeepCopy` named with this seal. Otherwise it reports that there is no copy."""

@@ -140,8 +140,6 @@ class ReadSealed:
     worker: int
     app: str
     name: str
-    current: bool = False
-    """The client rejects stale rows, so confirm with the members that the copy is current (P35)."""
 
 
 @frozen

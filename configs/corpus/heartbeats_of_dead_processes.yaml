@@ -19,7 +19,7 @@ workload:
   - {database: shop/orders, at: 13781ms, node: n5, writes: 0.7}
   - {database: shop/orders, at: 13487ms, node: n6, until: 71s, every: 15s, writes: 0.7}
   - {database: shop/users, at: 11s, node: n7, until: 71s, every: 2500ms, queries: 20, writes: 0.7}
-  - {database: shop/users, at: 18462ms, node: n5, until: 71s, every: 50ms, writes: 0.0, max_stale: 600s}
+  - {database: shop/users, at: 18462ms, node: n5, until: 71s, every: 50ms, writes: 0.0, cold: true}
 faults:
   - {crash: machine, at: 52542ms, node: all, for: 2s, back: 0, factor: 5}
   - {crash: machine, at: 18316ms, node: all, for: 8s, back: 5s, factor: 5}

@@ -10,7 +10,7 @@ workload:
   - {database: shop/users, at: 11s, node: n4, until: 48650ms, every: 150ms, writes: 0.7}
   - {database: shop/orders, at: 49393ms, node: n4, until: 71s, every: 5s, writes: 0.0, takes: 2780ms}
   - {database: a_b/c, at: 12895ms, node: n5, until: 71s, every: 1s, writes: 0.0, direct: true}
-  - {database: shop/orders, at: 50284ms, node: n3, until: 71s, every: 700ms, writes: 0.0, takes: 2s, max_stale: 10s}
+  - {database: shop/orders, at: 50284ms, node: n3, until: 71s, every: 700ms, writes: 0.0, takes: 2s, cold: true}
 faults:
   - {partition: out, at: {event: Probe, nth: 3}, node: n4, for: 8s, back: 5s, factor: 5, side: [n3, n2, n4]}
   - {wipe: disk, at: {event: woken, after: 1ms}, node: n1, for: 25s, back: 20s, factor: 5}

@@ -35,13 +35,13 @@ from protocol.wire.records import enough
 
 
 def on_read(turn: Turn, read: ReadSealed) -> None:
-    """Handle a worker's request to read the sealed copy. If its client wants the newest rows, a
-    round first proves that the copy is current. The worker always gets a response."""
+    """Handle a worker's request to read the sealed copy. A round first proves that the copy is
+    current. The worker always gets a response."""
     replica = sealed.find(turn, read)
     if replica is not None:
         archive.note_use(turn, replica.incarnation)
-    if replica is None or not read.current or not sealed.readable(replica):
-        sealed.on_read(turn, read)
+    if replica is None or not sealed.readable(replica):
+        sealed.deny(turn, read, replica)
     elif replica.gate.current is not None:
         replica.gate.current.later.add(read.worker)
     else:
@@ -143,11 +143,10 @@ def on_timer(turn: Turn, replica: Replica) -> None:
 
 
 def _prove(turn: Turn, replica: Replica, work: CurrentRound) -> None:
-    replica.gate.readers.current_at = max(replica.gate.readers.current_at, work.begun)
     replica.gate.current = None
     turn.cancel("current", replica.incarnation)
     for worker in sorted(work.workers):
-        sealed.permit(turn, replica, worker, proven=True)
+        sealed.permit(turn, replica, worker)
     if work.later:
         _begin(turn, replica, work.later)
 

@@ -248,7 +248,6 @@ def on_vote_sample(turn: Turn, replica: Replica, sample: Probed) -> None:
         used(turn, replica, "a query passed while the gate was closing")
     else:
         hibernation.fire(turn, replica, "vote")
-        replica.sleep.voted_at = turn.now
         turn.after("drain", replica.incarnation, limits.VOTE_WINDOW)
         vote = SleepVote(replica.incarnation, replica.vote, True, leader=sample.leader)
         turn.send(replica.epochs.promise.holder, vote)

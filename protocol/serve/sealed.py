@@ -1,20 +1,14 @@
 """Permits gateway workers to read a hibernating database's file, without a wake.
 
-Only a sealed copy is read, and a start first revokes every reader (P34). The copy is read only if
-its age can be reported correctly. A node without a copy names the members instead, and wakes
+Only a sealed copy is read, and a start first revokes every reader (P34). Each permit follows a
+proof that the copy is current (P35). A node without a copy names the members instead, and wakes
 nothing.
 
-    clean stop → sealed by the record → a worker's request → permit
+    clean stop → sealed by the record → a worker's request → proof → permit
     start requested → permits revoked → acknowledged → Start
 
 Permits are given only on request, so a start usually waits for no worker. A read never reaches
 rqlited, so it is no activity: it neither wakes the database nor vetoes a sleep.
-
-*Age.* The copy has everything that was acknowledged before this member voted for the sleep: the
-leader's strong read came later, and the seal proves that its index was applied. So the age counts
-from the vote, on this node's monotonic clock. If the others have woken unnoticed, the age still
-bounds the staleness. A later process of this node does not know the time of the vote. It permits a
-read only after the members have confirmed that the copy is current (P35), and counts from then.
 
 *After a restart* the record still has the seal, but the file may have changed. Each permit names
 the seal, and the runtime honours it only for the very file that the clean stop left.
@@ -38,9 +32,7 @@ def keep(turn: Turn, replica: Replica, clean: bool) -> None:
     """Keep the copy that a clean stop has left, after the process that voted has exited. The copy's
     epoch and index are noted, so that they can be compared with the seal."""
     if clean:
-        replica.gate.readers.keep(
-            replica.stopping, replica.sleep.snapshot_index, replica.sleep.voted_at
-        )
+        replica.gate.readers.keep(replica.stopping, replica.sleep.snapshot_index)
         seal = Seal(replica.stopping, replica.sleep.snapshot_index)
         turn.act(KeepCopy(replica.internal, replica.incarnation, seal))
 
@@ -55,8 +47,8 @@ def find(turn: Turn, read: ReadSealed) -> Replica | None:
 
 
 def recover(turn: Turn, replica: Replica) -> None:
-    """Adopt the copy that an earlier process of this node left, with unknown age. No start can have
-    begun since the seal, because each first fences a higher epoch, durably (P41)."""
+    """Adopt the copy that an earlier process of this node left. No start can have begun since the
+    seal, because each first fences a higher epoch, durably (P41)."""
     seal = replica.record.seal
     if (
         seal is not None
@@ -66,34 +58,27 @@ def recover(turn: Turn, replica: Replica) -> None:
         and replica.epochs.promise.epoch <= seal.epoch
         and rollback.may_promise(turn, replica.incarnation)
     ):
-        replica.gate.readers.keep(seal.epoch, seal.applied, 0)
+        replica.gate.readers.keep(seal.epoch, seal.applied)
 
 
-def on_read(turn: Turn, read: ReadSealed) -> None:
-    """Respond to a worker whose client accepts stale rows. The worker always gets an immediate
-    response."""
+def deny(turn: Turn, read: ReadSealed, replica: Replica | None) -> None:
+    """Respond that this node has no readable copy, and name the members that may have one."""
     if read.worker not in turn.state.workers:
         return
-    replica = find(turn, read)
-    if replica is None or not readable(replica) or not replica.gate.readers.current_at:
-        record = _named(turn, read)
-        hops = _elsewhere(turn, record, replica)
-        retry = replica is not None and read.current and _about_to_start(replica)
-        turn.act(SealedCopy(read.worker, read.app, read.name, hops=hops, retry=retry))
-        return
-    permit(turn, replica, read.worker)
+    hops = _elsewhere(turn, _named(turn, read), replica)
+    retry = replica is not None and _about_to_start(replica)
+    turn.act(SealedCopy(read.worker, read.app, read.name, hops=hops, retry=retry))
 
 
-def permit(turn: Turn, replica: Replica, worker: int, *, proven: bool = False) -> None:
-    """Let this worker read the copy. ``proven`` means that the copy was current at the time of the
-    request (P35)."""
+def permit(turn: Turn, replica: Replica, worker: int) -> None:
+    """Let this worker read the copy, which was proven current after its request (P35)."""
     if worker not in turn.state.workers:
         return
     readers, creation = replica.gate.readers, replica.record.creation
     readers.admit(worker)
-    copy = (replica.incarnation, replica.internal, readers.generation, True, readers.current_at)
+    copy = (replica.incarnation, replica.internal, readers.generation)
     seal = held(replica)
-    turn.act(SealedCopy(worker, creation.app, creation.name, *copy, proven=proven, seal=seal))
+    turn.act(SealedCopy(worker, creation.app, creation.name, *copy, open=True, seal=seal))
 
 
 def _named(turn: Turn, read: ReadSealed) -> Record | None:
@@ -106,8 +91,7 @@ def _named(turn: Turn, read: ReadSealed) -> Record | None:
 
 
 def _elsewhere(turn: Turn, record: Record | None, replica: Replica | None) -> tuple[Hop, ...]:
-    """Return the members to try if this node has no data. Each member knows the age of its own
-    copy, and may wake the database if the copy is too old. A member that has data but no sealed
+    """Return the members to try if this node has no data. A member that has data but no sealed
     copy gets no hops, and wakes the database as usual."""
     if record is None or record.seal is None or not (replica is None or replica.membership.lost):
         return ()

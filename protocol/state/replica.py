@@ -131,16 +131,12 @@ class ProcessState:
 @define
 class Readers:
     """The readers of one database's sealed copy. This state is volatile: after a restart, the node
-    takes the epoch and the index from the record at the first read, and does not know how old the
-    copy is."""
+    takes the epoch and the index from the record at the first read."""
 
     epoch: int = 0
     """The epoch of the sleep whose clean stop left the copy, or 0."""
     index: int = -1
     """The applied index of the copy."""
-    current_at: int = 0
-    """The copy certainly contains everything that was acknowledged until this time (µs, on the
-    node's own clock). It is 0 if no such time is known."""
     pristine: Seal | None = None
     """The seal of the last clean stop, if no rqlited has run here since, other than one that is
     starting now. Closing the copy for that start does not clear this field."""
@@ -149,9 +145,10 @@ class Readers:
     workers: set[int] = Factory(set[int])
     """The workers that have permission to read, and so may have a reader or start one."""
 
-    def keep(self, epoch: int, index: int, current_at: int) -> None:
+    def keep(self, epoch: int, index: int) -> None:
         """Note that a clean stop has left a copy with this epoch and index."""
-        self.epoch, self.index, self.current_at = epoch, index, current_at
+        self.epoch = epoch
+        self.index = index
         self.pristine = Seal(epoch, index)
 
     def admit(self, worker: int) -> None:
@@ -163,7 +160,8 @@ class Readers:
 
     def close(self) -> tuple[int, ...]:
         """End all reading of the database file. Returns the workers that must be informed."""
-        self.epoch, self.index, self.current_at = 0, -1, 0
+        self.epoch = 0
+        self.index = -1
         if not self.workers:
             return ()
         self.generation += 1
@@ -215,7 +213,6 @@ class SleepState:
     idle_after: int = 0
     """Until ``requested_until``, the short idle time ``idle_after`` applies, because an eviction or
     an operator has requested a sleep."""
-    voted_at: int = 0
     compared: bool = False
     """Whether this replica's contents equal those of the others, so that the sleep can be
     sealed."""

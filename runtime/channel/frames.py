@@ -183,8 +183,9 @@ class Answer:
 class SealedReplica:
     """Whether the replica of a hibernating database may be read. Answers :class:`ReadSealed`.
 
-    The worker acknowledges a close with :class:`SealedAck`. An empty ``incarnation`` means that
-    there is nothing to read here, and is not acknowledged.
+    ``open`` means that the replica had the newest rows when the worker sent its request (P35). An
+    empty ``incarnation`` means that there is nothing to read here. Any other frame answers no
+    request: it closes the replica, and the worker acknowledges it with :class:`SealedAck`.
     """
 
     app: str
@@ -195,13 +196,8 @@ class SealedReplica:
     path: str = ""
     stat: tuple[int, ...] = ()
     """The file's :class:`~runtime.machine.file_stat.FileStat` at the clean stop."""
-    current_at: int = 0
-    """The replica has every write acknowledged until then
-    (:func:`runtime.machine.clock.microseconds`)."""
     hops: tuple[Hop, ...] = ()
     """Gateways of other nodes that may have a replica, the best first."""
-    proven: bool = False
-    """The replica had the newest rows when the worker sent its request (P35)."""
     retry: bool = False
     """The replica is closed only until the database's start has begun."""
 

@@ -22,10 +22,6 @@ from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Final, NamedTuple
 
-_CLOCK: Final = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
-"""The clock that includes the time of a suspend. A system without it (macOS) uses its monotonic
-clock, which is the nearest equivalent."""
-
 
 class Estimate(NamedTuple):
     """What a node knows of the cluster's time. It is valid in all processes of the machine, however
@@ -41,7 +37,7 @@ class Estimate(NamedTuple):
 
 
 def _uptime_ns() -> int:
-    return time.clock_gettime_ns(_CLOCK)
+    return time.clock_gettime_ns(time.CLOCK_BOOTTIME)
 
 
 class Clock:
@@ -73,13 +69,8 @@ in the first task of each."""
 
 def microseconds() -> int:
     """Return the time since this machine was started, including the time in which it was suspended.
-    It is the same in all processes, so it measures the age of a sealed replica."""
+    It is the same in all processes."""
     return CURRENT.get().uptime_ns() // 1_000
-
-
-def suspended() -> int:
-    """For how many µs the machine was suspended. The engine's clock does not count this time."""
-    return microseconds() - time.monotonic_ns() // 1_000
 
 
 def wall_ns() -> int:

@@ -585,13 +585,11 @@ class Executor:
 
     def _sealed_copy(self, action: effects.SealedCopy) -> None:
         known = (action.app, action.name, action.incarnation, action.generation)
-        frame = frames.SealedReplica(
-            *known, hops=action.hops, proven=action.proven, retry=action.retry
-        )
+        frame = frames.SealedReplica(*known, hops=action.hops, retry=action.retry)
         if action.open:
             assert action.seal is not None
             place = self._directories.replica(action.internal, action.incarnation)
-            frame = self._sealed_files.describe(frame, place, action.seal, action.current_at)
+            frame = self._sealed_files.describe(frame, place, action.seal)
         self._gateway.send(action.worker, frame)
 
     def _trust_gateways(self, action: effects.TrustGateways) -> None:

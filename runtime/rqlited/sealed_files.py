@@ -7,10 +7,7 @@ power loss it could have its old stamp and lack pages. So the file is synced bef
 written. That one needs no sync: if it is lost or torn, a read wakes the database.
 
 A large database needs seconds to wake. rqlited deletes the database file at its start, and never
-writes to it. So a hard link keeps the sealed replica readable until the run is ready.
-
-Time in which the machine was suspended counts towards the age of a replica. Where this time is not
-known exactly, the replica is taken to be older."""
+writes to it. So a hard link keeps the sealed replica readable until the run is ready."""
 
 from __future__ import annotations
 
@@ -25,7 +22,6 @@ from attrs import asdict, astuple, define, evolve, field, frozen
 
 from protocol.wire.records import Seal
 from runtime.channel.frames import SealedReplica
-from runtime.machine import clock as since_boot
 from runtime.machine.directories import ReplicaFiles, write_atomic
 from runtime.machine.file_stat import FileStat, is_sealed
 from runtime.rqlited.snapshot_files import snapshot_file
@@ -49,9 +45,6 @@ class Kept:
 
 @define
 class _Rest:
-    suspended: int
-    """For how long the machine had been suspended when the run began, or this process (µs). The
-    engine's clock does not count this time."""
     kept: Kept | None = None
     """The file that the last run left, or None while a run is in progress."""
     origin: Kept | None = None
@@ -65,13 +58,12 @@ class SealedFiles:
     """The files of the databases that this process has run or read."""
 
     _rests: dict[str, _Rest] = field(factory=dict[str, _Rest], init=False)
-    _suspended_at_boot: int = field(factory=since_boot.suspended, init=False)
 
     def begins(self, place: ReplicaFiles, spare: Callable[[], int]) -> None:
         """A run of this database is about to begin. ``spare`` returns the free bytes of the disk:
         the old file is retained only if there is room for the new one twice."""
         kept = self._rest(place).kept
-        rest = self._rests[place.incarnation] = _Rest(since_boot.suspended())
+        rest = self._rests[place.incarnation] = _Rest()
         if kept is None or not kept.snapshot or kept.snapshot != _snapshot_stamp(place):
             return
         rest.origin = kept
@@ -104,24 +96,18 @@ class SealedFiles:
     def keep(self, place: ReplicaFiles, seal: Seal) -> Kept | None:
         """Remember the file that a run has left at its clean stop. Returns what :func:`store` has
         to make durable, or None if the run left no file."""
-        rest = self._rests[place.incarnation]
         stamp = _stamp(place.database)
         kept = Kept(seal, stamp) if stamp else None
         if kept is not None and FileStat(*stamp).size >= LARGE:
             kept = Kept(seal, stamp, _snapshot_stamp(place))
-        self._rests[place.incarnation] = _Rest(rest.suspended, kept)
+        self._rests[place.incarnation] = _Rest(kept)
         return kept
 
     def forget(self, incarnation: str) -> None:
         self._rests.pop(incarnation, None)
 
-    def describe(
-        self, frame: SealedReplica, place: ReplicaFiles, seal: Seal, current_at: int
-    ) -> SealedReplica:
-        """Describe the replica for a worker, or say that there is none of this seal. ``current_at``
-        is on the engine's clock. All time in which the machine was suspended since the run began
-        counts as if it came after the run. So the replica may be younger than it seems, but never
-        older."""
+    def describe(self, frame: SealedReplica, place: ReplicaFiles, seal: Seal) -> SealedReplica:
+        """Describe the replica for a worker, or say that there is none of this seal."""
         rest = self._rest(place)
         kept = rest.origin if rest.retained else rest.kept
         if kept is None or kept.seal != seal:
@@ -131,12 +117,11 @@ class SealedFiles:
             open=True,
             path=str(place.retained if rest.retained else place.database),
             stat=kept.stamp[:3] if rest.retained else kept.stamp,
-            current_at=current_at + rest.suspended,
         )
 
     def _rest(self, place: ReplicaFiles) -> _Rest:
         if place.incarnation not in self._rests:
-            self._rests[place.incarnation] = _Rest(self._suspended_at_boot, load(place))
+            self._rests[place.incarnation] = _Rest(load(place))
         return self._rests[place.incarnation]
 
 

@@ -161,8 +161,7 @@ class Request(Struct, array_like=True, tag=True):
     database: str = ""
     consistency: Consistency = "weak"
     wake: bool | Literal["never"] | None = True
-    max_stale_s: float = 0.0
-    """``consistency``, ``wake`` and ``max_stale_s`` apply to reads, and are described in
+    """``consistency`` and ``wake`` apply to reads, and are described in
     ``specs/reference/http.md``."""
     digest: str = ""
     """The digest of the request. It is stored with ``key``, to detect a key that is reused for
@@ -276,8 +275,8 @@ class Outcome(Struct, array_like=True, omit_defaults=True):
     asleep: bool = False
     """The result comes from a hibernating database, and has its newest rows."""
     age_s: float | None = None
-    """If this is set, the result comes from a hibernating database and may be this many seconds
-    old."""
+    """Always None. It keeps the later fields in their places, because outcomes are stored as
+    arrays with idempotency keys."""
     session: str | None = None
     """After a step: the token of its session, if that still holds something."""
     in_transaction: bool = False

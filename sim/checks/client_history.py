@@ -103,21 +103,21 @@ class Table:
         common = min(len(rows), self._checked)
         if rows[:common] != self._rows[:common]:
             raise Violation(
-                "stale-reads",
+                "sealed-reads",
                 f"{self.database}: a sealed copy is not a prefix of the table that "
                 "reads have shown",
             )
         held = set(rows)
         if not held <= self.sent or len(held) < len(rows):
             raise Violation(
-                "stale-reads",
+                "sealed-reads",
                 f"{self.database}: a sealed copy shows what nobody wrote, or a write twice",
             )
         for at, value in (*self._confirmed, *self._due):
             if at <= as_of and value not in held:
                 what = f"write {value}, acknowledged at {at} µs"
                 raise Violation(
-                    "stale-reads",
+                    "sealed-reads",
                     f"{self.database}: a sealed copy as of {as_of} µs lacks {what}",
                 )
 
@@ -294,7 +294,7 @@ class History(Answers):
         self._of(source, begun).saw(rows, count, begun, ended)
 
     def saw_sealed(self, rows: list[int], as_of: int, source: Source = FIRST) -> None:
-        self.stale += 1
+        self.sealed_reads += 1
         self._of(source, as_of).saw_sealed(rows, as_of)
 
     def saw_newest(self, count: int, begun: int, ended: int, source: Source = FIRST) -> None:

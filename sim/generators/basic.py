@@ -92,8 +92,8 @@ def traffic(rng: Random) -> Traffic:
 
 def readers(seed: str, machines: Machines, first: int, last: int) -> tuple[Traffic, ...]:
     """Draw readers of hibernating databases, which begin between ``first`` and ``last`` µs or at a
-    moment of a sleep or a wake. Some accept stale data, and the others require current data."""
-    rng, cold = Random(f"torpor/readers/{seed}"), Random(f"torpor/readers/cold/{seed}")
+    moment of a sleep or a wake."""
+    rng = Random(f"torpor/readers/{seed}")
     found: list[Traffic] = []
     for _ in range(rng.choice((0, 0, 1, 2, 4))):
         reader = Traffic(
@@ -102,10 +102,8 @@ def readers(seed: str, machines: Machines, first: int, last: int) -> tuple[Traff
             rng.choice(machines.names),
             writes=0.0,
             takes=rng.choice((0, 0, 0, 300, 2000)) * MS,
-            max_stale=rng.choice((1, 10, 600)) * limits.SECOND,
+            cold=True,
         )
-        if cold.random() < 0.6:
-            reader = evolve(reader, max_stale=0, cold=True)
         if rng.random() < 0.5:
             at = Moment(rng.choice(SLEEP), rng.randrange(1, 5), rng.choice((0, 1, 40, 400)) * MS)
             found.append(evolve(reader, at=at, queries=rng.choice((1, 10))))

@@ -183,10 +183,12 @@ class Expectations:
         text = f"at least {self._queries_were(expect)} answered"
         return Finding(text, answered >= (expect.times or 0), f"{answered} of {attempted}")
 
-    def stale(self, expect: Expect) -> Finding:
-        count = sum(history.stale for history in self._histories(expect))
+    def cold(self, expect: Expect) -> Finding:
+        count = sum(history.sealed_reads for history in self._histories(expect))
         if expect.within:
-            slowest = max((history.slowest_stale for history in self._histories(expect)), default=0)
+            slowest = max(
+                (history.slowest_sealed_read for history in self._histories(expect)), default=0
+            )
             text = (
                 f"at least {self._queries_were(expect)} answered from "
                 f"sealed copies, each in {duration(expect.within)}"
@@ -354,7 +356,7 @@ KINDS: Final[dict[str, Callable[[Expectations, Expect], Finding]]] = {
     "between": Expectations.between,
     "accepts": Expectations.key,
     "rejects": Expectations.key,
-    "stale": Expectations.stale,
+    "cold": Expectations.cold,
     "requests": Expectations.requests,
     "files": Expectations.files,
 }

@@ -281,7 +281,6 @@ def _traffic(node: yaml.Node) -> Traffic:
             "strong": _flag,
             "takes": _duration,
             "direct": _flag,
-            "max_stale": _duration,
             "cold": _flag,
             "optional": _flag,
         },
@@ -357,7 +356,7 @@ _EXPECT: Final[dict[str, tuple[str, Parse]]] = {
     "between": ("text", _text),
     "accepts": ("text", _text),
     "rejects": ("text", _text),
-    "stale": ("times", _number),
+    "cold": ("times", _number),
     "requests": ("times", _number),
     "files": ("times", _number),
 }

@@ -150,9 +150,6 @@ class Traffic:
     cold: bool = False
     """Whether the sealed copy of a sleeping database may answer the reads, provided that it has the
     newest rows."""
-    max_stale: int = 0
-    """How old an answer the readers accept while the database sleeps. With 0 the answer has to be
-    current."""
     among: int = 0
     """The number of databases among which each query chooses at random. Their names are
     ``database`` followed by a number. With 0, all queries go to ``database`` itself."""
@@ -222,7 +219,7 @@ Kind = Literal[
     "between",
     "accepts",
     "rejects",
-    "stale",
+    "cold",
     "requests",
     "files",
 ]
@@ -246,7 +243,7 @@ class Expect:
     - ``between``: the decision ``other`` came at most ``within`` after the decision ``text``.
     - ``accepts``, ``rejects``: every serving gateway worker accepts the API key ``text`` ``at``
       that time, or none does.
-    - ``stale``: at least ``times`` queries were answered from sealed copies, and none of them took
+    - ``cold``: at least ``times`` queries were answered from sealed copies, and none of them took
       longer than ``within``, if that is given. With 0 and no ``within``, no query was.
     - ``requests``: the bucket has received exactly ``times`` requests by ``at``.
     - ``files``: exactly ``times`` disks have files of the database ``at`` that time.

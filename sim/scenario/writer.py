@@ -43,7 +43,6 @@ _DURATIONS = frozenset(
         "health_interval",
         "skew",
         "slowest",
-        "max_stale",
     )
 ) | {"heartbeat"}
 
@@ -120,7 +119,7 @@ _FIELD = {
     "slowest": "within",
     "max_wait": "within",
     "processes": "times",
-} | {"starts": "times", "stale": "times", "requests": "times", "files": "times"}
+} | {"starts": "times", "cold": "times", "requests": "times", "files": "times"}
 
 
 def _expect(expect: Expect) -> str:

@@ -28,9 +28,9 @@ class Answers(ABC):
         self.attempted = 0
         self.failed: list[tuple[int, Query]] = []
         """All queries that failed, each with the time at which it ended."""
-        self.stale = 0
+        self.sealed_reads = 0
         """How many reads were answered from sealed copies."""
-        self.slowest_stale = 0
+        self.slowest_sealed_read = 0
         """The longest wait for an answer from a sealed copy, in µs."""
         self.slowest = 0
         """The longest wait for any answer, in µs."""

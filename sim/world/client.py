@@ -56,11 +56,10 @@ class Client:
         writes: bool,
         strong: bool = False,
         lasts: int = 0,
-        max_stale: int = 0,
         cold: bool = False,
     ) -> Query:
         """Send one query through the gateway. See :class:`Query` for the arguments."""
-        query = self._query(writes, strong, lasts, 0 if writes else max_stale, cold and not writes)
+        query = self._query(writes, strong, lasts, cold and not writes)
         self._after(_WAY_FROM + int(self._random() * _WAY_SPAN), self._connect, query)
         return query
 
@@ -90,9 +89,7 @@ class Client:
         }
         query.end(verdict[outcome], "" if outcome == "ok" else f"rqlited: {outcome}", rows, count)
 
-    def _query(
-        self, writes: bool, strong: bool, lasts: int, max_stale: int = 0, cold: bool = False
-    ) -> Query:
+    def _query(self, writes: bool, strong: bool, lasts: int, cold: bool = False) -> Query:
         world = self._world
         world.queries += 1
         value = 0
@@ -102,7 +99,7 @@ class Client:
             value = world.values = world.values + 1
             history.sent.add(value)
         now = self._schedule.now
-        return Query(self, world.queries, value, strong, lasts, now, max_stale, cold)
+        return Query(self, world.queries, value, strong, lasts, now, cold)
 
     def _connect(self, query: Query) -> None:
         workers = self.gateway.accepting
@@ -136,11 +133,10 @@ class Client:
                 history.slowest = waited
             if query.value:
                 history.acknowledge(query.value, now, source, query.begun)
-            elif query.as_of >= 0:
-                history.saw_sealed(rows, query.as_of, source)
-                if query.cold:
-                    history.saw_newest(len(rows), query.begun, now, source)
-                history.slowest_stale = max(history.slowest_stale, waited)
+            elif query.sealed:
+                history.saw_sealed(rows, query.begun, source)
+                history.saw_newest(len(rows), query.begun, now, source)
+                history.slowest_sealed_read = max(history.slowest_sealed_read, waited)
             else:
                 ended = now if query.strong else None
                 history.saw(rows, count, query.begun, ended, source)

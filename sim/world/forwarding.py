@@ -46,7 +46,6 @@ class ForwardedQuery(Query):
             original.strong,
             original.lasts,
             original.begun,
-            original.max_stale,
             original.cold,
         )
         self.forwarded = True
@@ -287,7 +286,8 @@ class Hops:
             # The query has timed out meanwhile.
             return
         del self._away[query]
-        query.as_of, query.incarnation = forwarded.as_of, forwarded.incarnation
+        query.sealed = forwarded.sealed
+        query.incarnation = forwarded.incarnation
         query.generation = forwarded.generation
         peer = forwarded.member.name
         if detail == NOT_LEADING:

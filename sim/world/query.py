@@ -26,7 +26,6 @@ class Query:
     microseconds."""
 
     __slots__ = (
-        "as_of",
         "at_member",
         "at_rqlited",
         "begun",
@@ -40,10 +39,10 @@ class Query:
         "generation",
         "incarnation",
         "lasts",
-        "max_stale",
         "number",
         "relay",
         "rerouted",
+        "sealed",
         "searching_since",
         "stand_in",
         "strong",
@@ -60,7 +59,6 @@ class Query:
         strong: bool,
         lasts: int,
         begun: int,
-        max_stale: int = 0,
         cold: bool = False,
     ) -> None:
         self.client = client
@@ -73,18 +71,14 @@ class Query:
         self.lasts = lasts
         """How long the statement takes, or 0 for the usual time."""
         self.begun = begun
-        self.max_stale = max_stale
-        """While the database sleeps, the client accepts a copy that is no older than this. With 0,
-        the answer has to be current."""
         self.cold = cold
         """Whether the sealed copy of a sleeping database may answer, provided that it is current
         (P35)."""
-        self.current = not (max_stale or cold)
+        self.current = not cold
         """Whether the query needs an awake rqlited, because no sealed copy may answer it, or none
         could."""
-        self.as_of = -1
-        """If a sealed copy has answered, the world's time after which that copy may lack writes.
-        Otherwise it is -1."""
+        self.sealed = False
+        """Whether a sealed copy has answered."""
         self.forwarded = False
         """Whether the query came from another node's gateway (``sim.world.forwarding``)."""
         self.tries = 0

@@ -1,8 +1,8 @@
 """Serves reads of hibernating databases from their sealed copies, as a gateway worker does.
 
 A worker reads a copy only while it has the node's permit. When that is revoked, it interrupts all
-readers and acknowledges once none is left (P34). If the copy has changed or is too stale, the query
-takes the ordinary path. On a node without a replica, that path leads to a member's copy.
+readers and acknowledges once none is left (P34). If the copy has changed, the query takes the
+ordinary path. On a node without a replica, that path leads to a member's copy.
 """
 
 from __future__ import annotations
@@ -44,53 +44,31 @@ class SealedReads:
         self._hops = hops
         self._schedule = machine.schedule
         self._rng = machine.streams["sealed"]
-        self._open: dict[Database, SealedCopy] = {}
         self._closed: dict[str, int] = {}
         """Incarnation → the generation under which its copy was closed last."""
-        self._waiting: dict[Database, list[Query]] = {}
         self._proving: dict[Database, list[Query]] = {}
-        """Queries that need current data, while the node checks whether the copy is current."""
+        """Queries that wait while the node checks whether the copy is current."""
         self._later: dict[Database, list[Query]] = {}
-        """Queries that need current data, but arrived after that check began. They wait for the
-        next check."""
+        """Queries that arrived after that check began. They wait for the next check."""
         self._retrying: list[Query] = []
         self._readers: list[Reader] = []
 
     def take(self, query: Query) -> None:
         """Serve a query that accepts a sealed copy, while the gate is closed."""
-        permit = self._open.get(query.database)
-        if permit is not None and not query.cold:
-            self._read(query, permit)
-            return
         if self._hops.take(query):
             # If no member is reachable, the retry must request a route instead of a sealed copy.
             query.current = True
             return
-        if query.cold:
-            self._schedule.after(timings.SEALED_TIMEOUT, self._worker.do, self._unproven, query)
-            self._later.setdefault(query.database, []).append(query)
-            self._prove(query.database)
-            return
-        waiting = self._waiting.setdefault(query.database, [])
-        waiting.append(query)
-        self._schedule.after(timings.SEALED_TIMEOUT, self._worker.do, self._unanswered, query)
-        if len(waiting) == 1:
-            self._worker.notify_node(ReadSealed, self._worker.number, *query.database)
-
-    def _unanswered(self, query: Query) -> None:
-        waiting = self._waiting.get(query.database, [])
-        if query in waiting:
-            waiting.remove(query)
-            if not waiting:
-                del self._waiting[query.database]
-            self._ordinary(query)
+        self._schedule.after(timings.SEALED_TIMEOUT, self._worker.do, self._unproven, query)
+        self._later.setdefault(query.database, []).append(query)
+        self._prove(query.database)
 
     def _prove(self, database: Database) -> None:
         """Ask the node to check that the copy is current, for all queries that wait for that. Only
         one check per database is in progress at a time."""
         if database in self._later and database not in self._proving:
             self._proving[database] = self._later.pop(database)
-            self._worker.notify_node(ReadSealed, self._worker.number, *database, True)
+            self._worker.notify_node(ReadSealed, self._worker.number, *database)
 
     def _unproven(self, query: Query) -> None:
         for waiting in (self._proving, self._later):
@@ -106,30 +84,20 @@ class SealedReads:
 
     def learn(self, permit: SealedCopy) -> None:
         database = (permit.app, permit.name)
-        if permit.open:
-            self._open[database] = permit
-        elif permit.incarnation:
-            self._close(permit, database)
-        elif permit.hops:
+        if permit.incarnation and not permit.open:
+            self._close(permit)  # A revocation is not the response to a check.
+            return
+        if permit.hops:
             self._hops.learn(database, permit.hops)
-        if permit.proven or not permit.open:
-            for query in self._proving.pop(database, ()):
-                if permit.open:
-                    self._read(query, permit)
-                else:
-                    self._retry(query, permit)
-            self._prove(database)
-        for query in self._waiting.pop(database, ()):
+        for query in self._proving.pop(database, ()):
             if permit.open:
                 self._read(query, permit)
             else:
-                self._ordinary(query)
+                self._retry(query, permit)
+        self._prove(database)
 
-    def _close(self, permit: SealedCopy, database: Database) -> None:
+    def _close(self, permit: SealedCopy) -> None:
         self._closed[permit.incarnation] = permit.generation
-        known = self._open.get(database)
-        if known is not None and known.incarnation == permit.incarnation:
-            del self._open[database]
         inside = [
             reader for reader in self._readers if reader.permit.incarnation == permit.incarnation
         ]
@@ -143,10 +111,10 @@ class SealedReads:
                 self._retry(query, permit)
 
     def _retry(self, query: Query, closed: SealedCopy) -> None:
-        """Handle a query whose copy was closed or denied. A query for current data is retried for a
-        short time if a start is imminent. Any other query takes the ordinary path."""
+        """Handle a query whose copy was closed or denied. It is retried for a short time if a
+        start is imminent, and otherwise takes the ordinary path."""
         waited = self._schedule.now - query.begun
-        if closed.retry and query.cold and waited < timings.SEALED_RETRY[1]:
+        if closed.retry and waited < timings.SEALED_RETRY[1]:
             self._retrying.append(query)
             self._schedule.after(max(waited, timings.SEALED_RETRY[0]), self._worker.do, self._again)
         else:
@@ -174,7 +142,7 @@ class SealedReads:
 
     def _read(self, query: Query, permit: SealedCopy) -> None:
         directory = self._machine.disk.directory(permit.incarnation)
-        if directory is None or not self._fresh(query, permit):
+        if directory is None or not self._worker.leased:
             self._ordinary(query)
             return
         rows = directory.values[: max(0, directory.folded - directory.torn)]
@@ -185,14 +153,9 @@ class SealedReads:
         took = query.lasts or between(self._rng, timings.SEALED_READ)
         self._schedule.after(took, self._worker.do, self._end, reader)
 
-    def _fresh(self, query: Query, permit: SealedCopy) -> bool:
-        if query.cold:
-            return self._worker.leased and self._machine.when(permit.current_at) >= query.begun
-        return self._worker.leased and self._machine.clock() - permit.current_at <= query.max_stale
-
     def _end(self, reader: Reader) -> None:
         """Close a reader that has read everything or was interrupted. Its query is answered only if
-        the copy is still unchanged and fresh enough."""
+        the copy is still unchanged, and the worker has its lease."""
         if reader not in self._readers:
             return
         self._readers.remove(reader)
@@ -200,12 +163,11 @@ class SealedReads:
         if query is None:
             if not self.reading(incarnation):
                 self._acknowledge(incarnation)
-        elif reader.directory.opens != reader.opens or not self._fresh(query, reader.permit):
+        elif reader.directory.opens != reader.opens or not self._worker.leased:
             self._ordinary(query)
         else:
-            query.as_of = self._machine.when(reader.permit.current_at)
-            if query.cold:
-                self._worker.notify_node(SealedReadServed, incarnation)
+            query.sealed = True
+            self._worker.notify_node(SealedReadServed, incarnation)
             query.incarnation, query.generation = incarnation, reader.directory.generation
             at = between(self._rng, timings.TO_GATEWAY)
             self._schedule.after(at, query.end, "ok", "", reader.rows, len(reader.rows))
@@ -214,14 +176,13 @@ class SealedReads:
         """Forget all queries and readers, because the worker has exited. Returns the queries that
         have had no answer."""
         queues = (
-            *self._waiting.values(),
             *self._proving.values(),
             *self._later.values(),
             self._retrying,
         )
         waiting = [query for queries in queues for query in queries]
         waiting += [reader.query for reader in self._readers if reader.query is not None]
-        for queries in (self._waiting, self._proving, self._later):
+        for queries in (self._proving, self._later):
             queries.clear()
         self._readers.clear()
         self._retrying = []

@@ -21,7 +21,6 @@ from protocol.inputs import (
     Probed,
     ProcessExited,
     ProcessReady,
-    ReadSealed,
     SealedAck,
     Snapshotted,
     Tick,
@@ -189,20 +188,6 @@ def read_any_replica() -> Generator[None]:
 
     with patch.object(sealed, "keep", keep_any), patch.object(sealed, "readable", kept):
         yield
-
-
-def unknown_is_new() -> Switch:
-    """A node process that started after a seal takes the replica to be as old as the process
-    itself."""
-
-    def hopeful(turn: Turn, asked: ReadSealed) -> None:
-        for replica in turn.state.replicas.values():
-            seal = replica.record.seal
-            if seal is not None and not replica.process.run and not replica.gate.readers.epoch:
-                replica.gate.readers.keep(seal.epoch, seal.applied, turn.now)
-        sealed.on_read(turn, asked)
-
-    return patch.dict(INPUTS, {ReadSealed: hopeful})
 
 
 def of_any_closing() -> Switch:

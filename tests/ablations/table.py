@@ -284,11 +284,9 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         "P34",
         "a start does not wait for readers of the replica",
         off.replaced(sealed, "revoked", off.always),
-        "stale_read_while_waking",
+        "cold_read_while_waking",
     ),
-    Ablation(
-        "P34", "a replica without a seal is read", off.read_any_replica, "stale_read_unsealed"
-    ),
+    Ablation("P34", "a replica without a seal is read", off.read_any_replica, "cold_read_unsealed"),
     Ablation(
         "P35",
         "a member that has promised a newer epoch says that the database sleeps on",
@@ -300,12 +298,6 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         "a replica counts as current before a majority has confirmed it",
         off.replaced(current, "enough", off.always),
         "cold_read_partitioned",
-    ),
-    Ablation(
-        "stale-reads",
-        "an age that is not known is taken to be none",
-        off.unknown_is_new,
-        "age_unknown",
     ),
     Ablation(
         "P40",

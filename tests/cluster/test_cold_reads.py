@@ -85,7 +85,6 @@ async def test_a_rolling_restart_leaves_a_hibernating_database_readable(
         for node in nodes[:2]:
             found = await answer(node, "SELECT n FROM t")
             assert (found["rows"], found["asleep"]) == ([[1]], True)
-            assert "age_s" in await answer(node, "SELECT n FROM t", max_stale="1m")
         assert not any(node.rqliteds() for node in nodes)
         found = await answer(nodes[2], "SELECT n FROM t")
         assert found["rows"] == [[1]], "the file that was changed meanwhile is not read"

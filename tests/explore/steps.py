@@ -57,10 +57,6 @@ DERIVED: Final = frozenset(
         "probes",
         "generation",
     }
-    | {
-        "voted_at",
-        "current_at",
-    }  # sent to workers that request a sealed copy, and never compared
     | {"spawned_at", "restore_time"}  # without effect, because explored databases have no size
 )
 WORKER: Final = 1

@@ -340,7 +340,7 @@ class World:
                 )
             case fx.Answer(problem=None):
                 return self._written(state, outside, node)
-            case fx.SealedCopy(incarnation=incarnation, proven=True):
+            case fx.SealedCopy(incarnation=incarnation, open=True):
                 group = self.group_at(outside, incarnation, node)
                 called_current(outside.history, node, self.peers, group)
                 return state, outside
@@ -458,7 +458,7 @@ class World:
             node,
             state.nodes[node],
             "read",
-            lambda now: ip.ReadSealed(now, WORKER, APP, NAME, current=True),
+            lambda now: ip.ReadSealed(now, WORKER, APP, NAME),
         )
         return self._took(state, outside._replace(history=history), node, step)
 

@@ -53,12 +53,17 @@ class Pair:
 
 @asynccontextmanager
 async def pair(
-    certificates: list[Certificate], url: str, *, trusted: bool = True, **config: float
+    certificates: list[Certificate],
+    url: str,
+    *,
+    trusted: bool = True,
+    cold_reads: bool = False,
+    **config: float,
 ) -> AsyncIterator[Pair]:
     outside, member, _third = certificates
     async with (
-        gateway(certificate=outside, **config) as one,
-        gateway({USERS: url}, certificate=member) as other,
+        gateway(certificate=outside, cold_reads=cold_reads, **config) as one,
+        gateway({USERS: url}, certificate=member, cold_reads=cold_reads) as other,
     ):
         one.engine.hops[USERS] = [(other.hop,)]
         if trusted:

@@ -7,16 +7,12 @@ from pathlib import Path
 import attrs
 
 from runtime.channel.frames import SealedReplica
-from runtime.machine import clock as since_boot
 from runtime.machine.file_stat import FileStat
 from tests.gateway.gateway_world import Problem
 from tests.pages.replica import stored
 
 ASLEEP = Problem("wake-timeout", "it would have been woken")
 """The error of a query that takes the normal path."""
-
-
-AGE = 5_000_000
 
 
 def sealed_copy(directory: Path, file: str = "db.sqlite") -> SealedReplica:
@@ -26,6 +22,4 @@ def sealed_copy(directory: Path, file: str = "db.sqlite") -> SealedReplica:
         "INSERT INTO t(v) VALUES " + ", ".join(100 * ["('x')"]),
     )
     stat: tuple[int, ...] = attrs.astuple(FileStat.of(str(path)))
-    return SealedReplica(
-        "one", "users", "one-users", 1, True, str(path), stat, since_boot.microseconds() - AGE
-    )
+    return SealedReplica("one", "users", "one-users", 1, True, str(path), stat)

@@ -213,7 +213,7 @@ def test_P72_every_way_to_send_sql_finds_the_newest_schema(fleet: Fleet) -> None
 
     until(is_sealed)
     with Client(fleet.app, [fleet.url(1)], new_key(fleet.cluster, fleet.app, "read")) as reader:
-        assert reader.database("t-cold").query(PLAN, max_stale=60).scalar() == "free"
+        assert reader.database("t-cold").query(PLAN, wake=False).scalar() == "free"
     for node in range(3):
         assert fleet.database("t-cold", node).query(PLAN, consistency="none").scalar() == "free"
     assert [*as_it_is.query(SCHEMA).rows] == plain(SCHEMA, USERS, PLANS)

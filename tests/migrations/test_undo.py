@@ -456,7 +456,7 @@ def test_R94_no_kind_of_read_returns_rows_from_before_a_restore(
         at = every[number].restore(at=at).undo
         for database in (every[number], *every):
             assert [*database.query(ROWS, **options).rows] == contents[number]  # pyright: ignore[reportArgumentType]
-            assert [*database.query(ROWS, max_stale=0).rows] == contents[number]
+            assert [*database.query(ROWS).rows] == contents[number]
 
 
 # As an application would use it.

@@ -172,7 +172,6 @@ API = Parser(
     _seeds(
         'sql {"database":"d","sql":"«SELECT :a;»","args":{"a":"«x»","b":{"base64":"AA=="}}}',
         'sql {"database":"d","sql":"SELECT ?","args":[«1,»{"real":"Infinity"}],"at":"now"}',
-        'sql {"database":"d","sql":"SELECT 1","max_stale":"«1s»"}',
         'sql {"database":"d","sql":"SELECT ?","args":[«9»]}',
         'transaction {"database":"d","queries":[{"sql":"«DELETE FROM t;»","args":{«"a":1,»"b":2}},"fail"]}',
         'table/create {"database":"d","schema":"CREATE TABLE t (a«,a»)"}',

@@ -507,7 +507,10 @@ class Several:
     def read(self, peer: str) -> fx.SealedCopy:
         """Request a sealed read for this node's gateway worker, and return the engine's
         response."""
+        self.sealed_copies.pop(peer, None)
         self.step(peer, ip.ReadSealed, worker=1, app="myapp", name="users")
+        if peer not in self.sealed_copies:
+            self.run(10 * MILLISECOND)  # The members confirm that the copy is current.
         return self.sealed_copies[peer]
 
     def twin(self, peer: str, copied: bool) -> str:

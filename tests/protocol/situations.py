@@ -144,8 +144,14 @@ def queries(request: int = CLIENT, name: str = "users", **fields: Any) -> Change
     return gets(ip.DatabaseRequest, request, "myapp", name, **fields)
 
 
-def reads(worker: int = 1, *, current: bool = False) -> Change:
-    return gets(ip.ReadSealed, worker, "myapp", "users", current)
+def reads(worker: int = 1) -> Change:
+    return gets(ip.ReadSealed, worker, "myapp", "users")
+
+
+def permitted(trial: Trial) -> Trial:
+    """Let another member confirm the sealed copy, after a step that has requested a read."""
+    number = trial.first(ms.CurrentRequest).number
+    return trial.take(sends("p1", ms.CurrentResponse, number, True))
 
 
 def uses(worker: int = 1, count: int = 1, in_flight: int = 0) -> Change:

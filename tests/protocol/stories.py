@@ -97,7 +97,7 @@ def woken() -> Recorded:
 
 def read_asleep() -> Recorded:
     world = _asleep()
-    world.step("p1", ip.ReadSealed, worker=1, app="myapp", name="users", current=True)
+    world.step("p1", ip.ReadSealed, worker=1, app="myapp", name="users")
     return world.after(1)
 
 

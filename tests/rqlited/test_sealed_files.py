@@ -12,7 +12,6 @@ import pytest
 
 from protocol.wire.records import Seal
 from runtime.channel.frames import SealedReplica
-from runtime.machine import clock as since_boot
 from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.machine.file_stat import FileStat, is_sealed
 from runtime.rqlited.sealed_files import LARGE, SealedFiles, store
@@ -45,25 +44,9 @@ def test_P34_sealed_file_is_described_as_it_was_when_rqlited_stopped(tmp_path: P
     resting = stopped(place)
     stamp = FileStat.of(str(place.database))
     place.database.write_bytes(b"somebody else's")
-    copy = resting.describe(COPY, place, SEAL, 5)
+    copy = resting.describe(COPY, place, SEAL)
     assert (copy.open, copy.generation, copy.path) == (True, 3, str(place.database))
     assert FileStat(*copy.stat) == stamp != FileStat.of(str(place.database))
-
-
-def test_time_that_the_machine_was_suspended_counts_towards_the_age_of_a_sealed_file(
-    tmp_path: Path,
-) -> None:
-    """An hour of suspension before the run began does not count. An hour at any time after that
-    makes the replica an hour older."""
-    place, resting = at_rest(tmp_path), SealedFiles()
-    hour = 3_600_000_000
-    with patch.object(since_boot, "suspended", lambda: hour):
-        resting.begins(place, lambda: ROOM)
-    with patch.object(since_boot, "suspended", lambda: 2 * hour):
-        resting.keep(place, SEAL)
-        assert resting.describe(COPY, place, SEAL, 5).current_at == 5 + hour, (
-            "on a clock that shows two hours more than the engine's"
-        )
 
 
 def test_run_that_left_no_database_file_has_no_sealed_file(tmp_path: Path) -> None:
@@ -71,16 +54,16 @@ def test_run_that_left_no_database_file_has_no_sealed_file(tmp_path: Path) -> No
     place.database.unlink()
     resting.begins(place, lambda: ROOM)
     assert resting.keep(place, SEAL) is None
-    assert resting.describe(COPY, place, SEAL, 5) == NO_COPY
+    assert resting.describe(COPY, place, SEAL) == NO_COPY
 
 
 def test_restarted_node_recognizes_a_sealed_file_only_for_the_same_seal(tmp_path: Path) -> None:
     place = at_rest(tmp_path)
-    stamp = stopped(place).describe(COPY, place, SEAL, 5).stat
-    copy = SealedFiles().describe(COPY, place, SEAL, 5)
+    stamp = stopped(place).describe(COPY, place, SEAL).stat
+    copy = SealedFiles().describe(COPY, place, SEAL)
     assert (copy.open, copy.stat) == (True, stamp)
     for other in (Seal(SEAL.epoch + 1, SEAL.applied), Seal(SEAL.epoch, SEAL.applied + 1)):
-        assert SealedFiles().describe(COPY, place, other, 5) == NO_COPY
+        assert SealedFiles().describe(COPY, place, other) == NO_COPY
 
 
 def restore(place: ReplicaFiles) -> None:
@@ -106,14 +89,14 @@ def test_sealed_file_is_not_read_after_a_change_while_the_node_was_down(
     place = at_rest(tmp_path)
     stopped(place)
     CHANGES[change](place)
-    assert SealedFiles().describe(COPY, place, SEAL, 5) == NO_COPY
+    assert SealedFiles().describe(COPY, place, SEAL) == NO_COPY
 
 
 def test_no_seal_is_stored_for_a_file_that_could_not_be_synced(tmp_path: Path) -> None:
     place = at_rest(tmp_path)
     with patch("os.fsync", side_effect=OSError("disk")), pytest.raises(OSError, match="disk"):
         stopped(place)
-    assert SealedFiles().describe(COPY, place, SEAL, 5) == NO_COPY
+    assert SealedFiles().describe(COPY, place, SEAL) == NO_COPY
 
 
 def large(tmp_path: Path) -> tuple[ReplicaFiles, Path]:
@@ -137,7 +120,7 @@ def test_sealed_file_stays_readable_while_a_waking_rqlited_restores_its_snapshot
 ) -> None:
     (place, _), resting = large(tmp_path), SealedFiles()
     resting.begins(place, lambda: ROOM)
-    copy = resting.describe(COPY, place, SEAL, 5)
+    copy = resting.describe(COPY, place, SEAL)
     assert resting.restoring(place, SEAL)
     assert not resting.restoring(place, Seal(SEAL.epoch - 1, SEAL.applied))
     place.database.unlink()
@@ -148,13 +131,13 @@ def test_sealed_file_stays_readable_while_a_waking_rqlited_restores_its_snapshot
     os.truncate(place.database, LARGE)
     assert not resting.restoring(place, SEAL)
     assert resting.release(place)
-    assert resting.describe(COPY, place, SEAL, 5) == NO_COPY
+    assert resting.describe(COPY, place, SEAL) == NO_COPY
 
 
 def test_sealed_file_is_not_retained_during_a_wake_if_the_disk_is_short(tmp_path: Path) -> None:
     (place, _), resting = large(tmp_path), SealedFiles()
     resting.begins(place, lambda: LARGE)
-    assert resting.describe(COPY, place, SEAL, 5) == NO_COPY
+    assert resting.describe(COPY, place, SEAL) == NO_COPY
     assert not place.retained.exists()
 
 

@@ -75,7 +75,7 @@ def with_fault(verb: str, target: str) -> Scenario:
         times=3 if verb == "bucket" else 1,
     )
     before = (Fault("backup", "disk", 5 * SECOND, "n3"),) if verb == "rollback" else ()
-    reader = Traffic("a/b", 17 * SECOND, "n3", writes=0.0, max_stale=60 * SECOND)
+    reader = Traffic("a/b", 17 * SECOND, "n3", writes=0.0, cold=True)
     workload = (*THREE.workload, reader) if verb == "damage" else THREE.workload
     return evolve(THREE, machines=machines, workload=workload, faults=(*before, fault))
 

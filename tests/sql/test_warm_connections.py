@@ -13,9 +13,8 @@ import apsw
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from msgspec.structs import replace
 
-from runtime.sql.messages import Outcome, Request, SandboxJob, State
+from runtime.sql.messages import Failure, Request, Result, SandboxJob, State
 from runtime.sql.session import pragmas
 from runtime.sql.session.connection import Connection
 from tests.pages.replica import Replica, Sandbox, request, stored
@@ -78,15 +77,16 @@ def of_client(*texts: str, state: State | None = None) -> Request:
     return made
 
 
-def behaviour(sandbox: Sandbox) -> Outcome:
-    probes = of_client(*PROBES)
-    probes.keep_going = True
-    probes.statements = [
-        replace(statement, entry=n) for n, statement in enumerate(probes.statements)
-    ]
-    (outcome,) = sandbox.prepare(probes).outcomes
-    assert len(outcome.results) == len(PROBES), outcome.error
-    return outcome
+def behaviour(sandbox: Sandbox) -> list[Result | Failure]:
+    """Return the result or the error of each probe. An error ends its request, so the remaining
+    probes run in another one."""
+    observed: list[Result | Failure] = []
+    while remaining := PROBES[len(observed) :]:
+        (outcome,) = sandbox.prepare(of_client(*remaining)).outcomes
+        observed += outcome.results
+        if outcome.error is not None:
+            observed.append(outcome.error)
+    return observed
 
 
 def differences_after(earlier: Request, how: str = "write") -> list[str]:
@@ -107,7 +107,7 @@ def differences_after(earlier: Request, how: str = "write") -> list[str]:
             warm.runner.reset()
         if warm.runner.broken:  # Its process opens a new connection.
             return []
-        results = zip(PROBES, behaviour(warm).results, behaviour(new).results, strict=True)
+        results = zip(PROBES, behaviour(warm), behaviour(new), strict=True)
         return [probe for probe, on_warm, on_new in results if on_warm != on_new]
 
 

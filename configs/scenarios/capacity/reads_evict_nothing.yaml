@@ -28,7 +28,7 @@ workload:
 expect:
   - {never: eviction requested, after: 60s, at: 85s}
   - {seen: woken behind a read, times: 1, at: 85s}
-  - {stale: 5, within: 20ms}
+  - {cold: 5, within: 20ms}
   - {database: myapp/d0, state: active, at: 85s}
   - {database: myapp/d5, state: active, at: 85s}
   - answered: all

@@ -7,7 +7,7 @@ lasts: 30s
 nodes: {workers: 2, hibernation_timeout: 3s}
 workload:
   - {database: myapp/users, at: 1s, until: 2s, every: 20ms, writes: 1}
-  - {database: myapp/users, at: 12s, until: 13s, every: 20ms, writes: 0, max_stale: 1m, takes: 500ms}
+  - {database: myapp/users, at: 12s, until: 13s, every: 20ms, writes: 0, cold: true, takes: 500ms}
   - {database: myapp/users, at: 14s, until: 16s, every: 100ms, writes: 1}
 faults:
   - {pause: worker, at: 12800ms, for: 20s}

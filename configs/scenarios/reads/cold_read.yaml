@@ -10,7 +10,7 @@ workload:
   - {database: myapp/users, at: 25s, writes: 1}
   - {database: myapp/users, at: 40s, queries: 5, writes: 0, cold: true}
 expect:
-  - {stale: 15, within: 20ms}
+  - {cold: 15, within: 20ms}
   - {never: woken, after: 5s, at: 24s}
   - {seen: woken, after: 25s, at: 26s}
   - {never: woken, after: 27s, at: 44s}

@@ -17,6 +17,6 @@ faults:
   - {crash: machine, node: n3, at: 20s, back: 1s}
   - {kill: node, node: n3, at: 26s, back: 2s}
 expect:
-  - {stale: 3}
+  - {cold: 3}
   - {never: woken, after: 5s, at: 26s}
 lasts: 35s

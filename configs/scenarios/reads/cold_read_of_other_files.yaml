@@ -16,6 +16,6 @@ faults:
   - {damage: databases, node: n3, at: 34s}
 expect:
   - {seen: sleep sealed, after: 25s, at: 33s}
-  - {stale: 0}
+  - {cold: 0}
   - {answered: all}
 lasts: 42s

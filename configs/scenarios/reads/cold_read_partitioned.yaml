@@ -15,5 +15,5 @@ workload:
 faults:
   - {partition: both, at: 18s, node: n3, for: 6s}
 expect:
-  - stale: 0
+  - cold: 0
 lasts: 40s

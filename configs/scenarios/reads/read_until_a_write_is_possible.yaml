@@ -17,6 +17,6 @@ faults:
   - {hold: out, node: n1, at: 15200ms, for: 2s}
   - {slow: start, node: n3, at: 14s, for: 4s}
 expect:
-  - {stale: 50}
+  - {cold: 50}
   - {answered: all}
 lasts: 25s

@@ -16,7 +16,7 @@ faults:
   - {slow: start, node: n2, at: 19s, for: 19s}
   - {slow: start, node: n3, at: 19s, for: 20s}
 expect:
-  - {stale: 19, within: 50ms}
+  - {cold: 19, within: 50ms}
   - {never: wake failed}
   - {answered: all}
 lasts: 45s

@@ -243,7 +243,6 @@ class Database:
         args: Arguments = None,
         *,
         consistency: Consistency | None = None,
-        max_stale: float | str | None = None,
         wake: bool | None = None,
         at: Point | None = None,
         timeout: float | None = None,
@@ -256,8 +255,6 @@ class Database:
             consistency: ``"weak"`` (the default) reads from the leader. ``"strong"`` also sees
                 every acknowledged write across a change of leader. ``"none"`` reads from any
                 replica, which may lag.
-            max_stale: Seconds, or a duration such as ``"30s"``. A hibernating database may return
-                rows that are this old, and is not woken.
             wake: By default a hibernating database returns its newest rows, and wakes a second
                 later. ``False`` lets it sleep on. ``True`` waits until it is awake.
             at: Read an earlier state, as for :meth:`position`. This needs the scope ``admin``.
@@ -273,7 +270,7 @@ class Database:
             Unavailable: No gateway could run it in time.
         """
         return self._client.request(
-            calls.query(self.name, sql, args, consistency, max_stale, wake, at), timeout
+            calls.query(self.name, sql, args, consistency, wake, at), timeout
         )
 
     def execute(

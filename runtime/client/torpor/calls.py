@@ -111,7 +111,6 @@ def query(
     sql: str,
     args: Arguments,
     consistency: Consistency | None,
-    max_stale: float | str | None,
     wake: bool | None = None,
     at: Point | None = None,
 ) -> Call[Rows]:
@@ -123,8 +122,6 @@ def query(
     }
     if consistency is not None:
         members["consistency"] = consistency
-    if max_stale is not None:
-        members["max_stale"] = max_stale
     if wake is not None:
         members["wake"] = wake
     if at is not None:

@@ -37,9 +37,6 @@ class Rows:
     types: tuple[str, ...]
     """The declared type of each column, or "" for a column that has none."""
     rows: tuple[Row, ...]
-    age_s: float | None = None
-    """How old the answer may be, in seconds, if a hibernating database answered under
-    ``max_stale``; otherwise None."""
     asleep: bool = False
     """Whether the database was hibernating, and answered with its newest rows."""
 
@@ -265,7 +262,6 @@ def rows_of(members: Mapping[str, Any], *, tagged: bool) -> Rows:
         tuple(members["columns"]),
         tuple(members["types"]),
         tuple(tuple(map(_value, row)) for row in rows) if tagged else tuple(map(tuple, rows)),
-        members.get("age_s"),
         "asleep" in members,
     )
 

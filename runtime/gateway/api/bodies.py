@@ -116,18 +116,6 @@ class Query(Struct, frozen=True, forbid_unknown_fields=True):
     sql: Reading
     args: Arguments = None
     consistency: Consistency = "weak"
-    max_stale: Annotated[
-        float | str | None,
-        Meta(
-            extra_json_schema={
-                "description": (
-                    "While the database sleeps, an answer that is no older than this will do: "
-                    "seconds, or a duration. 0: none."
-                ),
-                "examples": ["30s", 30],
-            }
-        ),
-    ] = None
     wake: Annotated[
         bool | Literal["never"] | None,
         Meta(
@@ -146,7 +134,7 @@ class Query(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Sql(Query, frozen=True):
-    """Any statement. ``consistency``, ``max_stale``, ``wake`` and ``at`` are for one that reads."""
+    """Any statement. ``consistency``, ``wake`` and ``at`` are for one that reads."""
 
 
 class Exec(Struct, frozen=True, forbid_unknown_fields=True):
@@ -222,15 +210,13 @@ one."""
 
 class Rows(Struct, frozen=True, omit_defaults=True):
     """Rows as objects (``items``), or as arrays (``rows``, with ``columns`` and their declared
-    ``types``). ``asleep``: they are the newest rows, read from a hibernating database. ``age_s``:
-    the age of a stale read from such a database."""
+    ``types``). ``asleep``: they are the newest rows, read from a hibernating database."""
 
     count: int
     items: list[dict[str, Value]] | msgspec.UnsetType = msgspec.UNSET
     columns: list[str] | msgspec.UnsetType = msgspec.UNSET
     types: list[str] | msgspec.UnsetType = msgspec.UNSET
     rows: list[list[Value]] | msgspec.UnsetType = msgspec.UNSET
-    age_s: float | msgspec.UnsetType = msgspec.UNSET
     asleep: bool | msgspec.UnsetType = msgspec.UNSET
     results: Each = msgspec.UNSET
 
@@ -258,7 +244,6 @@ class Answered(Struct, frozen=True):
     columns: list[str] | msgspec.UnsetType = msgspec.UNSET
     types: list[str] | msgspec.UnsetType = msgspec.UNSET
     rows: list[list[Value]] | msgspec.UnsetType = msgspec.UNSET
-    age_s: float | msgspec.UnsetType = msgspec.UNSET
     asleep: bool | msgspec.UnsetType = msgspec.UNSET
     rows_affected: int | msgspec.UnsetType = msgspec.UNSET
     last_insert_id: int | msgspec.UnsetType = msgspec.UNSET

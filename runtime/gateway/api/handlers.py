@@ -6,7 +6,6 @@ translates the :class:`Outcome` into its response.
 
 from __future__ import annotations
 
-import math
 from collections.abc import Awaitable
 from typing import Any, Final
 
@@ -17,7 +16,6 @@ from msgspec.structs import replace
 
 from runtime.admin.operations import DROP
 from runtime.channel.worker_config import WorkerConfig
-from runtime.encoding import durations
 from runtime.gateway.api import bodies, statements
 from runtime.gateway.api.past import Past
 from runtime.gateway.api.transfers import Exports
@@ -229,8 +227,6 @@ def _request_of(
     if writes(parsed) and endpoint == "query":
         raise ApiError("wrong-endpoint", "this statement writes: send it to /v1/database/exec")
     request.consistency, request.wake = body.consistency, body.wake
-    if body.max_stale is not None:
-        request.max_stale_s = _max_stale_s(body)
     return request
 
 
@@ -249,17 +245,3 @@ def _sets_pragma(request: Request) -> bool:
         statement.verb == "pragma" and lexer.pragma(statement.sql)[1]
         for statement in request.statements
     )
-
-
-def _max_stale_s(body: bodies.Query) -> float:
-    """Return ``max_stale`` in seconds. Raises :class:`ApiError` if it is invalid, or is combined
-    with strong consistency."""
-    given = body.max_stale
-    age = durations.seconds(given) if isinstance(given, str) else given
-    if age is None or not 0 <= age < math.inf:
-        raise ApiError(
-            "bad-request", "max_stale must be a number of seconds, or a duration as 30s, 5m or 1h"
-        )
-    if age and body.consistency == "strong":
-        raise ApiError("bad-request", "a strong read cannot be stale: leave max_stale out")
-    return age

@@ -182,8 +182,6 @@ def shaped(result: Result, endpoint: str, body: bodies.Query | bodies.Exec) -> R
 
 def remarks(outcome: Outcome) -> bytes:
     """The JSON member that says where an outcome is from, if it is not an ordinary one."""
-    if outcome.age_s is not None:
-        return b'"age_s":%.3f' % outcome.age_s
     return b'"asleep":true' if outcome.asleep else b'"repeated":true' if outcome.repeated else b""
 
 

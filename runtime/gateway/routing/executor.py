@@ -12,7 +12,6 @@ request, it arrives there at :meth:`Executor.serve`, and takes the same steps:
 
 from __future__ import annotations
 
-import math
 import time
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -116,21 +115,16 @@ class Executor:
 
     async def _read_sealed(self, call: Call, request: Request) -> Outcome | None:
         """Read from a sealed replica. Return None if the database is awake or has to wake."""
-        reader, name = self.sealed_reader, request.database
+        if not self.config.cold_reads or request.wake is True:
+            return None
         run = partial(self.sandboxes.read, call, request)
-        if request.max_stale_s:
-            found = await reader.read(call, name, request.max_stale_s, run)
-            if found is not None and not (outcome := found[0].outcomes[0]).behind:
-                outcome.age_s = math.ceil(found[1] * 1e3) / 1e3
-                return outcome
-        if self.config.cold_reads and request.wake is not True:
-            found = await reader.read(call, name, None, run)
-            if found is not None and not (outcome := found[0].outcomes[0]).behind:
-                if request.wake is None and not request.max_stale_s:
-                    reader.visit(call.caller.app, name)
-                outcome.asleep = True
-                return outcome
-        return None
+        reply = await self.sealed_reader.read(
+            call, request.database, run, wake_later=request.wake is None
+        )
+        if reply is None or (outcome := reply.outcomes[0]).behind:
+            return None
+        outcome.asleep = True
+        return outcome
 
     async def _read_history(self, call: Call, request: Request) -> Outcome | None:
         """Read a hibernating database that has no sealed replica, as after a fork or a repair.

@@ -7,7 +7,6 @@ import os
 import signal
 from collections.abc import AsyncIterator
 from pathlib import Path
-from typing import Any
 
 import httpx
 import psutil
@@ -17,7 +16,7 @@ from attrs import astuple, evolve
 
 from protocol.workers import DatabaseRequest, ReadSealed, SealedAck, WorkerLeft
 from runtime.channel.frames import SealedReplica
-from runtime.gateway.routing.sealed import OLDEST_S, READERS
+from runtime.gateway.routing.sealed import READERS
 from runtime.machine.file_stat import FileStat
 from tests.gateway.gateway_world import ENDLESS, World, gateway, kind_of, post
 from tests.gateway.sealed_world import ASLEEP, sealed_copy
@@ -32,7 +31,7 @@ def copy(tmp_path: Path) -> SealedReplica:
 
 @pytest.fixture
 async def asleep(copy: SealedReplica) -> AsyncIterator[World]:
-    async with gateway(rows=50) as world:
+    async with gateway(rows=50, cold_reads=True) as world:
         world.engine.refuse = ASLEEP
         world.engine.sealed["one", "users"] = copy
         yield world
@@ -55,32 +54,18 @@ async def acknowledged(world: World, generation: int) -> SealedAck:
     )
 
 
-async def test_P34_stale_read_reports_its_age_and_wakes_nothing(asleep: World) -> None:
+async def test_P35_each_sealed_read_is_confirmed_and_wakes_nothing(asleep: World) -> None:
     async with asleep.client() as client:
-        for max_stale in (3600, "60m", "1h30m"):
-            answer = (
-                await post(client, "query", sql="SELECT count(*) AS n FROM t", max_stale=max_stale)
-            ).json()
-            assert 5 <= answer.pop("age_s") < 3600
-            assert answer == {"items": [{"n": 100}], "count": 1}
+        for _ in range(3):
+            answer = await post(client, "query", sql="SELECT count(*) AS n FROM t")
+            assert answer.json() == {"items": [{"n": 100}], "count": 1, "asleep": True}
     assert asleep.engine.of(DatabaseRequest) == []
-    assert len(asleep.engine.of(ReadSealed)) == 1, "what it was told once it knows"
+    assert len(asleep.engine.of(ReadSealed)) == 3
 
 
-@pytest.mark.parametrize(
-    "members",
-    [
-        {"sql": "SELECT count(*) FROM t"},
-        {"sql": "SELECT count(*) FROM t", "max_stale": 0},
-        {"sql": "SELECT count(*) FROM t", "max_stale": "4s"},
-    ],
-    ids=str,
-)
-async def test_query_that_the_sealed_replica_cannot_answer_takes_the_ordinary_path(
-    asleep: World, members: dict[str, Any]
-) -> None:
+async def test_query_that_requests_a_wake_takes_the_ordinary_path(asleep: World) -> None:
     async with asleep.client() as client:
-        assert kind_of(await post(client, "query", **members)) == ASLEEP.type
+        assert kind_of(await post(client, "query", sql="SELECT 1", wake=True)) == ASLEEP.type
     assert len(asleep.engine.of(DatabaseRequest)) == 1
 
 
@@ -89,7 +74,7 @@ async def test_sealed_file_that_changed_after_the_stop_is_not_read(
 ) -> None:
     await trio.Path(copy.path).touch()
     async with asleep.client() as client:
-        assert kind_of(await post(client, "query", sql="SELECT 1", max_stale="1h")) == ASLEEP.type
+        assert kind_of(await post(client, "query", sql="SELECT 1")) == ASLEEP.type
 
 
 async def test_sealed_file_that_is_missing_damaged_or_has_a_wal_is_not_read(
@@ -104,7 +89,7 @@ async def test_sealed_file_that_is_missing_damaged_or_has_a_wal_is_not_read(
         for n, copy in enumerate((gone, logged, damaged)):
             asleep.engine.sealed["one", f"db{n}"] = evolve(copy, name=f"db{n}")
             sql = "SELECT count(*) FROM t"
-            answer = await post(client, "query", database=f"db{n}", sql=sql, max_stale="1h")
+            answer = await post(client, "query", database=f"db{n}", sql=sql)
             assert kind_of(answer) == ASLEEP.type, copy.path
 
 
@@ -112,9 +97,9 @@ async def test_P34_a_sealed_read_changes_no_file_and_errors_wake_nothing(
     asleep: World, copy: SealedReplica, tmp_path: Path
 ) -> None:
     async with asleep.client() as client:
-        missing = await post(client, "query", sql="SELECT * FROM nowhere", max_stale="1h")
+        missing = await post(client, "query", sql="SELECT * FROM nowhere")
         assert kind_of(missing) == "sql-error"
-        checked = await post(client, "query", sql="PRAGMA integrity_check", max_stale="1h")
+        checked = await post(client, "query", sql="PRAGMA integrity_check")
         assert checked.json()["items"] == [{"integrity_check": "ok"}]
     assert asleep.engine.of(DatabaseRequest) == []
     assert astuple(FileStat.of(copy.path)) == copy.stat
@@ -123,35 +108,12 @@ async def test_P34_a_sealed_read_changes_no_file_and_errors_wake_nothing(
 
 async def test_R36_sealed_replica_is_not_readable_by_another_application(asleep: World) -> None:
     async with asleep.client("two") as client:
-        assert kind_of(await post(client, "query", sql="SELECT 1", max_stale="1h")) == ASLEEP.type
+        assert kind_of(await post(client, "query", sql="SELECT 1")) == ASLEEP.type
 
 
-async def test_sealed_replica_beyond_the_maximum_age_is_not_read_whatever_max_stale_allows(
-    copy: SealedReplica,
-) -> None:
-    old = copy.current_at - int(OLDEST_S * 1e6)
-    async with gateway() as world, world.client() as client:
-        world.engine.refuse = ASLEEP
-        world.engine.sealed["one", "users"] = evolve(copy, current_at=old)
-        for max_stale in ("30d", 1e9):
-            answer = await post(client, "query", sql="SELECT 1", max_stale=max_stale)
-            assert kind_of(answer) == ASLEEP.type
-
-
-async def test_invalid_max_stale_is_rejected(asleep: World) -> None:
+async def test_sealed_read_obeys_the_row_limit(asleep: World) -> None:
     async with asleep.client() as client:
-        for max_stale in ("soon", "30", "-1s", -1, "", True, [1]):
-            answer = await post(client, "query", sql="SELECT 1", max_stale=max_stale)
-            assert kind_of(answer) == "bad-request", max_stale
-
-
-async def test_stale_read_cannot_be_strong_and_obeys_the_row_limit(
-    asleep: World,
-) -> None:
-    async with asleep.client() as client:
-        strong = await post(client, "query", sql="SELECT 1", max_stale="1h", consistency="strong")
-        assert kind_of(strong) == "bad-request"
-        large = await post(client, "query", sql="SELECT * FROM t", max_stale="1h")
+        large = await post(client, "query", sql="SELECT * FROM t")
         assert kind_of(large) == "too-large (rows)"
 
 
@@ -163,10 +125,10 @@ async def test_P34_closing_a_sealed_replica_interrupts_its_readers_and_reports_w
     answers: list[httpx.Response] = []
 
     async def one(client: httpx.AsyncClient) -> None:
-        answers.append(await post(client, "query", sql=ENDLESS, max_stale="1h"))
+        answers.append(await post(client, "query", sql=ENDLESS))
 
     async with asleep.client() as client:
-        assert "age_s" in (await post(client, "query", sql="SELECT 1", max_stale="1h")).json()
+        assert "asleep" in (await post(client, "query", sql="SELECT 1")).json()
         async with trio.open_nursery() as nursery:
             for _ in range(3):
                 nursery.start_soon(one, client)
@@ -179,7 +141,7 @@ async def test_P34_closing_a_sealed_replica_interrupts_its_readers_and_reports_w
         assert [kind_of(answer) for answer in answers] == [ASLEEP.type] * 3
         first, last = (ack.in_flight for ack in asleep.engine.of(SealedAck))
         assert first > last == 0
-        assert kind_of(await post(client, "query", sql="SELECT 1", max_stale="1h")) == ASLEEP.type
+        assert kind_of(await post(client, "query", sql="SELECT 1")) == ASLEEP.type
 
 
 def used(world: World) -> float:
@@ -195,18 +157,18 @@ async def test_P34_close_for_an_earlier_incarnation_leaves_the_sealed_replica_op
     asleep: World, copy: SealedReplica
 ) -> None:
     async with asleep.client() as client:
-        await post(client, "query", sql="SELECT 1", max_stale="1h")
+        await post(client, "query", sql="SELECT 1")
         other = SealedReplica(copy.app, copy.name, "an earlier incarnation", 7)
         asleep.host.send(1, other)
         await acknowledged(asleep, 7)
-        assert "age_s" in (await post(client, "query", sql="SELECT 1", max_stale="1h")).json()
+        assert "asleep" in (await post(client, "query", sql="SELECT 1")).json()
 
 
 async def test_P34_worker_that_does_not_release_a_sealed_replica_is_killed(
     asleep: World, copy: SealedReplica
 ) -> None:
     async with asleep.client() as client:
-        await post(client, "query", sql="SELECT 1", max_stale="1h")
+        await post(client, "query", sql="SELECT 1")
         (worker,) = asleep.workers()
         os.kill(worker.pid, signal.SIGSTOP)
         asleep.host.send(1, closed(copy))
@@ -218,10 +180,13 @@ async def test_one_application_does_not_take_all_readers(
     asleep: World, copy: SealedReplica
 ) -> None:
     asleep.engine.sealed["two", "users"] = evolve(copy, app="two", incarnation="two-users")
+    # The readers are spread over three databases, because most of them on one would wake it.
+    for name in ("db0", "db1", "db2"):
+        asleep.engine.sealed["one", name] = evolve(copy, name=name, incarnation=name)
     refused = trio.Event()
 
-    async def endless(client: httpx.AsyncClient) -> None:
-        if kind_of(await post(client, "query", sql=ENDLESS, max_stale="1h")) == "busy":
+    async def endless(client: httpx.AsyncClient, name: str) -> None:
+        if kind_of(await post(client, "query", database=name, sql=ENDLESS)) == "busy":
             refused.set()
 
     async with (
@@ -229,8 +194,8 @@ async def test_one_application_does_not_take_all_readers(
         asleep.client("two") as good,
         trio.open_nursery() as nursery,
     ):
-        for _ in range(READERS + 1):
-            nursery.start_soon(endless, bad)
+        for number in range(READERS + 1):
+            nursery.start_soon(endless, bad, f"db{number % 3}")
         await refused.wait()
-        assert (await post(good, "query", sql="SELECT 1", max_stale="1h")).status_code == 200
+        assert (await post(good, "query", sql="SELECT 1")).status_code == 200
         nursery.cancel_scope.cancel()

@@ -13,13 +13,12 @@ from runtime.channel.frames import SealedReplica
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.routing import sealed
 from runtime.gateway.routing.routes import Routes
-from runtime.machine import clock as since_boot
 from runtime.requests.calls import Call, Caller
 from runtime.sql.gates import Gates
 from runtime.sql.messages import Outcome, Reply
 from runtime.sql.sandboxes import Source
 
-COPY = SealedReplica("one", "users", "one-users", 1, True, "the copy", proven=True)
+COPY = SealedReplica("one", "users", "one-users", 1, True, "the copy")
 
 
 @define
@@ -45,13 +44,13 @@ def reader(node: Node) -> sealed.SealedReader:
     return sealed.SealedReader(config, gates, Routes(clock), node.frames.append)
 
 
-async def read(here: sealed.SealedReader, node: Node, max_stale_s: float | None = None) -> object:
+async def read(here: sealed.SealedReader, node: Node) -> object:
     async def run(source: Source) -> Reply:
         node.read += source.paths
         return Reply("done", [Outcome()])
 
     call = Call(Caller("one"), "", "query", b"", 1e6, asyncio.get_running_loop().time() + 1e6)
-    return await here.read(call, "users", max_stale_s, run)
+    return await here.read(call, "users", run, wake_later=False)
 
 
 async def turns() -> None:
@@ -81,18 +80,21 @@ def test_late_confirmation_is_not_used_for_a_read_that_arrived_after_it_was_requ
     asyncio.run(story())
 
 
-def test_concurrent_stale_reads_share_one_check(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The reads accept stale rows, so one response of the node is enough for all of them."""
-    monkeypatch.setattr(sealed, "NODE_TIMEOUT_S", 1e6)
-
+def test_close_that_crosses_a_request_is_not_taken_for_its_response() -> None:
     async def story() -> None:
         node = Node()
         here = reader(node)
-        reading = [asyncio.create_task(read(here, node, max_stale_s=3600)) for _ in range(20)]
+        earlier = asyncio.create_task(read(here, node))
         await turns()
-        here.learn(evolve(COPY, current_at=since_boot.microseconds()))
-        assert None not in await asyncio.gather(*reading)
-        assert (node.checks(), len(node.read)) == (1, 20)
+        here.learn(SealedReplica("one", "users", COPY.incarnation, generation=1))
+        later = asyncio.create_task(read(here, node))
+        await turns()
+        here.learn(evolve(COPY, generation=2))
+        await earlier
+        await turns()
+        assert not later.done(), "that confirmation was requested before it arrived"
+        here.learn(evolve(COPY, generation=2))
+        assert await later is not None
 
     asyncio.run(story())
 

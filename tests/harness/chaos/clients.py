@@ -40,8 +40,6 @@ PAUSE: Final = 0.2
 """The longest pause between two operations of a client, in seconds."""
 GIVE_UP_AFTER: Final = 150.0
 """Seconds without a success after which a database counts as failed."""
-OLD: Final = 10.0
-"""Seconds that an answer may be old."""
 LIST: Final = 20.0
 """Seconds after which clients go on with a new list, so that each is soon read and judged."""
 PAGE: Final = 5_000
@@ -253,18 +251,16 @@ class Database:
         return await self._sent("open transfer", f"{self.name}, bank", client, write, send)
 
     async def _read(self, client: int) -> bool:
-        """The present list or the one before. Some clients take an old answer, if the database
-        sleeps. If it is awake, they only get what the leader has."""
+        """Read the present list or the one before."""
         number = self.chance.randint(max(0, self.lists - 1), self.lists)
-        return await self.read_list(number, client, self.chance.choice([None, None, OLD]))
+        return await self.read_list(number, client)
 
-    async def read_list(self, number: int, client: int = 0, old: float | None = None) -> bool:
+    async def read_list(self, number: int, client: int = 0) -> bool:
         async def send(database: AsyncDatabase, _key: bool) -> Read:
             select = "SELECT value FROM appends WHERE list = ? ORDER BY id"
-            strong = None if old else "strong"
-            rows = await database.query(select, [number], consistency=strong, max_stale=old)
+            rows = await database.query(select, [number], consistency="strong")
             values = tuple(_integer(value) for (value,) in rows)
-            return Read(len(values), values, age=rows.age_s if old else 0.0)
+            return Read(len(values), values)
 
         return await self._sent("read of a list", f"{self.name}, list {number}", client, None, send)
 
@@ -332,8 +328,6 @@ class Database:
         except TorporError as error:
             because = str(error)
         ended = self.clock()
-        if isinstance(did, Read) and did.age:
-            begun -= int(did.age * 1e9)  # it owes only what was acknowledged before
         self.history.add(kind, Operation(of, client, begun, ended, did), outcome, because)
         self.journal.counts[f"{kind}: {outcome}"] += 1
         return outcome == "acknowledged"

@@ -43,9 +43,6 @@ class Read:
     count: int
     values: tuple[int, ...] | None = None
     balances: tuple[int, ...] | None = None
-    age: float | None = 0.0
-    """Seconds that the answer may be old, as it says itself. None: it promises nothing, and is not
-    judged."""
 
 
 @frozen
@@ -81,7 +78,7 @@ class History:
     def add(self, kind: str, operation: Operation, outcome: Outcome, because: str = "") -> None:
 
         did = operation.did
-        if outcome == "acknowledged" and (isinstance(did, Write) or did.age is not None):
+        if outcome == "acknowledged":
             self.certain.append(operation)
         elif outcome == "unknown" and isinstance(did, Write):
             self.unknown.append(operation)

@@ -94,7 +94,7 @@ def test_P35_failed_freshness_proof_is_reported_to_all_waiting_workers() -> None
 def test_P34_worker_counts_as_a_reader_until_it_acknowledges_the_newest_closing() -> None:
     readers, generations = Readers(), []
     for worker in (1, 2):
-        readers.keep(5, 9, 1)
+        readers.keep(5, 9)
         readers.admit(worker)
         readers.acknowledge(worker, readers.generation, 0)
         generations.append(readers.generation)
@@ -110,7 +110,7 @@ def test_P34_worker_counts_as_a_reader_until_it_acknowledges_the_newest_closing(
 
 def test_P34_closing_an_unread_sealed_replica_resets_its_reader_state() -> None:
     readers = Readers()
-    readers.keep(5, 9, 1)
+    readers.keep(5, 9)
     assert not readers.close()
     assert readers == Readers(pristine=Seal(5, 9))
 

@@ -26,7 +26,7 @@ def waking() -> tuple[Solo, int, fx.Start]:
 
 
 def newest(solo: Solo) -> tuple[fx.Action, ...]:
-    return solo.step(ip.ReadSealed, worker=1, app="myapp", name="users", current=True).actions
+    return solo.step(ip.ReadSealed, worker=1, app="myapp", name="users").actions
 
 
 def test_wake_deadline_counts_from_the_last_progress() -> None:
@@ -52,7 +52,7 @@ def test_sealed_replica_is_read_during_a_start_only_while_rqlited_is_restoring(
     checked = {"requester": check.requester, "number": check.number, "restoring": restoring}
     (copy,) = solo.step(ip.RestoreChecked, incarnation=start.incarnation, **checked).actions
     assert isinstance(copy, fx.SealedCopy)
-    assert copy.open == copy.proven == restoring
+    assert copy.open == restoring
     solo.ready(start)
     assert not solo.actions(fx.SealedCopy)[-1].open
 

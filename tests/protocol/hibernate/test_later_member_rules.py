@@ -39,7 +39,7 @@ def test_R44_member_added_after_the_creation_gets_the_same_messages_as_the_other
         (active(sends("p1", ms.SleepCommit, SLEEP, 6), later), ms.WakeIntent),
         (stopped(passes("doubt"), later), ms.ReplicaStatusRequest),
         (starting(passes("quorum"), later), ms.ReplicaStatusRequest),
-        (asleep(reads(current=True), later), ms.CurrentRequest),
+        (asleep(reads(), later), ms.CurrentRequest),
     ):
         assert trial.recipients(kind) == ["p1", "p4"]
     assert launches(later).first(fx.Start).sources == ("p1", "p4")

@@ -249,7 +249,7 @@ def test_P35_member_confirms_its_sleep_only_if_nothing_could_have_ended_it() -> 
 
 def test_P35_sealed_replica_is_current_when_a_majority_confirms_this_request() -> None:
     Moment(stories.read_asleep, "p1", "CurrentRequest").unless(
-        given(current=False), given(name="other"), recorded(seal=None)
+        given(name="other"), recorded(seal=None)
     )
     permits = Moment(stories.read_asleep, "p1", "SealedCopy")
     permits.unless(
@@ -260,7 +260,6 @@ def test_P35_sealed_replica_is_current_when_a_majority_confirms_this_request() -
         node(workers=set()),
     )
     requested = Moment(stories.read_asleep, "p1", "CurrentRequest").when()
-    assert permits.when().replica.gate.readers.current_at == requested.now
     assert (
         not permits.when(message_with(asleep=False))
         .take(given(sender="p3"))

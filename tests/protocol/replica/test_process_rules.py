@@ -46,6 +46,7 @@ from tests.protocol.situations import (
     idle,
     launches,
     outcome,
+    permitted,
     promised,
     queries,
     queued,
@@ -204,7 +205,7 @@ def test_P41_wake_is_recorded_once_by_a_member_that_serves() -> None:
 
 
 def test_R8_dropped_database_leaves_no_rows_readers_or_timers() -> None:
-    trial = asleep(reads())
+    trial = permitted(asleep(reads()))
     incarnation = trial.replica.incarnation
     trial.take(
         sends("p1", ms.Dropped), database(drop__epoch=3, unstarted=Unstarted(incarnation, 1, ()))

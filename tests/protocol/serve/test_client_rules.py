@@ -14,7 +14,6 @@ from protocol.wire.records import Seal, Stamp
 from tests.protocol import stories
 from tests.protocol.circumstances import (
     FULL,
-    HOUR,
     OUTBID,
     SYNCING,
     comes,
@@ -26,7 +25,6 @@ from tests.protocol.circumstances import (
     without,
 )
 from tests.protocol.moments import (
-    ago,
     both,
     database,
     given,
@@ -47,6 +45,7 @@ from tests.protocol.situations import (
     asleep,
     gets,
     outside,
+    permitted,
     promised,
     queries,
     reads,
@@ -153,19 +152,18 @@ def test_member_with_a_restored_replica_serves_the_clients_that_waited_for_other
 
 
 def test_P34_replica_is_read_asleep_only_if_it_matches_the_recorded_seal() -> None:
-    copy = asleep(reads()).first(fx.SealedCopy)
-    assert (copy.open, copy.proven) == (True, False)
+    assert permitted(asleep(reads())).first(fx.SealedCopy).open
     for seal in (Seal(9, 6), Seal(SLEEP, 7)):
         trial = stopped(record_update("hibernating", seal.epoch, seal=seal))
         assert not trial.take(reads()).first(fx.SealedCopy).open
-    killed = stopping(exits("killed")).take(
-        record_update("hibernating", SLEEP, seal=Seal(SLEEP, 6))
-    )
-    assert not killed.take(reads()).first(fx.SealedCopy).open
+    # The runtime honours a permit only for a file that it was ordered to keep.
+    assert "KeepCopy" in stopping(exits("stopped"), given(wal_empty=True)).emitted
+    assert "KeepCopy" not in stopping(exits("killed")).emitted
 
 
 def test_P34_start_waits_for_the_sealed_readers_of_every_worker() -> None:
-    trial = asleep(reads(1), TWO_WORKERS).take(reads(2)).take(queries())
+    trial = permitted(asleep(reads(1), TWO_WORKERS))
+    permitted(trial.take(reads(2))).take(queries())
     closed = actions(trial, fx.SealedCopy)
     assert [(sealed.worker, sealed.open) for sealed in closed] == [(1, False), (2, False)]
     assert "Start" not in trial.emitted
@@ -177,26 +175,20 @@ def test_P34_start_waits_for_the_sealed_readers_of_every_worker() -> None:
 
 
 def test_P35_freshness_proof_serves_only_readers_that_arrived_before_it_began() -> None:
-    trial = asleep(reads(1, current=True), TWO_WORKERS)
+    trial = asleep(reads(1), TWO_WORKERS)
     first = sends("p1", ms.CurrentResponse, trial.first(ms.CurrentRequest).number, True)
     assert trial.due("current") == limits.CURRENT_TIMEOUT
-    trial.take(reads(2, current=True)).take(first)
-    assert [(sealed.worker, sealed.proven) for sealed in actions(trial, fx.SealedCopy)] == [
-        (1, True)
-    ]
+    trial.take(reads(2)).take(first)
+    assert [(sealed.worker, sealed.open) for sealed in actions(trial, fx.SealedCopy)] == [(1, True)]
     second = message_with(number=trial.first(ms.CurrentRequest).number)
     assert not trial.take(first).emitted
     trial.take(second)
-    assert [(sealed.worker, sealed.proven) for sealed in actions(trial, fx.SealedCopy)] == [
-        (2, True)
-    ]
+    assert [(sealed.worker, sealed.open) for sealed in actions(trial, fx.SealedCopy)] == [(2, True)]
     assert (trial.replica.gate.current, trial.due("current")) == (None, None)
 
 
 def test_P35_freshness_request_names_the_seal_and_is_denied_by_any_higher_promise() -> None:
-    question = asleep(reads(current=True), OUTBID, recorded(stamp=Stamp(1, 1, 0))).first(
-        ms.CurrentRequest
-    )
+    question = asleep(reads(), OUTBID, recorded(stamp=Stamp(1, 1, 0))).first(ms.CurrentRequest)
     assert (question.epoch, question.stamp) == (SLEEP, (1, 1, 0))
     sleeps_again = both(promised(9), database(sleep__stage="stopping", sleep__epoch=9))
     for why in (promised(SLEEP + 1), sleeps_again):
@@ -204,7 +196,7 @@ def test_P35_freshness_request_names_the_seal_and_is_denied_by_any_higher_promis
 
 
 def test_P35_wake_cancels_the_freshness_proof_and_notifies_all_waiting_readers() -> None:
-    trial = asleep(reads(1, current=True), TWO_WORKERS).take(reads(2, current=True)).take(queries())
+    trial = asleep(reads(1), TWO_WORKERS).take(reads(2)).take(queries())
     notified = [(sealed.worker, sealed.open) for sealed in actions(trial, fx.SealedCopy)]
     assert (notified, trial.due("current")) == ([(1, False), (2, False)], None)
 
@@ -220,25 +212,17 @@ def test_R39_read_wakes_nothing_if_the_node_of_another_member_is_full() -> None:
 
 
 def test_R39_slow_members_do_not_make_a_read_wake_its_database() -> None:
-    trial = asleep(reads(current=True))
+    trial = asleep(reads())
     number = trial.first(ms.CurrentRequest).number
     assert trial.take(passes("current")).emitted == {"CurrentRequest"}
     trial.take(sends("p1", ms.CurrentResponse, number, True))
-    assert trial.first(fx.SealedCopy).proven
+    assert trial.first(fx.SealedCopy).open
 
 
 def test_R39_read_stops_waiting_for_members_that_never_respond() -> None:
-    trial = asleep(reads(current=True))
+    trial = asleep(reads())
     trial.replica.gate.current.begun -= limits.CURRENT_LONGEST
     assert not trial.take(passes("current")).first(fx.SealedCopy).open
-
-
-def test_staleness_counts_from_the_sleep_vote() -> None:
-    trial = stopping(exits("stopped"), given(wal_empty=True), database(voted_at=ago(HOUR)))
-    trial.take(
-        record_update("hibernating", SLEEP, seal=Seal(SLEEP, trial.replica.sleep.snapshot_index))
-    ).take(reads())
-    assert trial.first(fx.SealedCopy).current_at == trial.now - HOUR
 
 
 def test_client_is_routed_only_to_members_that_have_sent_a_heartbeat() -> None:

@@ -1,5 +1,5 @@
-"""Reads of a sleeping database. Only a sealed replica is read, its age is either correct or
-unknown, and a start first revokes every reader."""
+"""Reads of a sleeping database. Only a sealed replica is read, and a start first revokes every
+reader."""
 
 from __future__ import annotations
 
@@ -18,15 +18,11 @@ from tests.protocol.solo import CONFIG, Solo
 NOTHING = fx.SealedCopy(1, "myapp", "users")
 
 
-def voted_at(solo: Solo) -> int:
-    return solo.node.state.replicas[solo.db.incarnation].sleep.voted_at
-
-
 def starts(solo: Solo) -> int:
     return len(solo.actions(fx.Start))
 
 
-def test_P34_worker_gets_the_sealed_replica_and_the_time_when_it_was_current() -> None:
+def test_P34_worker_gets_the_sealed_replica() -> None:
     solo = Solo().asleep()
     assert solo.db.seal
     copy = solo.read()
@@ -36,20 +32,6 @@ def test_P34_worker_gets_the_sealed_replica_and_the_time_when_it_was_current() -
         solo.db.incarnation,
         "myapp_users",
     )
-    assert 0 < copy.current_at == voted_at(solo) < solo.now
-
-
-def test_P34_staleness_counts_from_before_the_snapshot_and_not_from_the_exit() -> None:
-    solo = Solo(hold={fx.Snapshot}).awake()
-    solo.wait(3 * SECOND)
-    begun = solo.now
-    # A direct client may write now, and the replica need not have that write.
-    solo.wait(SECOND // 2)
-    taken = solo.release(fx.Snapshot)
-    solo.step(
-        ip.Snapshotted, incarnation=taken.incarnation, run=taken.run, ok=True, applied=solo.applied
-    )
-    assert solo.read().current_at <= begun
 
 
 def test_P34_no_sealed_replica_is_offered_for_an_unknown_awake_or_stopping_database() -> None:
@@ -79,24 +61,15 @@ def test_replica_that_does_not_match_the_seal_is_not_read() -> None:
     assert solo.read() == NOTHING
 
 
-def test_restarted_node_offers_no_sealed_replica_of_unknown_age() -> None:
-    solo = Solo().asleep()
-    solo.boot(b"f" * 32)
-    assert solo.db.state == "hibernating"
-    assert solo.db.seal
-    assert solo.read() == NOTHING
-
-
 def test_restarted_node_offers_its_sealed_replica_once_proven_current() -> None:
     solo = Solo().asleep()
     solo.boot(b"f" * 32)
-    effects = solo.step(ip.ReadSealed, worker=1, app="myapp", name="users", current=True)
+    effects = solo.step(ip.ReadSealed, worker=1, app="myapp", name="users")
     (copy,) = effects.actions
     (record,) = solo.node.state.records.values()
     assert isinstance(copy, fx.SealedCopy)
-    assert (copy.open, copy.proven, copy.seal) == (True, True, record.seal)
+    assert (copy.open, copy.seal) == (True, record.seal)
     assert [kept.seal for kept in solo.actions(fx.KeepCopy)] == [record.seal]
-    assert copy.current_at == solo.now == solo.read().current_at
 
 
 def test_start_that_began_before_a_crash_leaves_nothing_to_read() -> None:
@@ -105,7 +78,7 @@ def test_start_that_began_before_a_crash_leaves_nothing_to_read() -> None:
     solo.query()
     solo.boot(b"f" * 32)
     assert solo.db.seal
-    effects = solo.step(ip.ReadSealed, worker=1, app="myapp", name="users", current=True)
+    effects = solo.step(ip.ReadSealed, worker=1, app="myapp", name="users")
     assert effects.actions == (NOTHING,)
 
 
@@ -215,7 +188,7 @@ def test_P34_member_reads_its_own_sealed_replica_and_a_non_member_routes(rf: int
     assert not any(world.read(peer).open or world.read(peer).hops for peer in world.machines)
 
 
-def test_restarted_member_neither_offers_nor_routes_a_sealed_read() -> None:
+def test_restarted_member_offers_its_own_sealed_replica() -> None:
     world = asleep(4)
     member = next(iter(world.states()))
     world.crash(member)
@@ -223,7 +196,7 @@ def test_restarted_member_neither_offers_nor_routes_a_sealed_read() -> None:
     world.boot(member)
     world.run(5 * SECOND)
     copy = world.read(member)
-    assert (copy.open, copy.hops) == (False, ())
+    assert (copy.open, copy.hops) == (True, ())
     assert set(world.states().values()) == {"hibernating"}
 
 

@@ -132,11 +132,11 @@ async def test_sandboxes_are_confined_and_replaced(
 ) -> None:
     async def count(app: str) -> None:
         async with world.client(app) as client:
-            answer = await post(client, "query", sql="SELECT count(*) AS n FROM t", max_stale="1h")
+            answer = await post(client, "query", sql="SELECT count(*) AS n FROM t")
             assert answer.json()["items"] == [{"n": 100}]
 
     monkeypatch.setenv("TZ", "XYZ-7")
-    async with gateway(database_bytes=1 << 20) as world, world.client() as client:
+    async with gateway(database_bytes=1 << 20, cold_reads=True) as world, world.client() as client:
         for app in ("one", "two"):
             copy = sealed_copy(tmp_path, f"{app} with ?% space")
             world.engine.sealed[app, "users"] = evolve(copy, app=app, incarnation=app)
@@ -146,7 +146,7 @@ async def test_sandboxes_are_confined_and_replaced(
         assert first.rlimit(psutil.RLIMIT_FSIZE) == (4 << 20, 4 << 20)
         assert first.rlimit(psutil.RLIMIT_AS)[0] < 2 << 30
         sql = "SELECT datetime(0, 'unixepoch', 'localtime') AS at"
-        local = await post(client, "query", sql=sql, max_stale="1h")
+        local = await post(client, "query", sql=sql)
         assert local.json()["items"] == [{"at": "1970-01-01 00:00:00"}], (
             "local time is UTC on every node"
         )

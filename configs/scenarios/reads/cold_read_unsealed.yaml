@@ -1,13 +1,13 @@
 title: An unsealed file is never read (P34)
 story: |
   rqlited dies during its stop, before the WAL checkpoint, so the file lacks the last writes. The
-  database hibernates without a seal. A stale read wakes it, and gets current data.
+  database hibernates without a seal. A read wakes it, and gets current data.
 seed: 813
 lasts: 20s
 nodes: {hibernation_timeout: 3s}
 workload:
   - {database: myapp/users, at: 1s, until: 3s, every: 20ms, writes: 1}
-  - {database: myapp/users, at: 15s, until: 16s, every: 100ms, writes: 0, max_stale: 10m}
+  - {database: myapp/users, at: 15s, until: 16s, every: 100ms, writes: 0, cold: true}
 faults:
   - {kill: rqlited, at: {event: Snapshot}}
 expect:
@@ -15,4 +15,4 @@ expect:
   - {state: hibernating, database: myapp/users, at: 15s}
   - {seen: woken, after: 15s, times: 1}
   - {answered: all}
-  - {stale: 0}
+  - {cold: 0}
