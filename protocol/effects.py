@@ -209,17 +209,14 @@ class CheckRestore:
 
 @frozen
 class Probe:
-    """Read a ready rqlited's counters and indexes, after a strong read if ``strong``. → Probed with
-    the same ``token``, always. ``reads`` may limit it to the request counter, or to the status
-    (index, leader, voters and sizes); the other fields of the outcome are then zero. A paused
-    rqlited is resumed first, unless the probe is ``passive``: then the outcome has the values that
-    it had when it was stopped."""
+    """Read a ready rqlited's index, leader, voters and sizes, after a strong read if ``strong``.
+    → Probed with the same ``token``, always. A paused rqlited is resumed first, unless the probe is
+    ``passive``: then the outcome has the values that it had when it was stopped."""
 
     incarnation: str
     run: int
     token: int
     strong: bool = False
-    reads: Literal["all", "counter", "status"] = "all"
     passive: bool = False
 
 

@@ -329,8 +329,6 @@ class ProcessReady:
     voters: tuple[str, ...]
     """The node ids in the Raft configuration, sorted."""
     leader: bool
-    counter: int = 0
-    """See :class:`Probed`."""
     http: int = 0
     """The loopback port at which rqlited serves HTTP. The runtime chooses the port for each run."""
 
@@ -422,9 +420,6 @@ class Probed:
     run: int
     token: int
     ok: bool
-    counter: int = 0
-    """The HTTP requests that rqlited has counted, without our probes. A restart resets it, which
-    the engine treats as activity."""
     applied: int = 0
     leader: bool = False
     voters: tuple[str, ...] = ()

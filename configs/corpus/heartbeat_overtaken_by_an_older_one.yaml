@@ -15,7 +15,7 @@ workload:
   - {database: shop/orders, at: 55123ms, node: n2, until: 71s, every: 5s, takes: 3451ms}
   - {database: shop/orders, at: 11421ms, node: n3, until: 15881ms, every: 20ms}
   - {database: shop/orders, at: 11s, node: n4}
-  - {database: shop/orders, at: 11s, node: n4, until: 71s, every: 1s, writes: 0.0, direct: true}
+  - {database: shop/orders, at: 11s, node: n4, until: 71s, every: 1s, writes: 0.0}
   - {database: shop/orders, at: 56438ms, node: n5}
   - {database: shop/orders, at: 28578ms, node: n6, until: 71s, every: 7s, queries: 20, writes: 0.0}
   - {database: shop/orders, at: 11s, node: n7, until: 71s, every: 15s, queries: 3}

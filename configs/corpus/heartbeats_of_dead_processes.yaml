@@ -13,7 +13,7 @@ workload:
   - {database: shop/users, at: 15688ms, node: n3, until: 71s, every: 2500ms, queries: 20, writes: 0.7, strong: true}
   - {database: shop/orders, at: 15525ms, node: n3, until: 52725ms, every: 400ms, writes: 1.0, strong: true}
   - {database: shop/orders, at: 11s, node: n3, until: 71s, every: 400ms, writes: 1.0}
-  - {database: shop/orders, at: 11719ms, node: n4, until: 71s, every: 5s, writes: 0.3, direct: true}
+  - {database: shop/orders, at: 11719ms, node: n4, until: 71s, every: 5s, writes: 0.3}
   - {database: shop/users, at: 11s, node: n5, until: 18150ms, every: 50ms, writes: 0.0}
   - {database: shop/users, at: 35348ms, node: n5, until: 71s, every: 2500ms, writes: 1.0}
   - {database: shop/orders, at: 13781ms, node: n5, writes: 0.7}

@@ -5,11 +5,11 @@ lasts: 71s
 nodes: {count: 5, replication_factor: 3}
 workload:
   - {database: a_b/c, at: 29516ms, node: n1, until: 71s, every: 2500ms, writes: 0.0}
-  - {database: a_b/c, at: 12050ms, node: n2, until: 71s, every: 1s, writes: 0.7, direct: true}
-  - {database: a_b/c, at: 20286ms, node: n3, until: 71s, every: 1s, writes: 0.7, direct: true}
+  - {database: a_b/c, at: 12050ms, node: n2, until: 71s, every: 1s, writes: 0.7}
+  - {database: a_b/c, at: 20286ms, node: n3, until: 71s, every: 1s, writes: 0.7}
   - {database: shop/users, at: 11s, node: n4, until: 48650ms, every: 150ms, writes: 0.7}
   - {database: shop/orders, at: 49393ms, node: n4, until: 71s, every: 5s, writes: 0.0, takes: 2780ms}
-  - {database: a_b/c, at: 12895ms, node: n5, until: 71s, every: 1s, writes: 0.0, direct: true}
+  - {database: a_b/c, at: 12895ms, node: n5, until: 71s, every: 1s, writes: 0.0}
   - {database: shop/orders, at: 50284ms, node: n3, until: 71s, every: 700ms, writes: 0.0, takes: 2s, cold: true}
 faults:
   - {partition: out, at: {event: Probe, nth: 3}, node: n4, for: 8s, back: 5s, factor: 5, side: [n3, n2, n4]}

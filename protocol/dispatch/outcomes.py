@@ -16,7 +16,7 @@ from protocol.inputs import (
     Snapshotted,
     VotersRemoved,
 )
-from protocol.local import bootstrap, gates, hibernation
+from protocol.local import bootstrap, gates
 from protocol.membership import change, join, startup
 from protocol.planner import observe
 from protocol.reconfigure import fence
@@ -46,7 +46,6 @@ def on_ready(turn: Turn, ready: ProcessReady) -> None:
     process.fire(turn, replica, "started")
     replica.process.ready_at, replica.process.http = turn.now, ready.http
     replica.process.voters, replica.process.leader = ready.voters, ready.leader
-    hibernation.note_counter(replica, ready.counter)
     replica.process.hung = replica.process.overdue = 0
     pause.note_write(turn, replica)
     because = "a strong read passed for the first time"
@@ -99,7 +98,6 @@ def on_probed(turn: Turn, probed: Probed) -> None:
             if not probed.ok:
                 turn.after("reprobe", replica.incarnation, limits.REPROBE)
             else:
-                hibernation.note_counter(replica, probed.counter)
                 wake.on_ready(turn, replica)
     change.purge(turn, replica)
 

@@ -43,31 +43,25 @@ COPYING: Final = "its copy is being made"
 
 
 def on_idle_timer(turn: Turn, replica: Replica) -> None:
-    """Read rqlited's request counters, because the gates do not see requests that clients send to
-    rqlited directly."""
+    """Read rqlited's status before the idle check. The gates alone say whether the database is in
+    use, but its size decides how long it stays awake, and a member without a vote holds it awake.
+    This is also how the leader of a busy database finds stray voters."""
     process.probe(turn, replica, "idle")
 
 
 def on_idle_sample(turn: Turn, replica: Replica, sample: Probed) -> None:
-    """Decide from rqlited's counters whether the database is idle, and notify the coordinator."""
-    foreign = sample.counter != replica.sleep.counter and not replica.sleep.used_since_sample
-    replica.sleep.counter = sample.counter if sample.ok else replica.sleep.counter
-    replica.sleep.used_since_sample = False
+    """Decide whether the database is idle, and notify the coordinator."""
     if not sample.ok:
         turn.after("idle", replica.incarnation, limits.PROBE_RETRY)
         return
-    if foreign or gates.busy(replica):
-        used(
-            turn,
-            replica,
-            "rqlite counted requests that no gate saw" if foreign else "a query is in flight",
-        )
+    if gates.busy(replica):
+        used(turn, replica, "a query is in flight")
     elif _long_unused(turn, replica) and _become_idle(turn, replica):
         seconds = (turn.now - replica.sleep.last_used) / limits.SECOND
         turn.decide(
             "database idle",
             replica,
-            "no query came through its gate, or to rqlited directly",
+            "no query came through its gate",
             "P30",
             idle_time=seconds,
         )
@@ -121,7 +115,6 @@ def used(turn: Turn, replica: Replica, because: str) -> None:
 
 
 def on_query(turn: Turn, replica: Replica) -> None:
-    replica.sleep.used_since_sample = True
     used(turn, replica, "a query passed the gate")
 
 
@@ -224,7 +217,7 @@ def _refuse(turn: Turn, replica: Replica, to: Peer, epoch: int, because: str) ->
 
 
 def consider_vote(turn: Turn, replica: Replica) -> None:
-    """Once the gate is drained, read rqlite's counters one last time before the vote."""
+    """Once the gate is drained, probe rqlited, because the vote says whether it leads."""
     if replica.following:
         _consider_stop(turn, replica)
     elif (
@@ -242,10 +235,7 @@ def on_vote_sample(turn: Turn, replica: Replica, sample: Probed) -> None:
     if replica.epochs.promise.epoch != replica.closing:
         _reopen(turn, replica, OVERTAKEN)
     elif not sample.ok:
-        veto(turn, replica, f"its counters could not be read: {sample.detail}")
-    elif sample.counter != replica.sleep.counter:
-        replica.sleep.counter = sample.counter
-        used(turn, replica, "a query passed while the gate was closing")
+        veto(turn, replica, f"its status could not be read: {sample.detail}")
     else:
         hibernation.fire(turn, replica, "vote")
         turn.after("drain", replica.incarnation, limits.VOTE_WINDOW)

@@ -78,8 +78,7 @@ def idle_interval(timeout: int) -> int:
 
 
 def schedule_idle_check(turn: Turn, replica: Replica) -> None:
-    """Schedule the next reading of rqlited's counters. They are read four times per hibernation
-    timeout, and once at its end. The counters also show queries that bypass the gates."""
+    """Schedule the next idle check. There are four per hibernation timeout, and one at its end."""
     timeout = replica.sleeps_after(turn.state.config)
     if turn.now < replica.sleep.requested_until:
         turn.after("idle", replica.incarnation, limits.PROBE_RETRY)

@@ -53,7 +53,6 @@ def on_serving(turn: Turn, replica: Replica) -> None:
     requested = replica.process.requested or replica.waiters
     unused = 0 if requested else replica.sleeps_after(turn.state.config)
     replica.sleep.last_used = max(replica.sleep.last_used, turn.now - unused)
-    replica.sleep.used_since_sample = True
     if replica.sleep.requested_until > replica.process.woken_at:
         request(turn, replica, replica.sleep.idle_after)
 
@@ -66,10 +65,6 @@ def on_stopping(replica: Replica) -> None:
 
 def cancel_wake(replica: Replica) -> None:
     replica.sleep.wake_pending = False
-
-
-def note_counter(replica: Replica, counter: int) -> None:
-    replica.sleep.counter = counter
 
 
 def forget_divergence(replica: Replica) -> None:

@@ -331,7 +331,6 @@ def on_sample(turn: Turn, replica: Replica, sample: Probed, applied_before: int)
     if due and sample.ok and sample.applied > applied_before:
         turn.broadcast(WakeProgress(replica.incarnation))
     if replica.starting and complete(turn, replica, sample.applied if sample.ok else -1):
-        hibernation.note_counter(replica, sample.counter)
         wake.on_ready(turn, replica)
 
 

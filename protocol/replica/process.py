@@ -220,17 +220,15 @@ def _at_recorded_address(turn: Turn, own: Member) -> bool:
 
 
 WEAK: Final = ("idle", "vote", "reach", "rebuild", "replace")
-"""The purposes of a probe for which rqlited's counters and indexes are enough."""
+"""The purposes of a probe for which rqlited's status is enough."""
 
 
 def probe(turn: Turn, replica: Replica, purpose: ProbeFor) -> None:
-    """Probe rqlited. A purpose that needs current information takes a strong read, while counters
-    and indexes are read without one."""
+    """Probe rqlited. A purpose that needs current information takes a strong read first."""
     turn.state.probes += 1
     replica.process.probe = (turn.state.probes, purpose)
-    reads = "status" if purpose in ("seal", "reach") else "all"
     who = replica.incarnation, replica.process.run, turn.state.probes
-    turn.act(Probe(*who, purpose not in WEAK, reads, passive=purpose in ("idle", "vote")))
+    turn.act(Probe(*who, strong=purpose not in WEAK, passive=purpose in ("idle", "vote")))
 
 
 def stop(turn: Turn, replica: Replica) -> None:

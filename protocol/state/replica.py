@@ -206,9 +206,6 @@ class SleepState:
     """The index at which this member was asked to read its contents (P34), or -1. Each transition
     resets the field, so that a late reading never counts for the next vote."""
     last_used: int = 0
-    used_since_sample: bool = False
-    counter: int = 0
-    """rqlited's count of requests, which shows queries that bypass the gate."""
     requested_until: int = 0
     idle_after: int = 0
     """Until ``requested_until``, the short idle time ``idle_after`` applies, because an eviction or

@@ -367,7 +367,6 @@ class Executor:
             action.incarnation,
             strong=action.strong,
             timeout=PROBE_TIMEOUT,
-            reads=action.reads,
             passive=action.passive,
         )
         self._report(
@@ -377,7 +376,6 @@ class Executor:
                 action.run,
                 action.token,
                 seen.ok,
-                seen.counter,
                 seen.applied_index,
                 seen.leader,
                 seen.voters,
@@ -462,9 +460,7 @@ class Executor:
             except (contents.Unreadable, OSError) as error:
                 detail = str(error)
                 log.warning("replica not compared", database=action.internal, because=detail)
-            after = await self._supervisor.probe(
-                action.incarnation, timeout=PROBE_TIMEOUT, reads="status"
-            )
+            after = await self._supervisor.probe(action.incarnation, timeout=PROBE_TIMEOUT)
             if digest and (not after.ok or after.applied_index != before.applied_index):
                 digest, detail = b"", "something was written meanwhile"
         who = (action.incarnation, action.run)

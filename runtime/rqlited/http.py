@@ -1,4 +1,4 @@
-"""The node's HTTP client for one local rqlited: strong reads, status, counters and snapshots.
+"""The node's HTTP client for one local rqlited: strong reads, status and snapshots.
 
 rqlite reports errors with status 200 too, in ``error`` or ``results[i].error``, so both are
 checked. Every read carries ``db_timeout``, since rqlited ignores a client's disconnect. No
@@ -24,25 +24,16 @@ from runtime.machine.directories import WalState
 from runtime.rqlited.credentials import authorization
 
 _BODY: Final = 4 * 1024 * 1024
-"""The size limit of a response body in bytes. ``/status`` and ``/debug/vars`` need only a few
-KB."""
+"""The size limit of a response body in bytes. ``/status`` needs only a few KB."""
 _IDLE: Final = 2
 _CHUNK: Final = 65536
 _REPEAT_S: Final = 0.5
 """How often a request that waits for a paused rqlited repeats its need."""
 _BATCHES: Final = quote("SELECT batches FROM state")
-_COUNTED: Final = ("queries", "executions", "requests", "queued_executions", "backups", "loads")
-"""The names of rqlited's counters for the HTTP requests that a client can make. rqlited counts each
-request as it arrives, even one that then fails."""
 
 
 class RqliteError(Exception):
-    """A request failed or timed out. ``responded`` is true if rqlited sent a response, and so has
-    counted the request."""
-
-    def __init__(self, text: str, *, responded: bool = True) -> None:
-        super().__init__(text)
-        self.responded = responded
+    """A request failed or timed out."""
 
 
 @frozen
@@ -103,7 +94,6 @@ class Paused:
     """What a paused rqlited reported just before it was stopped. It cannot have changed since."""
 
     store: Store
-    requests_counted: int
     on_needed: Callable[[], None]
     """Has the process resumed."""
     stopped: bool = False
@@ -225,17 +215,6 @@ class RqliteHttp:
         except (KeyError, TypeError, ValueError) as error:
             raise RqliteError(f"/status is not as expected: {error!r}") from None
 
-    async def requests_counted(self, within: float) -> int:
-        """Return the number of client requests that rqlited has counted since its start, including
-        those of this node. This resumes nothing."""
-        if self.paused is not None:
-            return self.paused.requests_counted
-        try:
-            counters = (await self.request("GET", "/debug/vars?key=http", within)).json()["http"]
-            return sum(int(counters.get(name, 0)) for name in _COUNTED)
-        except (KeyError, TypeError, ValueError) as error:
-            raise RqliteError(f"/debug/vars is not as expected: {error!r}") from None
-
     async def snapshot(self, kept: int, within: float) -> None:
         """Fold the WAL into ``db.sqlite``, and keep the last ``kept`` entries of Raft's log. This
         succeeds also if there was nothing new. After any error the result is unknown."""
@@ -274,8 +253,7 @@ class RqliteHttp:
                 return reply
         except trio.TooSlowError:
             raise RqliteError(
-                f"no answer to {method} {target.partition('?')[0]} within {within:g} s",
-                responded=False,
+                f"no answer to {method} {target.partition('?')[0]} within {within:g} s"
             ) from None
         except (
             OSError,
@@ -284,9 +262,7 @@ class RqliteHttp:
             httptools.HttpParserError,
             httptools.HttpParserUpgrade,
         ) as error:
-            raise RqliteError(
-                f"{method} {target.partition('?')[0]}: {error!r}", responded=False
-            ) from error
+            raise RqliteError(f"{method} {target.partition('?')[0]}: {error!r}") from error
         finally:
             self.active -= 1
 

@@ -483,7 +483,7 @@ async def _ready_state(run: Run) -> tuple[Store, int] | None:
     in the Raft configuration with its address, because it may lead its group before that is the
     case."""
     try:
-        batches = await run.strong_read(_READ_TIMEOUT)
+        batches = await run.http.strong_read(_READ_TIMEOUT)
         store = await run.http.store(_READ_TIMEOUT)
     except RqliteError:
         return None

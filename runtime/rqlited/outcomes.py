@@ -18,8 +18,7 @@ from protocol.inputs import Cause
 @frozen
 class Ready:
     """A process is ready, because a strong read has passed. On a follower the leader answered that
-    read, so only ``applied_index`` shows whether the follower has caught up. Requests of direct
-    clients during the start appear in the first :class:`Probe`, whose counter begins at 0."""
+    read, so only ``applied_index`` shows whether the follower has caught up."""
 
     http_url: str = field(repr=False)
     """rqlited's URL. It includes the password, so it must not be logged."""
@@ -38,10 +37,6 @@ class Probe:
     """The answer to one probe."""
 
     ok: bool
-    counter: int = 0
-    """Client requests that rqlited counted, without our own probes. A restart sets it back. A probe
-    of ours that timed out may count as a client's request, so that an error makes the database look
-    busy, never idle."""
     applied_index: int = 0
     leader: bool = False
     voters: tuple[str, ...] = ()

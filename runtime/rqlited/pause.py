@@ -45,23 +45,21 @@ async def stop(
     if run.paused:  # Its last resume has not ended yet.
         return None
     with trio.move_on_after(_TIMEOUT_S), suppress(RqliteError, ChildProcessError):
-        # The lock keeps the node's own requests from changing the counter meanwhile.
         async with run.probe_lock:
             store = await run.http.store(_TIMEOUT_S)
-            counted = await run.http.requests_counted(_TIMEOUT_S)
             if store.voters != voters or store.copying or store.leads != (expected is None):
                 return None
             end = await _log_end(run, expected)
             if expected is None and end.index != store.fsm_index:
                 # An election's entry is never applied, so have one follow it that is.
-                await run.strong_read(_TIMEOUT_S)
+                await run.http.strong_read(_TIMEOUT_S)
                 return None
             if await _has_write_after(run, store.fsm_index):
                 # Reads of this follower's own replica would lack the write until the next resume.
                 return None
             await run.verify(_TIMEOUT_S)  # Reads of a paused replica pass no barrier.
             if expected in (None, end) and not _is_busy(run):
-                paused = Paused(store, counted, on_needed)
+                paused = Paused(store, on_needed)
                 run.http.paused, run.paused_under = paused, run.leader
                 _send(run, signal.SIGSTOP)
                 await _stopped(run)

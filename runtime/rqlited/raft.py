@@ -228,7 +228,7 @@ async def _remove(run: Run, node_ids: tuple[str, ...], within: float) -> Removal
         await await_quorum(others, run.files.tls, name, _QUORUM_TIMEOUT)
     for node_id in (*removed, *copying):
         await run.http.remove(node_id, within)
-    await run.strong_read(within)
+    await run.http.strong_read(within)
     store = await run.http.store(within)
     if not store.leads or store.addresses.keys() & set(node_ids):
         return Removal(ok=False, error="another member leads by now")

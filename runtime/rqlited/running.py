@@ -10,7 +10,7 @@ import ssl
 from collections import deque
 from contextlib import suppress
 from functools import partial
-from typing import Final, Literal, NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol
 
 import structlog
 import trio
@@ -26,8 +26,6 @@ from runtime.rqlited.log_check import Comparison, LogCheck, Unknown
 from runtime.rqlited.outcomes import Cause, Probe, Snapshot
 from runtime.rqlited.preparation import StartSpec
 from runtime.rqlited.snapshot_files import is_unfinished, require_full_snapshot
-
-Reads = Literal["all", "counter", "status"]
 
 _LINES: Final = 40
 _STATUS_S: Final = 2.0
@@ -81,8 +79,6 @@ class Run:
     leader, and None if Raft has not started yet."""
     memory_limit: int = 0
     """The memory limit of the process in bytes, or 0 if none has been set yet."""
-    own_requests: int = 0
-    """Requests of this node that rqlited has counted."""
     terminated: bool = False
     killed: bool = False
     abort_reason: tuple[Cause, str] | None = None
@@ -93,8 +89,8 @@ class Run:
     joined: trio.Event = field(factory=trio.Event)
     stderr_tail: deque[str] = field(factory=lambda: deque[str](maxlen=_LINES))
     probe_lock: trio.Lock = field(factory=trio.Lock)
-    """Serializes probes. Otherwise the strong read of one probe would look like client traffic to
-    another."""
+    """Serializes probes and pauses, so that ``applied`` never goes back, and so that a pause does
+    not begin between the requests of a probe."""
     snapshot_lock: trio.Lock = field(factory=trio.Lock)
     """Held during a snapshot, and by whoever needs the files to stay as they are."""
     applied: int | None = None
@@ -130,23 +126,9 @@ class Run:
         paused.wal_state = paused.wal_state or self.files.wal_state
         return paused.wal_state
 
-    async def strong_read(self, within: float) -> int:
-        """Run :meth:`RqliteHttp.strong_read`, and count it as the node's own request if rqlited has
-        responded. Raises :class:`RqliteError`."""
-        try:
-            batches = await self.http.strong_read(within)
-        except RqliteError as error:
-            if error.responded:
-                self.own_requests += 1
-            raise
-        self.own_requests += 1
-        return batches
-
-    async def probe(
-        self, *, strong: bool, within: float, reads: Reads = "all", passive: bool = True
-    ) -> Probe:
-        """Read the request counter, the status, or both, optionally after a strong read. A paused
-        process is resumed first, unless the probe is ``passive``."""
+    async def probe(self, *, strong: bool, within: float, passive: bool = True) -> Probe:
+        """Read the status, optionally after a strong read. A paused process is resumed first,
+        unless the probe is ``passive``."""
         deadline = trio.current_time() + within
         try:
             with trio.fail_at(deadline):
@@ -155,11 +137,8 @@ class Run:
                 await self.probe_lock.acquire()
             try:
                 if strong:
-                    await self.strong_read(_left(deadline))
-                store = None if reads == "counter" else await self.http.store(_left(deadline))
-                counted = self.own_requests
-                if reads != "status":
-                    counted = await self.http.requests_counted(_left(deadline))
+                    await self.http.strong_read(_left(deadline))
+                store = await self.http.store(_left(deadline))
             finally:
                 self.probe_lock.release()
         except trio.TooSlowError:
@@ -168,10 +147,8 @@ class Run:
             )
         except RqliteError as error:
             return Probe(ok=False, error=str(error))
-        if store is None:
-            return Probe(True, counted - self.own_requests)
         self.applied = store.fsm_index
-        seen = counted - self.own_requests, store.fsm_index, store.leads, store.voters
+        seen = store.fsm_index, store.leads, store.voters
         return Probe(True, *seen, "", self.files.bytes_to_copy, self.files.file_bytes)
 
     async def verify(self, within: float = _STATUS_S) -> Comparison:

@@ -27,7 +27,7 @@ from runtime.rqlited.outcomes import Exit, Probe, Ready, Snapshot
 from runtime.rqlited.preparation import StartSpec, Timers
 from runtime.rqlited.raft import Removal, remove
 from runtime.rqlited.relay import Relay
-from runtime.rqlited.running import Archiver, Difference, Reads, Run
+from runtime.rqlited.running import Archiver, Difference, Run
 from runtime.rqlited.verification import FromHistory, Replay
 
 __all__ = ["Exit", "Orphan", "Probe", "Ready", "Snapshot", "StartSpec", "Supervisor", "Timers"]
@@ -182,14 +182,13 @@ class Supervisor:
         *,
         strong: bool = False,
         timeout: float = 2.0,  # noqa: ASYNC109 (the outcome is a value, not a cancellation)
-        reads: Reads = "all",
         passive: bool = True,
     ) -> Probe:
         """See :meth:`Run.probe`. All of it may take ``timeout`` seconds."""
         current = self._runs.get(incarnation)
         if current is None or current.process is None:
             return Probe(ok=False, error="not running")
-        return await current.probe(strong=strong, within=timeout, reads=reads, passive=passive)
+        return await current.probe(strong=strong, within=timeout, passive=passive)
 
     def last_index(self, incarnation: str) -> Probe:
         """The applied index that the last probe saw, without a new request."""

@@ -34,7 +34,6 @@ ONCE: Final = frozenset(
 """Decisions that may still occur while nothing fails, as a late result of an earlier fault."""
 VALID_VETOES: Final = (
     "a query",
-    "rqlite counted",
     "active here",
     "another epoch is promised",
     OVERTAKEN,

@@ -69,7 +69,7 @@ LASTS = 30 * limits.SECOND
 
 def traffic(rng: Random) -> Traffic:
     """Draw the clients of one database. They send a single query, a flood, a stream or a slow
-    statement, or they bypass the gateway."""
+    statement."""
     at = rng.randrange(500, 25_000) * MS
     database = rng.choice(DATABASES)
     writes = rng.choice((0.0, 0.5, 1.0))
@@ -78,8 +78,6 @@ def traffic(rng: Random) -> Traffic:
             return Traffic(database, at, queries=rng.randrange(10, 200), writes=writes)
         case 1:
             return Traffic(database, at, takes=rng.randrange(100, 4000) * MS, writes=0.0)
-        case 2:
-            return Traffic(database, at, writes=writes, direct=True)
         case 3 | 4 | 5:
             every = rng.choice((20, 100, 300, 900, 1600)) * MS
             until = min(LASTS, at + rng.randrange(1, 60) * every)

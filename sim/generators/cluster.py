@@ -178,13 +178,7 @@ def _sessions(rng: Random, node: str, database: str) -> Traffic:
             )
         case 2:
             return Traffic(
-                database,
-                at,
-                node,
-                ENDS,
-                rng.choice((1, 5)) * limits.SECOND,
-                writes=writes,
-                direct=True,
+                database, at, node, ENDS, rng.choice((1, 5)) * limits.SECOND, writes=writes
             )
         case 3 | 4 | 5:
             every, queries = (

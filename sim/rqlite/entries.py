@@ -26,8 +26,8 @@ class StateRow:
 
 @define(eq=False)
 class Entry:
-    """A log entry. This base class stands for rows that a client inserts directly at rqlited, which
-    bypass the state row."""
+    """A log entry. This base class inserts its rows without a fence. Only tests of the model
+    append one."""
 
     rows: tuple[int, ...] = ()
     result: StateRow = StateRow()

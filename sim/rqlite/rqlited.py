@@ -83,16 +83,14 @@ class Rqlited(Member):
         self.hangs = False
         self.restores_until = 0
         """The time until which a slow start makes progress."""
-        self.counter = 0
-        """The number of requests on the HTTP interface, without those of the supervisor."""
         self.stops = 0
         """How often its node has stopped the process."""
         self.holds_requests = False
         """Whether requests wait: while the process is stopped, and during the election of its
         resume, in which they would fail."""
         self._waiting: list[tuple[Callable[..., None], tuple[object, ...]]] = []
-        self.last_status: tuple[int, int, bool, tuple[str, ...]] = (0, 0, False, ())
-        """The counter, applied index, leadership and voters when the process was last stopped."""
+        self.last_status: tuple[int, bool, tuple[str, ...]] = (0, False, ())
+        """The applied index, leadership and voters when the process was last stopped."""
         self._file_reads: set[int] = set()
         """The numbers in ``pending`` that stand for reads of the files, and not for requests."""
         self._snapshots = 0
@@ -233,7 +231,7 @@ class Rqlited(Member):
         if not self.listening or self.stop_reason:
             return
         if self.replicated:
-            self.read(self._first_read, None, strong=True, counted=False)
+            self.read(self._first_read, None, strong=True)
             return
         self.directory.index += 1
         self._ready(self)
@@ -268,16 +266,12 @@ class Rqlited(Member):
         context: object,
         strong: bool = False,
         lasts: int = 0,
-        counted: bool = True,
     ) -> None:
         """Read the table, and call ``reply`` with ``context`` and the result. A ``strong`` read
-        goes through the log. The statement takes ``lasts`` µs. The supervisor's own reads are not
-        ``counted``."""
+        goes through the log. The statement takes ``lasts`` µs."""
         if not self.listening:
             reply(context, "refused", NO_ROWS, 0)
             return
-        if counted:
-            self.counter += 1
         number = self._numbers = self._numbers + 1
         self.pending[number] = (reply, context)
         if self.replicated:
@@ -291,8 +285,8 @@ class Rqlited(Member):
 
     def read_files(self, reply: Reply, context: object, lasts: int = 0) -> None:
         """Read this process's files for ``lasts`` µs, as a session of the gateway does. Such a read
-        is not an HTTP request, so it is not counted, but a snapshot has to wait for it. The read
-        fails if the process ends."""
+        is not an HTTP request, but a snapshot has to wait for it. The read fails if the process
+        ends."""
         if not self.listening:
             reply(context, "refused", NO_ROWS, 0)
             return
@@ -315,7 +309,6 @@ class Rqlited(Member):
         if not self.listening:
             reply(context, "refused", NO_ROWS, 0)
             return
-        self.counter += 1
         number = self._numbers = self._numbers + 1
         self.pending[number] = (reply, context)
         if self.replicated:
@@ -448,7 +441,7 @@ class Rqlited(Member):
             return None
         if not self.group.all_applied():
             if not self.group.tail:
-                self.read(_ignore, None, strong=True, counted=False)
+                self.read(_ignore, None, strong=True)
             return None
         self.group.before_stop(self)
         self._stop()
@@ -461,7 +454,7 @@ class Rqlited(Member):
         return self.stopped
 
     def _stop(self) -> None:
-        self.last_status = self.counter, self.applied, self.leader, self.voters
+        self.last_status = self.applied, self.leader, self.voters
         self.stopped = self.holds_requests = True
         self.stops += 1
         if self.host.cpu is not None:

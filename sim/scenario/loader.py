@@ -280,7 +280,6 @@ def _traffic(node: yaml.Node) -> Traffic:
             "writes": _share,
             "strong": _flag,
             "takes": _duration,
-            "direct": _flag,
             "cold": _flag,
             "optional": _flag,
         },

@@ -145,8 +145,6 @@ class Traffic:
     strong: bool = False
     takes: int = 0
     """How long a statement takes."""
-    direct: bool = False
-    """Whether the queries go straight to rqlited, bypassing the gateway."""
     cold: bool = False
     """Whether the sealed copy of a sleeping database may answer the reads, provided that it has the
     newest rows."""

@@ -54,10 +54,7 @@ class Workload:
             if traffic.among:
                 client = self._client(client.machine, traffic)
             writes = self._rng.random() < traffic.writes
-            if traffic.direct:
-                client.send_directly(writes)
-            else:
-                client.send(writes, traffic.strong, traffic.takes, traffic.cold)
+            client.send(writes, traffic.strong, traffic.takes, traffic.cold)
         schedule = self._world.schedule
         if traffic.every and schedule.now + traffic.every <= traffic.until:
             schedule.after(traffic.every, self._fire, client, traffic)

@@ -10,12 +10,12 @@ from typing import Final
 
 from protocol.ids import DatabaseName
 from sim import timings
-from sim.rqlite.member import NO_ROWS, Outcome
+from sim.rqlite.member import NO_ROWS
 from sim.streams import between
 from sim.world.answers import Answers
 from sim.world.environment import Environment
 from sim.world.machine import Machine
-from sim.world.query import Query, Verdict
+from sim.world.query import Query
 
 NOTABLE: Final = 100_000
 """Queries slower than this, in µs, appear in a scenario's output."""
@@ -62,32 +62,6 @@ class Client:
         query = self._query(writes, strong, lasts, cold and not writes)
         self._after(_WAY_FROM + int(self._random() * _WAY_SPAN), self._connect, query)
         return query
-
-    def send_directly(self, writes: bool) -> Query:
-        """Send one query straight to rqlited's HTTP port, bypassing the gate."""
-        query = self._query(writes, False, 0)
-        rqlited = self.gateway.running(self.internal)
-        if rqlited is None:
-            query.end("problem", "connection refused", NO_ROWS, 0)
-            return query
-        query.incarnation = rqlited.start.incarnation
-        query.generation = rqlited.start.generation.number
-        if writes:
-            rqlited.write(self._answered_directly, query, query.value)
-        else:
-            rqlited.read(self._answered_directly, query)
-        return query
-
-    def _answered_directly(
-        self, query: Query, outcome: Outcome, rows: list[int], count: int
-    ) -> None:
-        verdict: dict[Outcome, Verdict] = {
-            "ok": "ok",
-            "reset": "unknown",
-            "refused": "problem",
-            "error": "problem",
-        }
-        query.end(verdict[outcome], "" if outcome == "ok" else f"rqlited: {outcome}", rows, count)
 
     def _query(self, writes: bool, strong: bool, lasts: int, cold: bool = False) -> Query:
         world = self._world

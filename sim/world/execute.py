@@ -165,7 +165,6 @@ class Executor:
             rqlited.applied,
             rqlited.voters,
             rqlited.leader,
-            rqlited.counter,
             rqlited.pid,  # the model has no loopback ports, so a worker finds the process by this
         )
 
@@ -204,7 +203,7 @@ class Executor:
         if rqlited.replicated and not action.strong:
             rqlited.once_running(rqlited.status, self._probed, probe)
         else:
-            rqlited.read(self._probed, probe, action.strong, counted=False)
+            rqlited.read(self._probed, probe, action.strong)
         self._schedule.after(timings.PROBE_TIMEOUT, self._probed, probe, "error", [], 0)
 
     def _probed(
@@ -221,15 +220,12 @@ class Executor:
         self._probes.discard(action.token)
         who = (action.incarnation, action.run, action.token)
         if outcome == "ok" and rqlited is not None:
-            status = (rqlited.counter, rqlited.applied, rqlited.leader, rqlited.voters)
-            counter, *seen = rqlited.last_status if rqlited.holds_requests else status
-            counter = 0 if action.reads == "status" else counter
-            if action.reads == "counter":
-                seen = (0, False, ())
+            status = (rqlited.applied, rqlited.leader, rqlited.voters)
+            seen = rqlited.last_status if rqlited.holds_requests else status
             file_bytes = self.machine.settings.file_bytes
-            self._feed(inputs.Probed, *who, True, counter, *seen, "", 0, file_bytes)
+            self._feed(inputs.Probed, *who, True, *seen, "", 0, file_bytes)
         else:
-            self._feed(inputs.Probed, *who, False, 0, 0, False, (), outcome)
+            self._feed(inputs.Probed, *who, False, 0, False, (), outcome)
 
     def remove_voters(self, action: effects.RemoveVoters) -> None:
         """Remove voters as the runtime does: only as the leader, only with a majority of the voters
@@ -261,7 +257,7 @@ class Executor:
         if failed or rqlited is None:
             self._removed(removal, "refused", [], 0)
             return
-        rqlited.read(self._removed, removal, strong=True, counted=False)
+        rqlited.read(self._removed, removal, strong=True)
         self._schedule.after(timings.PROBE_TIMEOUT, self._removed, removal, "error", [], 0)
 
     def _removed(

@@ -130,16 +130,6 @@ def coordinator_writes() -> Switch:
     return patch.object(Turn, "broadcast", signed)
 
 
-def any_counter() -> Switch:
-    sample = voting.on_vote_sample
-
-    def trusting(turn: Turn, replica: Replica, probed: Probed) -> None:
-        replica.sleep.counter = probed.counter
-        sample(turn, replica, probed)
-
-    return patch.object(voting, "on_vote_sample", trusting)
-
-
 def ignore_vetoes(turn: Turn, sender: str, message: SleepVote) -> None:
     if message.granted or message.absent:
         voting.on_vote(turn, sender, message)
@@ -206,16 +196,6 @@ def end_any_sleep(turn: Turn, sender: str, message: WakeIntent) -> None:
     if replica is not None:
         message = WakeIntent(message.incarnation, replica.sleep_epoch)
     wake.on_intent(turn, sender, message)
-
-
-def blind_to_direct_clients() -> Switch:
-    sample = voting.on_idle_sample
-
-    def blind(turn: Turn, replica: Replica, probed: Probed) -> None:
-        replica.sleep.used_since_sample = True
-        sample(turn, replica, probed)
-
-    return patch.object(voting, "on_idle_sample", blind)
 
 
 def one_intent_each(turn: Turn, record: Record, request: int) -> None:

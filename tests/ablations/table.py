@@ -233,12 +233,6 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "P31",
-        "the last sample of the counters is left out",
-        off.any_counter,
-        "direct_at_the_last_moment",
-    ),
-    Ablation(
-        "P31",
         "a veto forbids nothing, and a majority is enough",
         off.veto_forbids_nothing,
         "paused_coordinator",
@@ -361,12 +355,6 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         "nothing counts against max_databases",
         off.replaced(NodeState, "load", off.zero),
         UnitTest("replica/test_lifecycle", "test_offers_in_flight_count_against_max_databases"),
-    ),
-    Ablation(
-        "direct-clients",
-        "direct clients are not noticed",
-        off.blind_to_direct_clients,
-        "direct_traffic",
     ),
     Ablation(
         "one-process",

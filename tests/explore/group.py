@@ -38,8 +38,6 @@ class Group:
     """The last entry that is checkpointed into its database file."""
     rested: tuple[int, ...] = ()
     """``folded`` at its last clean exit, NOTHING after another exit, AWAKE since its start."""
-    counters: tuple[int, ...] = ()
-    """The requests that its process has served."""
     log: int = 0
     generation: int = 1
 
@@ -54,7 +52,6 @@ class Group:
             nothing,
             nothing,
             nothing,
-            (0,) * nodes,
             generation=generation,
         )
 
@@ -86,7 +83,6 @@ class Group:
             ids=_put(self.ids, node, node_id),
             folded=_put(self.folded, node, NOTHING),
             rested=_put(self.rested, node, AWAKE),
-            counters=_put(self.counters, node, 0),
         )
 
     def ready(self, node: int) -> Group:
@@ -100,19 +96,14 @@ class Group:
         left = evolve(self, voters=frozenset(v for v in self.voters if self.ids[v] not in node_ids))
         return left if self.leads(node) and node in left.voters and left.quorum else None
 
-    def write(self, node: int) -> Group:
-        """Add a write that ``node``'s process acknowledges."""
+    def write(self) -> Group:
+        """Add an acknowledged write."""
         log = self.log + 1
         applied = tuple(
             log if run and has >= 0 else has
             for run, has in zip(self.runs, self.applied, strict=True)
         )
-        return evolve(
-            self,
-            log=log,
-            applied=applied,
-            counters=_put(self.counters, node, self.counters[node] + 1),
-        )
+        return evolve(self, log=log, applied=applied)
 
     def fold(self, node: int) -> Group:
         return evolve(self, folded=_put(self.folded, node, self.applied[node]))

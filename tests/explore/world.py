@@ -57,7 +57,7 @@ class Bounds:
     failures: int = 0
     """Outcomes that fail."""
     direct: int = 0
-    """Writes past every gateway."""
+    """Writes that no gate reports, such as a batch that arrives after its request has timed out."""
     queries: tuple[int, ...] = ()
     """The nodes that get one query each."""
     reads: tuple[int, ...] = ()
@@ -224,7 +224,7 @@ class World:
                 return self._read(state, outside._replace(left=evolve(left, reads=reads)), node)
             case "direct":
                 groups = tuple(
-                    g.write(node) if g.incarnation == action.which and g.runs[node] else g
+                    g.write() if g.incarnation == action.which and g.runs[node] else g
                     for g in outside.groups
                 )
                 used = outside._replace(left=evolve(left, direct=left.direct - 1), groups=groups)
@@ -292,7 +292,6 @@ class World:
                 ok = group.runs[node] == run and (group.quorum or not strong)
                 facts = (
                     ok,
-                    group.counters[node],
                     group.applied[node],
                     ok and group.leads(node),
                     group.names(),
@@ -385,7 +384,6 @@ class World:
                     group.applied[node],
                     group.names(),
                     group.leads(node),
-                    group.counters[node],
                 )
                 given = ip.ProcessReady(0, incarnation, run, *facts)
             case "bootstrap" if well:
@@ -468,7 +466,7 @@ class World:
             group = self.group_at(outside, incarnation, node)
             if group.quorum and group.runs[node] and node in group.voters:
                 written(outside.history, self.peers[node], group)
-                outside = self._grouped(outside, group.write(node))
+                outside = self._grouped(outside, group.write())
                 step = self.cache.step(
                     node,
                     state.nodes[node],

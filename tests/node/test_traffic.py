@@ -11,9 +11,6 @@ from typing import Any
 import pytest
 import trio
 
-from runtime.machine.directories import Directories
-from runtime.rqlited import credentials
-from runtime.rqlited.http import RqliteHttp
 from tests.launcher import Line, Node, Seen, action, event, outcome, single_node
 from tests.waits import until_asleep
 
@@ -59,23 +56,6 @@ async def _query_on_own_connection(w: Node, database: str, sql: str, wake: bool 
         answer = b"".join([part async for part in stream])
     assert answer.endswith(b"}"), answer
     return json.loads(answer.partition(b"\r\n\r\n")[2])
-
-
-@pytest.mark.long
-async def test_direct_requests_to_rqlited_keep_a_database_awake(tmp_path: Path) -> None:
-    async with single_node(tmp_path, hibernation_timeout="2s") as w:
-        await w.execute("orders", "CREATE TABLE t (n INT)")
-        port = (await w.until(event("instance started")))["http_port"]
-        samples = outcome("Probed", ok=True)
-        (place,) = Directories(w.data).replicas()
-        async with RqliteHttp("127.0.0.1", port, credentials.password_of(place)) as direct:
-            for _ in range(12):
-                await direct.query("SELECT batches FROM state", 5, "none")
-                # Until the node has read rqlite's counters again: a quarter of the timeout.
-                await w.until(samples, since=len(w.lines))
-        assert w.count(event("hibernated")) == 0
-        await w.until(event("hibernated"))
-        assert await w.rows("orders", "SELECT count(*) AS n FROM t") == [{"n": 0}]
 
 
 async def test_queries_at_each_step_of_hibernation_are_answered(tmp_path: Path) -> None:

@@ -32,7 +32,6 @@ class Solo:
     held: list[Any] = field(factory=list)
     log: list[Any] = field(factory=list)
     answers: dict[int, fx.Answer] = field(factory=dict)
-    counter: dict[str, int] = field(factory=dict)
     applied: int = 5
     size: int = 0
     requests: int = 0
@@ -98,7 +97,6 @@ class Solo:
                     run=action.run,
                     token=action.token,
                     ok=True,
-                    counter=self.counter.get(action.incarnation, 0),
                     applied=self.applied,
                     leader=True,
                     voters=self.voters(action.incarnation),
@@ -158,7 +156,6 @@ class Solo:
             applied=self.applied,
             voters=(start.node_id,),
             leader=True,
-            counter=self.counter.get(start.incarnation, 0),
             http=5001,
         )
 

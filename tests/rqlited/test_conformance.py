@@ -72,7 +72,7 @@ class Real:
                     within=SECONDS,
                 )
             except RqliteError as error:
-                return f"error: {error}" if error.responded else "refused"
+                return "refused" if isinstance(error.__cause__, OSError) else f"error: {error}"
         return "acknowledged"
 
     async def _read(self) -> str:
@@ -82,7 +82,7 @@ class Real:
             except RqliteError as error:
                 if "no such table" in str(error):
                     return ""
-                return f"error: {error}" if error.responded else "refused"
+                return "refused" if isinstance(error.__cause__, OSError) else f"error: {error}"
         return " ".join(str(row[0]) for row in rows)
 
     async def _stop(self) -> str:
@@ -111,12 +111,6 @@ class Real:
         async with run.client() as client:
             with contextlib.suppress(RqliteError):
                 await client.query(REPORT, seconds, "none")
-
-    async def _count(self, *words: str) -> str:
-        probe = await self.world.supervisor.probe(
-            self.spec.incarnation, strong=bool(words), timeout=SECONDS
-        )
-        return str(probe.counter) if probe.ok else probe.error
 
     async def _sealed(self) -> str:
         return "yes" if self._running().files.wal_empty else "no"

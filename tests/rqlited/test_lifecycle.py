@@ -93,6 +93,8 @@ async def test_a_killed_rqlited_is_noticed_at_once_and_leaves_no_zombie(tmp_path
         assert "from outside" in ended.detail
         assert not psutil.pid_exists(run.ready.pid), "reaped: not even a zombie is left"
         assert w.supervisor.pids() == {}
+        assert (await w.supervisor.probe(run.spec.incarnation)).error == "not running"
+        assert not (await w.supervisor.snapshot(run.spec.incarnation, 1)).ok
         again = await w.start("restart")
         assert again.ready is not None
         await again.stop()
@@ -166,41 +168,6 @@ async def test_rqlited_blocked_by_an_endless_write_is_killed_after_the_stop_dead
         w.supervisor.terminate(run.spec.incarnation, run.spec.run, 1.0)
         ended = await run.until_ended()
         assert (ended.cause, ended.code, ended.detail) == ("killed", -9, "by this node")
-
-
-async def test_request_counter_counts_clients_but_not_probes_and_resets_at_a_restart(
-    tmp_path: Path,
-) -> None:
-    async with world(tmp_path) as w:
-        run = await w.start("bootstrap")
-        key = run.spec.incarnation
-
-        async def counter(*, strong: bool = False) -> int:
-            probe = await w.supervisor.probe(key, strong=strong, timeout=5)
-            assert probe.ok, probe.error
-            assert probe.leader
-            assert probe.voters == (NODE_ID,)
-            return probe.counter
-
-        assert [await counter(), await counter(strong=True), await counter()] == [0, 0, 0]
-        async with trio.open_nursery() as nursery:  # probes at the same time are no traffic either
-            for _ in range(5):
-                nursery.start_soon(w.supervisor.probe, key)
-        async with run.client() as client:
-            await client.execute("CREATE TABLE t (n)", within=5)
-            await client.query("SELECT count(*) FROM t", 5)
-            with pytest.raises(RqliteError, match="no such table"):
-                await client.query("SELECT * FROM missing", 5)
-            assert await counter(strong=True) == 3
-            await client.request("POST", "/db/request", 5, b'["SELECT 1"]')
-            assert await counter() == 4
-        await run.stop()
-        again = await w.start("restart")
-        assert await counter() == 0
-        await again.stop()
-        gone = await w.supervisor.probe(key)
-        assert (gone.ok, gone.error) == (False, "not running")
-        assert not (await w.supervisor.snapshot(key, 1)).ok
 
 
 async def test_R62_supervisor_reports_pids_and_resources_of_running_processes(

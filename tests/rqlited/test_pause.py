@@ -46,7 +46,7 @@ async def test_follower_is_not_stopped_before_it_has_applied_its_writes(tmp_path
         leader, follower, *others = (world.supervisor.running()[0] for world in four.worlds)
 
         # A strong read changes nothing, so a follower need not have learned of its commit.
-        await leader.strong_read(WITHIN)
+        await leader.http.strong_read(WITHIN)
         term, index = raft_log.end_of(leader.files)
         for other in others:
             assert await stop(four, other, (term, index))
@@ -63,7 +63,7 @@ def paused_run(directory: Path, on_need: Callable[[], None] = lambda: None) -> R
     """Return a follower's run that was paused under the leader ``old``. It has no process."""
     spec = StartSpec(NAME, INCARNATION, 1, "follower", 1, 2, "127.0.0.1:2")
     run = Run(spec, RqliteHttp("127.0.0.1", 1), Directories(directory).replica(NAME, INCARNATION))
-    run.http.paused = Paused(Store(1, "old", False, {}, {}), 0, on_need)
+    run.http.paused = Paused(Store(1, "old", False, {}, {}), on_need)
     run.paused_under = "old"
     return run
 

@@ -16,9 +16,8 @@ async def test_error_in_a_response_with_status_200_raises(tmp_path: Path) -> Non
     async with world(tmp_path) as w:
         run = await w.start("bootstrap")
         async with run.client() as client:
-            with pytest.raises(RqliteError, match="no such table: missing") as caught:
+            with pytest.raises(RqliteError, match="no such table: missing"):
                 await client.query("SELECT * FROM missing", 5)
-            assert caught.value.responded
             with pytest.raises(RqliteError, match="syntax error"):
                 await client.execute("CREATE TABLE t (n)", "INSERT INTO t SELEC 1", within=5)
             sql = "SELECT count(*) FROM sqlite_schema WHERE name = 't'"
@@ -103,8 +102,7 @@ async def test_server_that_is_not_rqlited_gives_an_error_within_the_timeout(
         nursery.cancel_scope.cancel()
 
 
-async def test_a_closed_port_is_an_error_without_a_response() -> None:
+async def test_a_closed_port_is_an_error() -> None:
     async with RqliteHttp("127.0.0.1", 1) as client:
-        with pytest.raises(RqliteError, match="ConnectionRefused") as caught:
+        with pytest.raises(RqliteError, match="ConnectionRefused"):
             await client.strong_read(1)
-        assert not caught.value.responded

@@ -4,7 +4,7 @@ real process, so that the two lists can be compared.
 
     start bootstrap|restart [as other] → ready | the cause of its exit     stop → the cause      kill → the cause
     write N → acknowledged | refused           read → the rows, in order | refused  snapshot → folded | failed
-    count [strong] → requests of clients counted | not running                      sealed → yes | no
+    sealed → yes | no
     report N: a read begins that lasts N seconds; report over: until it has ended    → nothing to see
     move: the next start advertises another address; lose marker|raft|directory      → nothing to see
 

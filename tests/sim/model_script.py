@@ -116,16 +116,6 @@ class Stage:
             self.process.read(lambda *_: None, "report", lasts=int(seconds) * SECOND)
         return ""
 
-    def _count(self, *words: str) -> str:
-        process = self.process
-        assert process is not None
-        if not process.alive:
-            return "not running"
-        if words:
-            process.read(lambda *_: self._record("read"), "probe", strong=True, counted=False)
-            self._until_seen()
-        return str(process.counter)
-
     def _directory(self) -> Directory:
         found = self.host.disk.directory(INCARNATION)
         assert found is not None

@@ -62,7 +62,7 @@ def test_busy_scenario_passes_with_all_guards_enabled() -> None:
 
 def test_P30_stop_with_queries_in_flight_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(gates, "drained", lambda _turn, replica: not replica.gate.open)
-    # Two more guards stand behind the gate: the worker's report, and rqlite's own counters.
+    # Two more guards stand behind the gate: the worker's report, and the strong read of the seal.
     monkeypatch.setattr(voting, "used", lambda *_: None)
     monkeypatch.setitem(HANDLERS, effects.Probe, _blind_probe)
     assert "P30" in broken(BUSY)
@@ -70,7 +70,7 @@ def test_P30_stop_with_queries_in_flight_is_noticed(monkeypatch: pytest.MonkeyPa
 
 def _blind_probe(self: Executor, action: Any) -> None:
     rqlited = self.runs[action.incarnation][1]
-    seen = (action.incarnation, action.run, action.token, True, 0, rqlited.directory.index, True)
+    seen = (action.incarnation, action.run, action.token, True, rqlited.directory.index, True)
     self._feed(inputs.Probed, *seen, (rqlited.start.node_id,))
 
 

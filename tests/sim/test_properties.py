@@ -67,8 +67,6 @@ def traffic(draw: st.DrawFn) -> Traffic:
         return Traffic(
             database, at, until=until, every=every, writes=writes, strong=draw(st.booleans())
         )
-    if draw(st.booleans()):
-        return Traffic(database, at, writes=writes, direct=True)
     takes = draw(st.sampled_from((0, 300, 3000))) * MS
     return Traffic(
         database,

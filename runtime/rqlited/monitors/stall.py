@@ -86,7 +86,7 @@ class StallMonitor:
 
     async def _kill_if_unresponsive(self, run: Run, seconds: float) -> None:
         try:
-            await run.strong_read(REQUEST_TIMEOUT_S)
+            await run.http.strong_read(REQUEST_TIMEOUT_S)
         except RqliteError as error:
             because = f"it stalled for {seconds:.0f} s, or its disk did not answer"
             log.warning(

@@ -141,10 +141,8 @@ def test_outcomes_of_finished_runs_change_no_state(run: int) -> None:
     of = {"incarnation": incarnation, "run": run}
     before = kept(solo.node.state)
     for outcome in (
-        lambda: solo.step(ip.ProcessReady, **of, applied=9, voters=(), leader=True, counter=3),
-        lambda: solo.step(
-            ip.Probed, **of, token=1, ok=True, counter=7, applied=9, leader=True, voters=()
-        ),
+        lambda: solo.step(ip.ProcessReady, **of, applied=9, voters=(), leader=True),
+        lambda: solo.step(ip.Probed, **of, token=1, ok=True, applied=9, leader=True, voters=()),
         lambda: solo.step(ip.Snapshotted, **of, ok=True, applied=9),
         lambda: solo.step(ip.ContentsRead, **of, applied=9, digest=b"x"),
     ):
@@ -158,9 +156,9 @@ def test_inputs_about_an_unknown_database_change_no_state() -> None:
     solo = Solo().awake()
     of = {"incarnation": "aa-9-00", "run": 1}
     before = kept(solo.node.state)
-    solo.step(ip.ProcessReady, **of, applied=9, voters=(), leader=True, counter=3)
+    solo.step(ip.ProcessReady, **of, applied=9, voters=(), leader=True)
     solo.step(ip.ProcessExited, **of, code=0, cause="stopped", detail="", wal_empty=True)
-    solo.step(ip.Probed, **of, token=1, ok=True, counter=7, applied=9, leader=True, voters=())
+    solo.step(ip.Probed, **of, token=1, ok=True, applied=9, leader=True, voters=())
     solo.step(ip.GateAck, incarnation="aa-9-00", worker=1, generation=1, in_flight=0)
     solo.step(ip.SealedAck, incarnation="aa-9-00", worker=1, generation=1, in_flight=0)
     solo.step(ip.Used, incarnation="aa-9-00", worker=1, count=1, in_flight=0)

@@ -54,20 +54,18 @@ def test_P30_database_becomes_idle_when_unused_for_its_timeout() -> None:
         lately,
         never,
         given(ok=False),
-        given(counter=9),
         database(in_flight={1: 1}),
         both(requested, database(idle_after=HOUR)),
     )
     idle.even_if(
         both(never, requested),
-        both(given(counter=9), database(used_since_sample=True)),
     )
     assert idle.when(given(ok=False)).due("idle") == limits.PROBE_RETRY
     assert idle.when(never, requested).due("idle") == limits.PROBE_RETRY
     assert idle.when().due("idle") == stories.TIMEOUT // 4
     again = idle.when()
     again.replica.process.probe = (again.given.token, "idle")  # the next probe is under way
-    assert not again.take(given(counter=9)).first(ms.IdleUpdate).idle
+    assert not again.take(database(in_flight={1: 1})).first(ms.IdleUpdate).idle
 
 
 def test_P54_only_an_idle_member_reports_idleness_to_the_next_coordinator() -> None:
@@ -138,14 +136,12 @@ def test_P30_member_votes_only_when_its_gate_is_drained() -> None:
     for why, state in (
         (OUTBID, "active"),
         (given(ok=False), "idle"),
-        (given(counter=9), "active"),
         (passes("drain"), "active"),
     ):
         vetoed = votes.when(why)
         assert not vetoed.first(ms.SleepVote).granted
         assert (vetoed.replica.gate.open, vetoed.replica.state) == (True, state)
         assert vetoed.due("idle")
-    assert votes.when(given(counter=9)).replica.sleep.counter == 9
 
 
 def test_P31_leader_is_probed_once_when_there_are_enough_votes() -> None:

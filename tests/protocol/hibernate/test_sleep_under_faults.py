@@ -404,7 +404,7 @@ def test_P32_cancelled_stop_waits_for_other_members_to_exit(rf: int) -> None:
     assert world.state("p1").timers.is_set("reprobe", replica.incarnation) == (rf > 1)
 
 
-def test_P30_counter_probe_from_before_the_proposal_does_not_end_the_drain() -> None:
+def test_P30_idle_probe_from_before_the_proposal_does_not_end_the_drain() -> None:
     """p2's worker has a query in flight when the gate closes. The sleep waits for its end; only a
     client that comes after the proposal forbids the sleep."""
     world = created()
@@ -424,7 +424,6 @@ def test_P30_counter_probe_from_before_the_proposal_does_not_end_the_drain() -> 
         "run": replica.process.run,
         "token": replica.process.probe[0],
         "ok": True,
-        "counter": replica.sleep.counter,
     }
     world.step("p2", ip.Probed, **of, **poll)
     assert replica.closing == epoch, world.story()

@@ -119,10 +119,6 @@ def test_P33_proposal_of_a_later_sleep_wakes_a_member_that_missed_the_wake() -> 
     assert active(sends("p1", ms.SleepProposal, 9), promised(9, "p1")).emitted == {"SleepVote"}
 
 
-def test_P31_decreased_query_counter_also_vetoes_the_sleep() -> None:
-    assert "sleep vetoed" in closing(acks()).take(sample(), database(counter=5)).emitted
-
-
 @pytest.mark.parametrize("cause", [queries(), uses(), ABORTED, passes("drain")])
 def test_P3_veto_opens_the_gate_and_fences_its_own_epoch(cause: Change) -> None:
     for trial in (closing(cause), voted(cause)):

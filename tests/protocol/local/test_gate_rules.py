@@ -51,7 +51,7 @@ from tests.protocol.situations import (
 
 
 def poll(trial: Trial, *changes: Change) -> Trial:
-    """Let the idle timer expire, and deliver the counters that the node then reads from rqlited."""
+    """Let the idle timer expire, and deliver the status that the node then reads from rqlited."""
     return trial.take(passes("idle")).take(sample(), *changes)
 
 
@@ -107,16 +107,6 @@ def test_R41_query_makes_an_idle_replica_active_and_notifies_the_coordinator() -
         assert "sleep vetoed" not in trial.emitted
     assert not idle(uses(count=0)).emitted
     assert not active(uses()).emitted
-
-
-def test_changed_query_counter_counts_as_one_use_unless_a_gate_explains_it() -> None:
-    for counter in (4, 6):
-        trial = poll(active(), UNUSED, database(counter=5), given(counter=counter))
-        assert trial.replica.sleep.last_used == trial.now
-        poll(trial, given(ok=False))
-        assert poll(trial, UNUSED, given(counter=counter)).replica.state == "idle"
-    for trial in (active(uses()), woken()):
-        assert poll(trial, UNUSED, given(counter=5)).replica.state == "idle"
 
 
 def test_R9_idle_polling_follows_the_databases_own_timeout() -> None:

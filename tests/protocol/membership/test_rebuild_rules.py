@@ -247,11 +247,8 @@ def test_P54_copy_is_complete_when_it_has_applied_the_leaders_last_index() -> No
     for ok, applied, serves in ((True, 50, True), (True, 49, False), (False, 50, False)):
         trial = complete.when(database(awaited=50)).take(passes("reprobe"))
         probe = trial.first(fx.Probe)
-        trial.take(
-            instead(ip.Probed, run=probe.run, token=probe.token, ok=ok, applied=applied, counter=7)
-        )
+        trial.take(instead(ip.Probed, run=probe.run, token=probe.token, ok=ok, applied=applied))
         assert trial.replica.gate.open == serves
-        assert (trial.replica.sleep.counter == 7) == serves
 
 
 def test_copy_gets_more_time_only_when_it_has_applied_more_of_the_log() -> None:

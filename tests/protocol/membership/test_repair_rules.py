@@ -103,11 +103,7 @@ def test_R44_replacements_spread_over_nodes_with_equal_room() -> None:
         probe = actions(trial, fx.Probe)[-1]
         replica = trial.state.replicas[probe.incarnation]
         about = {"incarnation": probe.incarnation, "run": probe.run, "token": probe.token}
-        trial.take(
-            happens(
-                ip.Probed, **about, ok=True, counter=9, leader=True, voters=replica.process.voters
-            )
-        )
+        trial.take(happens(ip.Probed, **about, ok=True, leader=True, voters=replica.process.voters))
         for sender in ("p2", "p4"):
             trial.take(comes(sender, ms.ReplacementOffer(probe.incarnation, "h", 5)))
         return replica.record.peers[-1]

@@ -111,14 +111,15 @@ def test_R44_member_without_a_vote_is_replaced_only_after_its_timeout(
 
 
 @pytest.mark.parametrize("purpose", ["idle", "rebuild", "replace"])
-def test_every_probe_detects_queries_that_bypassed_the_gates(purpose: str) -> None:
+def test_probe_for_a_repair_also_serves_as_an_idle_check(purpose: str) -> None:
     sample = Moment(stories.falls_asleep, "p2", "database idle")
     taken = database(probe=lambda _, old: (old[0], purpose))
     sample.even_if(taken)
-    used = sample.when(taken, given(counter=9))
+    busy = database(in_flight={1: 1})
+    used = sample.when(taken, busy)
     assert used.replica.sleep.last_used == used.now
     for other in (CLOSING, database(state="waking")):
-        assert sample.when(taken, given(counter=9), other).replica.sleep.counter == 0
+        assert sample.when(taken, busy, other).replica.sleep.last_used < used.now
 
 
 def test_R44_replacement_offer_reports_the_nodes_free_room() -> None:

@@ -181,16 +181,6 @@ def test_query_in_flight_keeps_the_database_awake() -> None:
     assert solo.db.state == "hibernating"
 
 
-def test_requests_that_bypass_the_gates_keep_the_database_awake() -> None:
-    solo = Solo().awake()
-    for _ in range(20):
-        solo.counter[solo.db.incarnation] = solo.counter.get(solo.db.incarnation, 0) + 1
-        solo.wait(SECOND)
-        assert solo.db.open
-    solo.wait(5 * SECOND)
-    assert solo.db.state == "hibernating"
-
-
 def test_P30_sleep_vote_waits_until_every_worker_acknowledged_this_gate_generation() -> None:
     solo = Solo(workers=(1, 2), hold={fx.Gate})
     solo.query()
@@ -236,17 +226,6 @@ def test_drain_that_does_not_end_reopens_the_gate() -> None:
     solo.wait(3 * SECOND)
     solo.ack(solo.release(fx.Gate), in_flight=1)
     solo.wait(DRAIN_WINDOW + 1)
-    assert solo.db.open
-    assert solo.db.state == "active"
-
-
-def test_P31_request_counted_while_the_gate_was_closing_is_a_veto() -> None:
-    solo = Solo(hold={fx.Gate})
-    solo.query()
-    solo.held.clear()
-    solo.wait(3 * SECOND)
-    solo.counter[solo.db.incarnation] = 1
-    solo.ack(solo.release(fx.Gate))
     assert solo.db.open
     assert solo.db.state == "active"
 
