@@ -33,11 +33,9 @@ case $platform in
 "Linux x86_64") ;;
 "Linux aarch64") die "no packaged rqlited for $platform: unpack rqlite's official linux-arm64 release 8.26.8 and" \
     "set TORPOR_RQLITED=/path/to/rqlited" ;;
-Darwin*) die "no packaged rqlited for $platform: build rqlite 8.26.8 from its source" \
-    "(Homebrew has a newer major, which does not work) and set TORPOR_RQLITED=/path/to/rqlited" \
-    "and TORPOR_RQLITED_ALLOW_UNTESTED=1" ;;
-*) die "no packaged rqlited for $platform: take rqlite's official release 8.26.8 for it and set" \
+Linux*) die "no packaged rqlited for $platform: take rqlite's official release 8.26.8 for it and set" \
     "TORPOR_RQLITED=/path/to/rqlited" ;;
+*) die "a node needs Linux, and this system is $platform; run it in a container or a virtual machine" ;;
 esac
 
 # Everything happens in a directory of its own that is renamed at the end: a broken attempt leaves nothing behind.

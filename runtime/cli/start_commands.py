@@ -13,6 +13,7 @@ import click
 
 from runtime.cli.progress import progress
 from runtime.cli.resolver import HOME, Options
+from runtime.machine.system import require_linux
 
 
 @click.command()
@@ -30,6 +31,7 @@ from runtime.cli.resolver import HOME, Options
 @click.option("--fresh", is_flag=True, help="Begin without data, and delete it at the end.")
 def up(nodes: int | None, directory: Path | None, *, fresh: bool) -> None:
     """Run Torpor on this machine until Ctrl-C. The data stays for the next time."""
+    require_linux()
     # This import is late, because the event loop takes time to load and the other commands do not
     # need it.
     from runtime.cli import up
@@ -103,6 +105,7 @@ def init(**options: Any) -> None:
     With --from, the cluster goes on backing up to the same bucket with the same secret, unless you
     give --bucket or --no-backup. With your own settings in --config FILE, the node is not
     started."""
+    require_linux()
     # This import is late, so that the other commands do not wait for it.
     from runtime.node import setup
 
@@ -137,6 +140,7 @@ def join(node_url: str, token: str, **options: Any) -> None:
     starts the node again, and so does this command, which then needs no token.
 
     With your own settings in --config FILE, the node is not started."""
+    require_linux()
     from runtime.node import setup
 
     # The node's processes have no use for the token, so they should not inherit it.

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import ctypes
 import os
-import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import cache
@@ -28,9 +27,8 @@ _SET_TIMER_SLACK: Final = 29  # This is an option of prctl().
 
 def set_timer_slack(seconds: float) -> None:
     """Let the kernel end sleeps and timeouts of this thread, and of processes that it starts, so
-    much later. Wake-ups by I/O or by another thread are not delayed. Does nothing outside Linux."""
-    if sys.platform == "linux":
-        ctypes.CDLL(None).prctl(_SET_TIMER_SLACK, ctypes.c_ulong(round(seconds * 1e9)))
+    much later. Wake-ups by I/O or by another thread are not delayed."""
+    ctypes.CDLL(None).prctl(_SET_TIMER_SLACK, ctypes.c_ulong(round(seconds * 1e9)))
 
 
 def lower(pid: int, steps: int) -> None:
@@ -56,14 +54,14 @@ def adjust(pid: int, steps: int) -> bool:
 @cache
 def _can_raise_priority() -> bool:
     """Whether a lowered priority can be raised again. That depends on rlimits and capabilities, so
-    a throwaway thread tries it. Only Linux has per-thread priorities."""
+    a throwaway thread tries it."""
 
     def there_and_back() -> None:
         for nice in (_MAX_NICE, _nice(RQLITED)):
             os.setpriority(os.PRIO_PROCESS, 0, nice)
 
     with ThreadPoolExecutor(1) as thread:
-        return sys.platform == "linux" and thread.submit(there_and_back).exception() is None
+        return thread.submit(there_and_back).exception() is None
 
 
 def _nice(steps: int) -> int:

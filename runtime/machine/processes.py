@@ -3,9 +3,9 @@
 A process is identified by its pid *and* its start time. A zombie does not count as alive, and a
 recycled pid does not match. So a signal never reaches a process of somebody else.
 
-On Linux the start time is the kernel's own tick count (``/proc/<pid>/stat`` field 22) together with
-the id of the boot. This is an exact integer, and setting the clock does not change it, as it would
-a wall-clock time. Elsewhere psutil's start time is used."""
+The start time is the kernel's own tick count (``/proc/<pid>/stat`` field 22) together with the id
+of the boot. This is an exact integer, and setting the clock does not change it, as it would a
+wall-clock time."""
 
 from __future__ import annotations
 
@@ -16,7 +16,6 @@ import os
 import resource
 import signal
 import stat
-import sys
 import time
 from collections.abc import Iterable
 from functools import cache
@@ -27,7 +26,6 @@ import psutil
 import trio
 from attrs import frozen
 
-_LINUX: Final = sys.platform.startswith("linux")
 _EXIT_POLL_S: Final = 0.005
 """An orphan is not our child, so its exit can only be detected by polling."""
 
@@ -62,30 +60,24 @@ class BlockedThread:
 
 def rss_bytes(pid: int) -> int:
     """Return the resident memory of a process, or 0 if it has exited."""
-    if _LINUX:
-        try:
-            return int(Path(f"/proc/{pid}/statm").read_bytes().split()[1]) * resource.getpagesize()
-        except (OSError, IndexError):
-            return 0
-    used = resources(pid)
-    return used.rss if used is not None else 0
+    try:
+        return int(Path(f"/proc/{pid}/statm").read_bytes().split()[1]) * resource.getpagesize()
+    except (OSError, IndexError):
+        return 0
 
 
 def cpu_seconds(pid: int) -> float:
     """Return the CPU time that a process has used, or 0 if it has exited."""
-    if _LINUX:
-        try:
-            # This is the clock id that clock_getcpuclockid(3) returns.
-            return time.clock_gettime(~pid << 3 | 2)
-        except OSError:
-            return 0.0
-    used = resources(pid)
-    return used.cpu if used is not None else 0.0
+    try:
+        # This is the clock id that clock_getcpuclockid(3) returns.
+        return time.clock_gettime(~pid << 3 | 2)
+    except OSError:
+        return 0.0
 
 
 def unlinked_bytes(pid: int) -> int:
     """Return the disk space of deleted files that a process still has open, such as SQLite's
-    temporary files. Always 0 outside Linux."""
+    temporary files."""
     size = 0
     with contextlib.suppress(OSError):  # The process may have ended.
         for file in Path(f"/proc/{pid}/fd").iterdir():
@@ -100,23 +92,21 @@ def kill_at_eof(reading: int, pid: int) -> None:
     """Have the kernel send SIGKILL to ``pid`` when the last write end of a pipe is closed.
     ``reading`` is the read end, which that process must hold open. If only this process has the
     write end, the other ends with it, however that dies. ``PR_SET_PDEATHSIG`` would follow the
-    thread that has spawned it, and needs code between fork and exec. Linux only."""
-    if _LINUX:
-        with contextlib.suppress(ProcessLookupError):  # The process may have ended already.
-            fcntl.fcntl(reading, fcntl.F_SETOWN, pid)
-        fcntl.fcntl(reading, fcntl.F_SETSIG, signal.SIGKILL)
-        fcntl.fcntl(reading, fcntl.F_SETFL, os.O_ASYNC)
+    thread that has spawned it, and needs code between fork and exec."""
+    with contextlib.suppress(ProcessLookupError):  # The process may have ended already.
+        fcntl.fcntl(reading, fcntl.F_SETOWN, pid)
+    fcntl.fcntl(reading, fcntl.F_SETSIG, signal.SIGKILL)
+    fcntl.fcntl(reading, fcntl.F_SETFL, os.O_ASYNC)
 
 
 def prefer_oom_kill(pid: int) -> None:
     """Make a memory shortage kill this process, before the node, instead of failing an allocation:
-    a statement that fails on one replica only makes them diverge (P37). Linux only."""
-    if _LINUX:
-        with contextlib.suppress(OSError):
-            for limit in (resource.RLIMIT_AS, resource.RLIMIT_DATA):
-                _soft, hard = resource.prlimit(pid, limit)
-                resource.prlimit(pid, limit, (hard, hard))
-            Path(f"/proc/{pid}/oom_score_adj").write_text("500")
+    a statement that fails on one replica only makes them diverge (P37)."""
+    with contextlib.suppress(OSError):
+        for limit in (resource.RLIMIT_AS, resource.RLIMIT_DATA):
+            _soft, hard = resource.prlimit(pid, limit)
+            resource.prlimit(pid, limit, (hard, hard))
+        Path(f"/proc/{pid}/oom_score_adj").write_text("500")
 
 
 @cache
@@ -131,23 +121,15 @@ def identity(pid: int) -> Identity | None:
     """The identity of a living process. Returns None if there is none, or only its zombie."""
     if pid <= 0:
         return None
-    if _LINUX:
-        try:
-            # The command's name stands in brackets and may itself contain brackets and blanks:
-            # count from the last bracket.
-            stat = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
-        except OSError:
-            return None
-        if stat[0] in (b"Z", b"X", b"x"):
-            return None
-        return Identity(pid, f"{_boot()}:{int(stat[19])}")
     try:
-        process = psutil.Process(pid)
-        if process.status() == psutil.STATUS_ZOMBIE:
-            return None
-        return Identity(pid, f"{process.create_time():.2f}")
-    except psutil.Error:
+        # The command's name stands in brackets and may itself contain brackets and blanks:
+        # count from the last bracket.
+        stat = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
+    except OSError:
         return None
+    if stat[0] in (b"Z", b"X", b"x"):
+        return None
+    return Identity(pid, f"{_boot()}:{int(stat[19])}")
 
 
 def alive(who: Identity) -> bool:
@@ -199,7 +181,7 @@ def resources(pid: int) -> Resources | None:
 
 
 def blocked_threads(pid: int) -> frozenset[BlockedThread]:
-    """Return the threads that are stopped or in uninterruptible disk wait. Empty outside Linux."""
+    """Return the threads that are stopped or in uninterruptible disk wait."""
     found: set[BlockedThread] = set()
     with contextlib.suppress(OSError):  # The process or one of its threads may have just ended.
         for thread in Path(f"/proc/{pid}/task").iterdir():

@@ -6,8 +6,10 @@ import gc
 import sys
 
 from runtime.machine.loading import lean
+from runtime.machine.system import require_linux
 
 if __name__ == "__main__":
+    require_linux()
     with lean():
         from runtime.node.command import main
     code = main()

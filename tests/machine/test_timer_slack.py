@@ -2,17 +2,13 @@
 
 from __future__ import annotations
 
-import sys
 from pathlib import Path
-
-import pytest
 
 from runtime.machine import confined_start
 
 OWN = Path("/proc/self/timerslack_ns")
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has a timer slack")
 async def test_only_the_child_gets_the_timer_slack(tmp_path: Path) -> None:
     before, seen = OWN.read_text(), tmp_path / "seen"  # noqa: ASYNC240
     with seen.open("w") as output:
