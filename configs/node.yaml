@@ -22,7 +22,6 @@ node:
   raft_port: 7000               # where the other members of this node's databases connect, by mutual TLS
 
 database:
-  engine: rqlite
   replication_factor: 3         # of each new database: 3 survives one failure, 5 two; on one or two nodes set 1
   hibernation_timeout: 60s      # idle for so long, a database goes to sleep; 0 = never
   create: write                 # write: the first write creates a database; explicit: only `torpor create` and imports

@@ -22,6 +22,8 @@ REMOVED: Final = {
     "gateway.client_timeout": "a client has 20 seconds to send the headers of a request",
     "rqlite.stop_timeout": "rqlited is killed 5 seconds after SIGTERM",
     "recorder.segments": "the recorder keeps eight times recorder.segment_bytes",
+    "database.engine": "rqlite is the only engine",
+    "gateway.rqlite_listen": "connect to gateway.listen, with a client of libSQL or of Torpor",
 }
 """For each dotted key, a clause that says what holds now, or what replaces the setting."""
 

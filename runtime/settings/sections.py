@@ -103,11 +103,6 @@ class NodeSettings:
 class DatabaseSettings:
     """Databases and their ports."""
 
-    engine: Literal["rqlite"] = setting(
-        choice("rqlite"),
-        "rqlite",
-        "The storage engine.",
-    )
     replication_factor: int = setting(
         REPLICAS,
         3,

@@ -161,7 +161,7 @@ WRONG = [
         "database.replication_factor",
         "2 is not possible; a database has 1, 3 or 5 replicas: an even number survives no more",
     ),
-    ("database:\n  engine: postgres", 2, "database.engine", '"postgres" is not one of rqlite'),
+    ("database:\n  wake_on: never", 2, "database.wake_on", '"never" is not one of query'),
     (
         "database:\n  max_database: 5",
         2,
