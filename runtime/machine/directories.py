@@ -83,6 +83,12 @@ class ReplicaFiles:
         return self.path / "compacted"
 
     @property
+    def scrubbed(self) -> Path:
+        """A file with the number of the page at which the scrub continues, and with the time of its
+        last step; see :mod:`runtime.rqlited.monitors.scrub`."""
+        return self.path / "scrubbed"
+
+    @property
     def tls(self) -> Path:
         """The database's TLS identity; see :mod:`runtime.rqlited.tls`."""
         return self.path / "tls.pem"

@@ -1,8 +1,8 @@
 """Computes the digest by which members compare their replicas before a seal (P34).
 
 The head in the table ``state`` names the tenant's pages, and a replica that has missed a batch has
-none. So the digest covers only that table, and the two that have no checksums. A damaged page needs
-no comparison, because its own checksum shows it."""
+none. So the digest needs only that table, and the two that have no checksums. A damaged page needs
+no comparison, because its own checksum shows it to :mod:`runtime.rqlited.monitors.scrub`."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from runtime.pages import outer
 from runtime.pages.wal_view import FilesReplaced, ViewLost
 from runtime.rqlited import verification
 
-SCRUBBED_PAGES: Final = 2048
-"""The pages of a database up to this size are verified at each hibernation. Those of a larger one
-are verified when they are read, sent to another member, or put into a checkpoint."""
+COMPARED_PAGES: Final = 2048
+"""The digest of a database with up to this many pages also covers their checksums, because reading
+them takes only milliseconds."""
 
 
 class Unreadable(Exception):
@@ -30,7 +30,7 @@ def digest(files: ReplicaFiles) -> bytes:
     others outvote it. Raises :class:`Unreadable` and OSError."""
     try:
         with outer.opened(files.database, files.wal, files.wal_index) as file:
-            return _digest(file, with_pages=file.page_count <= SCRUBBED_PAGES)
+            return _digest(file, with_pages=file.page_count <= COMPARED_PAGES)
     except (FilesReplaced, ViewLost):
         raise Unreadable("its files have changed during the read") from None
     except outer.Damaged:

@@ -91,7 +91,7 @@ class Supervisor:
         """The incarnations in :meth:`while_stopped`, each with an event for the end of that."""
         self.archiver: Archiver | None = None
         self.damaged_at: Final[dict[str, float]] = {}
-        """When each incarnation's replica was last stopped as damaged, by trio's clock."""
+        """When each incarnation's replica was last found damaged, by trio's clock."""
         self.failed_starts = 0
         """How many processes could not be spawned, or crashed before they were ready."""
 

@@ -5,6 +5,7 @@ See ``specs/design/rqlite.md#damaged-replicas``.
 
 from __future__ import annotations
 
+import os
 from contextlib import closing, suppress
 from pathlib import Path
 
@@ -77,6 +78,25 @@ async def test_replica_with_a_flipped_byte_is_not_served_and_is_repaired_from_hi
     outer.verify(directory(damaged) / "db.sqlite")
     assert not damaged.count(event("copy begun"))
     assert not any(node.count(event("replica damaged")) for node in three if node is not damaged)
+
+
+async def test_damage_in_a_large_hibernating_replica_is_repaired_without_a_query(
+    three: list[Node],
+) -> None:
+    damaged, *intact = three
+    await damaged.execute("users", "CREATE TABLE padding AS SELECT zeroblob(9000000)")
+    await damaged.execute("users", "CREATE TABLE t AS SELECT ? AS v", [VALUE])
+    await sleep(three)
+    (snapshot,) = snapshots(damaged)
+    assert snapshot.stat().st_size > 8 << 20
+    flip(snapshot)
+    for node in three:  # The replicas are old now, so their first scrub is due.
+        os.utime(directory(node).parent / "marker", (0, 0))
+
+    await damaged.until(event("snapshot replaced"))
+    await until_intact(three)
+    assert damaged.count(event("replica damaged"))
+    assert not any(node.count(event("replica damaged")) for node in intact)
 
 
 async def test_damaged_snapshot_of_a_leader_does_not_spread_to_a_new_member(tmp_path: Path) -> None:

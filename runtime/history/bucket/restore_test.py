@@ -20,8 +20,7 @@ from runtime.rqlited import contents
 
 SCRATCH: Final = "restore-test"
 _ROOM: Final = 40
-"""A test needs up to this many bytes of disk for each compressed byte in the bucket, because it
-makes three files."""
+"""A test needs up to this many bytes of disk for each compressed byte in the bucket."""
 
 
 class Inconclusive(Exception):

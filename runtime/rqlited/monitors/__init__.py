@@ -1,6 +1,6 @@
-"""Periodic checks of the running rqlited processes, for faults that rqlited does not report.
+"""Periodic checks of rqlited processes and their files, for faults that rqlited does not report.
 
 ``bounds``: memory and disk. ``cpu_share``: CPU fairness. ``deleted``: missing files. ``logs``:
 snapshots. ``sizes``: quotas. ``stall``: frozen processes. ``damage``: missed batches and wrong
-pages. ``program``: whether rqlited starts at all. A monitor's ``run`` repeats its check until
-cancelled."""
+pages. ``scrub``: wrong pages of hibernating replicas. ``program``: whether rqlited starts at all. A
+monitor's ``run`` repeats its check until cancelled."""
