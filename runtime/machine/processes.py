@@ -15,7 +15,6 @@ import math
 import os
 import resource
 import signal
-import stat
 import time
 from collections.abc import Iterable
 from functools import cache
@@ -73,19 +72,6 @@ def cpu_seconds(pid: int) -> float:
         return time.clock_gettime(~pid << 3 | 2)
     except OSError:
         return 0.0
-
-
-def unlinked_bytes(pid: int) -> int:
-    """Return the disk space of deleted files that a process still has open, such as SQLite's
-    temporary files."""
-    size = 0
-    with contextlib.suppress(OSError):  # The process may have ended.
-        for file in Path(f"/proc/{pid}/fd").iterdir():
-            with contextlib.suppress(OSError):  # The file may have been closed.
-                found = file.stat()
-                if stat.S_ISREG(found.st_mode) and not found.st_nlink:
-                    size += 512 * found.st_blocks
-    return size
 
 
 def kill_at_eof(reading: int, pid: int) -> None:

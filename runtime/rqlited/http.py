@@ -13,7 +13,7 @@ import json
 import math
 from collections.abc import Callable, Mapping
 from types import TracebackType
-from typing import Any, Final, Literal, cast
+from typing import Any, Final, cast
 from urllib.parse import quote
 
 import httptools
@@ -178,21 +178,6 @@ class RqliteHttp:
                 return 0
             case _:
                 raise RqliteError(f"a strong read gave {str(reply)[:200]}")
-
-    async def query(
-        self, sql: str, within: float, level: Literal["none", "weak", "strong"] = "weak"
-    ) -> list[list[Any]]:
-        """Run one query at the consistency ``level``, and return its rows as lists of values."""
-        milliseconds = max(1, math.ceil(within * 1000))
-        target = f"/db/query?level={level}&db_timeout={milliseconds}ms&q={quote(sql)}"
-        reply = (await self.request("GET", target, within)).json()
-        return reply["results"][0].get("values", [])
-
-    async def execute(self, *statements: str, within: float) -> None:
-        """Execute the statements in one transaction. After an error it is unknown whether they were
-        applied."""
-        body = json.dumps([[statement] for statement in statements]).encode()
-        (await self.request("POST", "/db/execute?transaction", within, body)).json()
 
     async def store(self, within: float) -> Store:
         """The store's state. Call it rarely: rqlited walks through its data directory for it, which

@@ -6,7 +6,7 @@ import os
 from collections.abc import Generator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
-from typing import Any
+from typing import Any, Protocol
 
 import apsw
 import msgspec
@@ -76,10 +76,20 @@ class Replica:
         return into
 
 
+class Files(Protocol):
+    """What a sandbox needs of a replica: its three files, and the writer's state."""
+
+    @property
+    def paths(self) -> Sequence[Path]: ...
+
+    @property
+    def position(self) -> WriterState: ...
+
+
 class Sandbox:
     """A session's connection to a replica."""
 
-    def __init__(self, replica: Replica, limits: Limits = LIMITS) -> None:
+    def __init__(self, replica: Files, limits: Limits = LIMITS) -> None:
         self._replica, self._stages = replica, list[bytes]()
         files = [os.open(path, os.O_RDONLY) for path in replica.paths]
         self.runner = Runner(
@@ -114,6 +124,7 @@ class Sandbox:
 
     def write(self, *requests: Request) -> Reply:
         """Run requests under the write lock, and replicate their changes."""
+        assert isinstance(self._replica, Replica)
         reply = self.prepare(*requests)
         for statements in self.batches(reply, self._replica.position):
             assert self._replica.apply(statements)

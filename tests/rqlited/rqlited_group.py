@@ -19,7 +19,7 @@ from runtime.rqlited.relay import Relay
 from runtime.rqlited.supervisor import Exit, Ready, StartSpec
 from runtime.settings.kinds import Address
 from tests.ports import free_port
-from tests.rqlited.rqlited_world import INCARNATION, NAME, Run, World, world
+from tests.rqlited.rqlited_world import INCARNATION, NAME, Level, Run, World, world
 
 WITHIN = 30.0
 
@@ -105,28 +105,24 @@ class Group:
     async def insert(self, n: int, member: int = 0) -> None:
         """Insert a row through this member. Retry while the member knows no leader, because rqlited
         has then not accepted the write."""
-        statements = "CREATE TABLE IF NOT EXISTS t (n)", f"INSERT INTO t VALUES ({n})"
         with trio.fail_after(WITHIN):
-            async with self.runs[member].client() as client:
-                while True:
-                    try:
-                        return await client.execute(*statements, within=5)
-                    except RqliteError as error:
-                        if "leader not found" not in str(error):
-                            raise
-                    await trio.sleep(0.02)
+            while True:
+                try:
+                    return await self.runs[member].insert(n)
+                except RqliteError as error:
+                    if "leader not found" not in str(error):
+                        raise
+                await trio.sleep(0.02)
 
-    async def rows(self, member: int = 0, level: str = "strong") -> list[int]:
+    async def rows(self, member: int = 0, level: Level = "strong") -> list[int]:
         """Query the rows, and retry until there is a response, because the leader may just have
         failed."""
         with trio.fail_after(WITHIN):
-            async with self.runs[member].client() as client:
-                while True:
-                    try:
-                        found = await client.query("SELECT n FROM t ORDER BY n", 5, level)  # type: ignore[arg-type]
-                        return [row[0] for row in found]
-                    except RqliteError:
-                        await trio.lowlevel.checkpoint()
+            while True:
+                try:
+                    return [n for (n,) in await self.runs[member].rows(level)]
+                except RqliteError:
+                    await trio.lowlevel.checkpoint()
 
     async def remove(self, node_id: str) -> None:
         """Take a server out of the Raft configuration. On a busy machine the leader may have lost

@@ -4,10 +4,14 @@ start, question and end."""
 from __future__ import annotations
 
 import signal
+import subprocess
+import sys
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
-from functools import cache
+from contextlib import asynccontextmanager, closing, suppress
+from functools import cache, partial
 from pathlib import Path
+from typing import Any, Literal, NamedTuple
+from urllib.parse import quote
 
 import trio
 from attrs import define, evolve, field
@@ -16,18 +20,34 @@ from runtime.history.replay import replay_log
 from runtime.machine import processes
 from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.machine.reserve import DiskReserve
+from runtime.pages import outer
+from runtime.pages.wal_view import FilesReplaced, ViewLost
 from runtime.rqlited import credentials
 from runtime.rqlited.binary import Binary, find_binary
 from runtime.rqlited.confinement import ConfinementStatus, choose
 from runtime.rqlited.http import RqliteHttp
 from runtime.rqlited.relay import Relay
 from runtime.rqlited.supervisor import LONG_LOG, Exit, Ready, StartSpec, Supervisor
+from runtime.sql import batch
+from runtime.sql.messages import WriterState
+from tests.pages.replica import Sandbox, request, rows_of
 from tests.ports import free_port
 
 NAME, INCARNATION, NODE_ID = "app_users", "s1-1-abcd", "QmPeer.s1-1-abcd.1"
 SECRET = b"s" * 32
 SPEED = 0.05
 """Heartbeat timeout of the tests: a lone voter elects itself within 100 ms."""
+
+
+WITHIN = 30.0
+Level = Literal["none", "weak", "strong"]
+_READER = """
+import sqlite3, sys, time
+db = sqlite3.connect(f"file:{sys.argv[1]}?mode=ro", uri=True)
+db.executescript("BEGIN; SELECT * FROM state")
+print(flush=True)
+time.sleep(float(sys.argv[2]))
+"""
 
 
 @cache
@@ -40,9 +60,23 @@ def confinement_status() -> ConfinementStatus:
     return choose("auto", binary())
 
 
+class Client(RqliteHttp):
+    async def query(self, sql: str, within: float, level: Level = "weak") -> list[list[Any]]:
+        """Run a query on the outer file, and return its rows."""
+        target = f"/db/query?level={level}&db_timeout={within}s&q={quote(sql)}"
+        reply = await self.request("GET", target, within)
+        return reply.json()["results"][0].get("values", [])
+
+
+class _Files(NamedTuple):
+    paths: list[Path]
+    position: WriterState
+
+
 @define(eq=False)
 class Run:
-    """One run in the background of a story."""
+    """One run in the background of a story. As in a gateway, a test's SQL runs in a sandbox, and
+    rqlited gets only batches of pages."""
 
     supervisor: Supervisor
     spec: StartSpec
@@ -73,19 +107,58 @@ class Run:
         self.supervisor.terminate(self.spec.incarnation, self.spec.run, 10)
         return await self.until_ended()
 
-    def client(self) -> RqliteHttp:
+    def client(self) -> Client:
         password = credentials.password_of(self.files)
-        return RqliteHttp("127.0.0.1", self.spec.http_port, password)
+        return Client("127.0.0.1", self.spec.http_port, password)
+
+    async def position(self, level: Level = "weak") -> WriterState:
+        async with self.client() as client:
+            ((fencing_token, batches, *_),) = await client.query(batch.POSITION, 5, level)
+        return WriterState(fencing_token, batches)
+
+    async def _sandbox(self, position: WriterState) -> Sandbox:
+        """Open a sandbox on this member's files, once they have reached ``position``."""
+        paths = [self.files.database, self.files.wal, self.files.wal_index]
+        with trio.fail_after(WITHIN):
+            while True:
+                with suppress(OSError, FilesReplaced, ViewLost):  # A snapshot is being installed.
+                    if outer.state_of(*paths).batches >= position.batches:
+                        return Sandbox(_Files(paths, position))
+                await trio.sleep(0.01)
+
+    async def send(self, statements: list[batch.Sql]) -> None:
+        """Commit a batch, which has to pass the fence. Raises :class:`RqliteError`."""
+        body = batch.encoded(statements)
+        async with self.client() as client:
+            reply = await client.request("POST", "/db/execute?transaction&noparse", WITHIN, body)
+        assert batch.is_accepted(reply.json()["results"])
+
+    async def execute(self, *texts: str) -> None:
+        """Run a tenant's statements, and commit the pages that they change."""
+        position = await self.position()
+        with closing(await self._sandbox(position)) as sandbox:
+            reply = sandbox.prepare(request(*texts))
+            assert reply.outcomes[0].error is None, reply.outcomes[0].error
+            batches = sandbox.batches(reply, position)
+        for statements in batches:
+            await self.send(statements)
 
     async def insert(self, n: int) -> None:
-        async with self.client() as client:
-            await client.execute(
-                "CREATE TABLE IF NOT EXISTS t (n)", f"INSERT INTO t VALUES ({n})", within=5
-            )
+        await self.execute("CREATE TABLE IF NOT EXISTS t (n)", f"INSERT INTO t VALUES ({n})")
 
-    async def rows(self) -> object:
-        async with self.client() as client:
-            return await client.query("SELECT n FROM t ORDER BY n", 5, "strong")
+    async def grow(self, size: int) -> None:
+        """Add ``size`` random bytes to the table ``padding``."""
+        await self.execute(
+            "CREATE TABLE IF NOT EXISTS padding (b)",
+            f"INSERT INTO padding VALUES (randomblob({size}))",
+        )
+
+    async def rows(self, level: Level = "strong") -> list[list[Any]]:
+        """Return what :meth:`insert` has written, in that order."""
+        with closing(await self._sandbox(await self.position(level))) as sandbox:
+            if not rows_of(sandbox.read("SELECT 1 FROM sqlite_schema WHERE name = 't'")):
+                return []
+            return [*map(list, rows_of(sandbox.read("SELECT n FROM t ORDER BY rowid")))]
 
 
 @define(eq=False)
@@ -118,6 +191,17 @@ class World:
         run = self.launch(self.spec(mode, **changes))
         await run.until_ready()
         return run
+
+    async def hold_read_lock(self, run: Run, seconds: float) -> trio.Process:
+        """Have another process hold a read lock on the outer file for so long. To a snapshot and to
+        the monitors, that looks like an rqlited that applies a large transaction."""
+        command = [sys.executable, "-ISc", _READER, run.files.database, str(seconds)]
+        spawn = partial(trio.run_process, command, stdout=subprocess.PIPE, check=False)
+        process: trio.Process = await self.nursery.start(spawn)
+        assert process.stdout is not None
+        async with process.stdout:
+            assert await process.stdout.receive_some()
+        return process
 
     async def _follow(self, run: Run) -> None:
         def on_ready(ready: Ready) -> None:

@@ -1,18 +1,16 @@
 """A Raft group of real rqlited processes starts from an origin."""
 
-import sqlite3
-from contextlib import closing
 from pathlib import Path
 
 import pytest
 import trio
 from attrs import evolve
 
-from runtime.pages.layout import empty_file
 from runtime.rqlited.boltdb import backwards
 from runtime.rqlited.bootstrap import Materialize, OriginMissing
 from runtime.rqlited.snapshot_files import snapshot_end
 from runtime.rqlited.supervisor import Exit, StartSpec
+from tests.pages.replica import stored
 from tests.rqlited.rqlited_group import Group, group
 from tests.rqlited.rqlited_world import INCARNATION, NAME, World, world
 
@@ -21,11 +19,7 @@ pytestmark = pytest.mark.real
 
 def with_rows(*rows: int) -> Materialize:
     async def materialize(path: Path) -> None:
-        await trio.Path(path).write_bytes(empty_file())
-        with closing(sqlite3.connect(path, isolation_level=None)) as file:
-            file.execute("PRAGMA journal_mode = WAL")
-            file.execute("CREATE TABLE t (n)")
-            file.executemany("INSERT INTO t VALUES (?)", [(n,) for n in rows])
+        stored(path, "CREATE TABLE t (n)", *(f"INSERT INTO t VALUES ({n})" for n in rows))
 
     return materialize
 

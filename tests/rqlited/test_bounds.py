@@ -1,20 +1,17 @@
 """When the disk is nearly full, a node stops its members of replicated databases, before a
-statement can fail on those replicas alone (P37)."""
+batch can fail on those replicas alone. A limit of memory likewise ends the process (P37)."""
 
 from __future__ import annotations
 
-import contextlib
 from pathlib import Path
 
 import pytest
 import trio
 from attrs import evolve
 
-from runtime.machine import processes
 from runtime.machine.reserve import DiskReserve
-from runtime.rqlited.http import RqliteError
 from runtime.rqlited.monitors.bounds import BoundsMonitor
-from tests.rqlited.rqlited_world import INCARNATION, Run, world
+from tests.rqlited.rqlited_world import INCARNATION, world
 
 pytestmark = pytest.mark.real
 
@@ -61,28 +58,11 @@ async def test_P37_member_is_stopped_before_the_disk_is_full_and_restarts_when_t
         assert await again.rows() == [[1], [2]]
 
 
-NUMBERS = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c {})"
-WRITE = f"CREATE TABLE big AS {NUMBERS.format('LIMIT 3000')} SELECT zeroblob(10000) FROM c"
-READ = f"{NUMBERS.format('')} SELECT count(DISTINCT printf('%d %100000d', x, 1)) FROM c"
-"""A read whose temporary file grows until the read is stopped."""
-
-
-async def take(run: Run, how: str) -> None:
-    """Let a statement take at least 30 MB of the disk."""
-    async with run.client() as client:
-        with contextlib.suppress(RqliteError):  # its process is ended
-            if how == "write":
-                await client.execute(WRITE, within=60)
-            else:
-                await client.query(READ, 60)
-
-
-@pytest.mark.parametrize("how", ["write", "read"])
 async def test_only_the_rqlited_that_fills_the_disk_is_stopped_and_its_space_is_freed(
-    tmp_path: Path, how: str
+    tmp_path: Path,
 ) -> None:
     Disk.left = 1 << 30
-    disk, advice = Disk(tmp_path, 40 << 20), list[str]()
+    disk, advice = Disk(tmp_path, 2 << 20), list[str]()
     async with world(tmp_path, reserve=disk) as w:
         monitor = BoundsMonitor(w.supervisor, disk, 1 << 40, advice.append)
         calm = await w.start("bootstrap", sources=("QmOther",), incarnation="s1-2-abcd")
@@ -90,23 +70,39 @@ async def test_only_the_rqlited_that_fills_the_disk_is_stopped_and_its_space_is_
         await run.insert(1)
         assert (await w.supervisor.snapshot(INCARNATION, 10)).ok
         await run.insert(2)
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(take, run, how)
-            pid = w.supervisor.pids()[INCARNATION]
-            # Polled: a process does not say what it has taken.
-            while run.files.wal_bytes + processes.unlinked_bytes(pid) < disk.wanted // 2:  # noqa: ASYNC110
-                await trio.sleep(0.01)
-            Disk.left = disk.wanted - 1
-            monitor.check()
-            Disk.left = 1 << 30
+        await run.grow(disk.wanted // 2)
+        Disk.left = disk.wanted - 1
+        monitor.check()
+        Disk.left = 1 << 30
         ended = await run.until_ended()
-        assert (ended.cause, "its statements took" in ended.detail) == ("disk", True)
+        assert (ended.cause, "its write-ahead log took" in ended.detail) == ("disk", True)
         assert (calm.exit, advice) == (None, []), "the others go on, and take writes"
         assert not run.files.wal.exists()
         Disk.left = 1 << 30
         again = w.launch(evolve(run.spec, mode="restart", run=10))
         await again.until_ready()
         assert await again.rows() == [[1], [2]]
+
+
+async def test_P37_rqlited_that_exceeds_its_memory_limit_is_ended_and_loses_no_write(
+    tmp_path: Path,
+) -> None:
+    """If the limit also held while the log is replayed, the database could never start again."""
+    async with world(tmp_path) as w:
+        monitor = BoundsMonitor(w.supervisor, DiskReserve(tmp_path, 0), 1 << 20, print)
+        run = await w.start("bootstrap")
+        monitor.check()  # The limit is now relative to what the process has when it is ready.
+        await run.grow(10 << 20)
+        await run.insert(1)
+        monitor.check()
+        ended = await run.until_ended()
+        assert (ended.cause, "rqlite.max_memory is 1 MiB" in ended.detail) == ("crashed", True)
+        again = w.launch(w.spec("restart"))
+        while again.ready is None:
+            assert again.exit is None
+            monitor.check()
+            await trio.sleep(0.01)
+        assert await again.rows() == [[1]]
 
 
 async def test_P37_no_snapshot_is_taken_while_the_disk_is_full(

@@ -34,7 +34,9 @@ async def test_a_compaction_keeps_the_term_and_loses_writes_only_if_a_start_does
         term, _ = raft_log.end_of(files)
         contents = boltdb.compacted(files.raft_log, *snapshot_end(files))
         assert contents is not None
-        assert b"VALUES (0)" not in contents
+        first_fence = b"max(batches, 0) + 1"
+        assert first_fence in files.raft_log.read_bytes()
+        assert first_fence not in contents
         disk_responds = threading.Event()
 
         def replace_slowly() -> None:

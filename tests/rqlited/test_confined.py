@@ -1,5 +1,5 @@
-"""Confinement is the second line of defence. Even if hostile SQL bypasses all validation and
-reaches the HTTP port of rqlited, it can access no file outside the replica's directory."""
+"""Confinement is the second line of defence. An rqlited that an attacker controls can access no
+file outside the replica's directory. SQL that no gateway sends stands for that attacker here."""
 
 from __future__ import annotations
 
@@ -11,7 +11,6 @@ import sys
 from pathlib import Path
 from typing import Any
 
-import httpx
 import pytest
 import trio
 
@@ -56,8 +55,6 @@ async def test_confined_rqlited_cannot_read_or_write_files_outside_its_directory
     neighbour.close()
     async with world(tmp_path / "data", confine=confine) as w:
         run = await w.start("bootstrap")
-        async with run.client() as client:
-            await client.execute("CREATE TABLE t (v)", within=5)
         refused = [
             await errors_of(run, "/db/query", f"ATTACH '{other}' AS a"),
             await errors_of(run, "/db/execute", f"ATTACH '{made}' AS b"),
@@ -70,35 +67,16 @@ async def test_confined_rqlited_cannot_read_or_write_files_outside_its_directory
         else:
             assert refused == ["", "", ""]
             assert copy.exists()
-        async with run.client() as client:  # its own database serves on
-            await client.execute("INSERT INTO t VALUES (1)", within=5)
+        await run.insert(1)  # Its own database still serves.
         assert (await run.stop()).cause == "stopped"
 
 
 async def test_confined_rqlited_can_do_everything_that_its_node_needs(tmp_path: Path) -> None:
-    """It sorts and indexes more than fits in memory, takes a snapshot, stops and restarts, and
-    makes and loads a backup."""
+    """It applies a transaction of several stages, takes a snapshot, stops and restarts."""
     async with world(tmp_path, confine=True) as w:
         run = await w.start("bootstrap")
-        assert run.ready is not None
-        async with run.client() as client:
-            await client.execute("CREATE TABLE t (n INTEGER PRIMARY KEY, v)", within=5)
-            await client.execute(
-                "INSERT INTO t(v) WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x "
-                "+ 1 FROM c LIMIT 60000) "
-                "SELECT hex(randomblob(40)) FROM c",
-                within=30,
-            )
-            await client.execute("CREATE INDEX i ON t (v)", "PRAGMA temp_store = 1", within=30)
-            for sql in (
-                "SELECT count(*) FROM (SELECT v, n FROM t ORDER BY v || n)",
-                "SELECT count(DISTINCT v || n) FROM t",
-            ):
-                assert await client.query(sql, 30) == [[60000]]
-        async with httpx.AsyncClient(base_url=run.ready.http_url, timeout=30) as plain:
-            backup = (await plain.get("/db/backup")).content
-            assert backup.startswith(b"SQLite format 3")
-        assert await errors_of(run, "/db/execute", "VACUUM") == ""
+        await run.grow(3 << 20)
+        await run.insert(1)
         sealed = await w.supervisor.snapshot(INCARNATION, 10)
         assert sealed.ok, sealed.error
         ended = await run.stop()
@@ -108,15 +86,7 @@ async def test_confined_rqlited_can_do_everything_that_its_node_needs(tmp_path: 
         run = await w.start("restart")
         assert run.ready is not None
         assert not left.exists()
-        async with run.client() as client:
-            assert await client.query("SELECT count(*) FROM t", 10, "strong") == [[60000]]
-            await client.execute("DELETE FROM t", within=10)
-            async with httpx.AsyncClient(base_url=run.ready.http_url, timeout=30) as plain:
-                headers = {"Content-Type": "application/octet-stream"}
-                assert (
-                    await plain.post("/db/load", content=backup, headers=headers)
-                ).status_code == 200
-            assert await client.query("SELECT count(*) FROM t", 10, "strong") == [[60000]]
+        assert await run.rows() == [[1]]
         assert (await run.stop()).cause == "stopped"
 
 

@@ -4,7 +4,6 @@ whose rqlite is kinder than the real one proves nothing."""
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Callable
 from pathlib import Path
 
@@ -18,7 +17,6 @@ from runtime.rqlited.http import RqliteError
 from runtime.rqlited.supervisor import StartSpec
 from runtime.rqlited.wal import readers
 from tests.ports import free_port
-from tests.rqlited.reports import REPORT
 from tests.rqlited.rqlited_group import Group, group, until_applied
 from tests.rqlited.rqlited_world import NODE_ID, Run, World, world
 from tests.scripts.script import GROUP_SCRIPTS, SCRIPTS, Script
@@ -29,6 +27,10 @@ pytestmark = pytest.mark.real
 OTHER = NODE_ID.rpartition(".")[0] + ".2"
 SECONDS = 10.0
 NAMES = "abc"
+
+
+def _failure(error: RqliteError) -> str:
+    return "refused" if isinstance(error.__cause__, OSError) else f"error: {error}"
 
 
 @define
@@ -64,26 +66,17 @@ class Real:
         return self.run
 
     async def _write(self, value: str) -> str:
-        async with self._running().client() as client:
-            try:
-                await client.execute(
-                    "CREATE TABLE IF NOT EXISTS t (n INTEGER)",
-                    f"INSERT INTO t VALUES ({int(value)})",
-                    within=SECONDS,
-                )
-            except RqliteError as error:
-                return "refused" if isinstance(error.__cause__, OSError) else f"error: {error}"
+        try:
+            await self._running().insert(int(value))
+        except RqliteError as error:
+            return _failure(error)
         return "acknowledged"
 
     async def _read(self) -> str:
-        async with self._running().client() as client:
-            try:
-                rows = await client.query("SELECT n FROM t ORDER BY rowid", SECONDS, "strong")
-            except RqliteError as error:
-                if "no such table" in str(error):
-                    return ""
-                return "refused" if isinstance(error.__cause__, OSError) else f"error: {error}"
-        return " ".join(str(row[0]) for row in rows)
+        try:
+            return " ".join(str(n) for (n,) in await self._running().rows())
+        except RqliteError as error:
+            return _failure(error)
 
     async def _stop(self) -> str:
         return (await self._running().stop()).cause
@@ -102,15 +95,8 @@ class Real:
             while readers(run.files).oldest is not None:  # noqa: ASYNC110 (another process ends to read)
                 await trio.sleep(0.05)
             return ""
-        self.world.nursery.start_soon(self._read_for, run, float(seconds))
-        while readers(run.files).oldest is None:  # noqa: ASYNC110 (as above)
-            await trio.sleep(0.01)
+        await self.world.hold_read_lock(run, float(seconds))
         return ""
-
-    async def _read_for(self, run: Run, seconds: float) -> None:
-        async with run.client() as client:
-            with contextlib.suppress(RqliteError):
-                await client.query(REPORT, seconds, "none")
 
     async def _sealed(self) -> str:
         return "yes" if self._running().files.wal_empty else "no"

@@ -2,7 +2,6 @@
 way to end."""
 
 import signal
-import sqlite3
 from pathlib import Path
 
 import psutil
@@ -11,7 +10,7 @@ import trio
 import trio.testing
 
 from runtime.machine import processes
-from runtime.rqlited.http import RqliteError
+from runtime.rqlited import contents
 from tests.rqlited.rqlited_world import NODE_ID, SPEED, world
 
 pytestmark = pytest.mark.real
@@ -29,10 +28,8 @@ async def test_ready_means_that_a_strong_read_passed_and_data_outlives_restarts(
         applied = run.ready.applied_index
         async with run.client() as client:
             await client.strong_read(5)
-            await client.execute("CREATE TABLE t (n)", within=5)
         for n in range(3):
-            async with run.client() as client:
-                await client.execute(f"INSERT INTO t VALUES ({n})", within=5)
+            await run.insert(n)
             ended = await run.stop()
             assert (ended.cause, ended.code, ended.run) == ("stopped", 0, run.spec.run)
             assert not run.files.run.exists()
@@ -40,8 +37,7 @@ async def test_ready_means_that_a_strong_read_passed_and_data_outlives_restarts(
             assert run.ready is not None
             assert run.ready.applied_index > applied
             applied = run.ready.applied_index
-            async with run.client() as client:
-                assert await client.query("SELECT count(*) FROM t", 5, "strong") == [[n + 1]]
+            assert len(await run.rows()) == n + 1
         assert (await run.stop()).cause == "stopped"
 
 
@@ -50,11 +46,8 @@ async def test_P34_snapshot_then_SIGTERM_leaves_exit_0_an_empty_WAL_and_the_whol
 ) -> None:
     async with world(tmp_path) as w:
         run = await w.start("bootstrap")
-        async with run.client() as client:
-            await client.execute("CREATE TABLE t (n, text)", within=5)
-            for n in range(20):
-                values = ", ".join(f"({n * 100 + m}, '{'x' * 40}')" for m in range(100))
-                await client.execute(f"INSERT INTO t VALUES {values}", within=5)
+        await run.grow(100_000)
+        written = contents.digest(run.files)
         for _again in range(2):
             before = await w.supervisor.probe(run.spec.incarnation, strong=True, timeout=5)
             sealed = await w.supervisor.snapshot(run.spec.incarnation, 5)
@@ -62,11 +55,7 @@ async def test_P34_snapshot_then_SIGTERM_leaves_exit_0_an_empty_WAL_and_the_whol
             assert sealed.applied_index == before.applied_index
             ended = await run.stop()
             assert (ended.cause, ended.code, ended.wal_empty) == ("stopped", 0, True)
-            with sqlite3.connect(
-                f"file:{run.files.database}?mode=ro&immutable=1", uri=True
-            ) as reader:
-                assert reader.execute("SELECT count(*) FROM t").fetchone() == (2000,)
-            reader.close()
+            assert contents.digest_of_file(run.files.database) == written
             run = await w.start(
                 "restart"
             )  # and once more, with nothing written since the last snapshot
@@ -149,19 +138,13 @@ async def test_P32_a_stop_that_comes_before_the_process_is_up_ends_it(tmp_path: 
         assert run.ready is None
 
 
-async def test_rqlited_blocked_by_an_endless_write_is_killed_after_the_stop_deadline(
+async def test_rqlited_that_hangs_is_killed_after_the_stop_deadline(
     tmp_path: Path,
 ) -> None:
     async with world(tmp_path) as w:
         run = await w.start("bootstrap")
-        endless = (
-            "INSERT INTO t WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c) "
-            "SELECT x FROM c WHERE x < 0"
-        )
-        async with run.client() as client:
-            await client.execute("CREATE TABLE t (n)", within=5)
-            with pytest.raises(RqliteError, match="no answer"):
-                await client.execute(endless, within=0.5)
+        assert run.ready is not None
+        psutil.Process(run.ready.pid).suspend()
         probe = await w.supervisor.probe(run.spec.incarnation, strong=True, timeout=0.5)
         assert not probe.ok
         assert "no answer" in probe.error

@@ -3,51 +3,28 @@ read (P36)."""
 
 from __future__ import annotations
 
-import base64
-import contextlib
 import os
 from pathlib import Path
 
 import pytest
-import trio
 
-from runtime.rqlited.http import RqliteError
 from runtime.rqlited.monitors import logs as rqlited_logs
 from runtime.rqlited.monitors.logs import LogMonitor
 from runtime.rqlited.snapshot_files import snapshot_index
-from tests.rqlited.reports import REPORT, ROWS
+from runtime.rqlited.wal import readers
+from runtime.sql.batch import Batch
 from tests.rqlited.rqlited_group import group
-from tests.rqlited.rqlited_world import Run, world
+from tests.rqlited.rqlited_world import world
 
 pytestmark = pytest.mark.real
 
 LONG = 64 << 10
 
 
-async def write(run: Run, times: int = 1) -> None:
-    async with run.client() as client:
-        for _ in range(times):
-            await client.execute("CREATE TABLE IF NOT EXISTS t (n)", *ROWS, within=10)
-
-
-async def count(run: Run) -> int:
-    async with run.client() as client:
-        ((rows,),) = await client.query("SELECT count(*) FROM t", 10, "strong")
-        return int(rows)
-
-
-async def report(run: Run, seconds: float, ended: trio.Event | None = None) -> None:
-    async with run.client() as client:
-        with contextlib.suppress(RqliteError):
-            await client.query(REPORT, seconds, "none")
-    if ended is not None:
-        ended.set()
-
-
 async def test_no_snapshot_begins_while_the_files_are_being_compared(tmp_path: Path) -> None:
     async with world(tmp_path, long_log=LONG) as w:
         run = await w.start("bootstrap")
-        await write(run, 3)
+        await run.grow(3 * LONG)
         (running,), monitor = w.supervisor.running(), LogMonitor(w.supervisor)
         async with w.supervisor.no_snapshot(running.spec.incarnation):
             await monitor.check()
@@ -61,7 +38,7 @@ async def test_P36_long_wal_is_checkpointed_by_the_monitor_and_not_by_rqlited(
 ) -> None:
     async with world(tmp_path, long_log=LONG) as w:
         run = await w.start("bootstrap")
-        await write(run, 3)
+        await run.grow(3 * LONG)
         assert run.files.wal_bytes > LONG
         assert snapshot_index(run.files) == 2, "only that of the bootstrap"
         monitor = LogMonitor(w.supervisor)
@@ -72,19 +49,21 @@ async def test_P36_long_wal_is_checkpointed_by_the_monitor_and_not_by_rqlited(
         await monitor.check()
         assert snapshot_index(run.files) == taken, "a short log is left alone"
         await run.stop()
-        assert await count(await w.start("restart")) == 301
+        assert await (await w.start("restart")).rows() == [[1]]
 
 
 async def test_P36_the_snapshot_waits_for_a_moment_without_a_long_read(tmp_path: Path) -> None:
     async with world(tmp_path, long_log=LONG) as w:
         run = await w.start("bootstrap")
-        await write(run, 2)
-        monitor, ended = LogMonitor(w.supervisor), trio.Event()
-        w.nursery.start_soon(report, run, 3.0, ended)
-        await trio.sleep(0.5)
-        await write(run, 2)  # the report sees an older state from now on
-        await monitor.check()
-        assert ended.is_set()
+        await run.grow(2 * LONG)
+        await w.hold_read_lock(run, 1.0)
+        await run.insert(1)  # The reader has an older state from now on.
+
+        async def unpinned(_path: str) -> bool:
+            assert readers(run.files).oldest is None, "the snapshot begins next"
+            return True
+
+        await LogMonitor(w.supervisor, unpinned).check()
         assert run.files.wal_bytes == 0
         assert not run.files.rqlite.joinpath("rsnapshots", "FULL_NEEDED").exists(), (
             "none has failed"
@@ -100,32 +79,25 @@ async def test_long_transaction_in_rqlited_is_left_alone(
     monkeypatch.setattr(rqlited_logs, "TOO_LONG", 2)
     async with world(tmp_path, long_log=LONG) as w:
         run = await w.start("bootstrap")
-        await write(run)
-        w.nursery.start_soon(report, run, 2.0)
-        await trio.sleep(0.5)
-        await write(run, 4)
+        await run.insert(1)
+        await w.hold_read_lock(run, 60)
+        await run.grow(4 * LONG)
         await LogMonitor(w.supervisor).check()
         assert run.files.wal_bytes > 2 * LONG
-        assert await count(run) == 500
+        assert await run.rows() == [[1]]
 
 
-@pytest.mark.parametrize("table", ["t", "nowhere"])
-async def test_statements_that_change_nothing_do_not_fill_the_disk(
-    tmp_path: Path, table: str
-) -> None:
-    """Such statements grow only the Raft log, and not the WAL, whether SQLite runs them or rejects
-    them."""
+async def test_batches_that_change_no_page_do_not_fill_the_disk(tmp_path: Path) -> None:
+    """The description of a batch's requests grows only the Raft log, and not the WAL."""
     async with world(tmp_path, long_log=LONG) as w:
         run = await w.start("bootstrap", sources=("QmOther",))
-        await write(run)
+        await run.insert(1)
         monitor = LogMonitor(w.supervisor)
         await monitor.check()
         taken = snapshot_index(run.files)
-        async with run.client() as client:
-            for _ in range(10):
-                text = base64.b64encode(os.urandom(LONG)).decode()
-                with contextlib.suppress(RqliteError):
-                    await client.execute(f"DELETE FROM {table} WHERE n = '{text}'", within=10)
+        for _ in range(4):
+            described = Batch([os.urandom(LONG).hex()])
+            await run.send(described.statements(await run.position()))
         assert run.files.wal_bytes < LONG
         await monitor.check()
         assert snapshot_index(run.files) > taken

@@ -7,7 +7,10 @@ from pathlib import Path
 import pytest
 import trio
 
+from runtime.pages.layout import PAGE, USABLE
 from runtime.rqlited.http import Reply, RqliteError, RqliteHttp
+from runtime.sql.batch import Batch
+from runtime.sql.messages import ChangeSet
 from tests.rqlited.rqlited_world import NODE_ID, world
 
 
@@ -15,13 +18,13 @@ from tests.rqlited.rqlited_world import NODE_ID, world
 async def test_error_in_a_response_with_status_200_raises(tmp_path: Path) -> None:
     async with world(tmp_path) as w:
         run = await w.start("bootstrap")
+        before = await run.position()
+        other_version = {PAGE + USABLE: b"new!old!"}
+        changes = ChangeSet(base=0, head=1, stages=0, edits=other_version, growth=0)
+        with pytest.raises(RqliteError, match="another version of its page"):
+            await run.send(Batch((), changes).statements(before))
+        assert await run.position() == before, "all or nothing"
         async with run.client() as client:
-            with pytest.raises(RqliteError, match="no such table: missing"):
-                await client.query("SELECT * FROM missing", 5)
-            with pytest.raises(RqliteError, match="syntax error"):
-                await client.execute("CREATE TABLE t (n)", "INSERT INTO t SELEC 1", within=5)
-            sql = "SELECT count(*) FROM sqlite_schema WHERE name = 't'"
-            assert await client.query(sql, 5, "strong") == [[0]], "all or nothing"
             store = await client.store(5)
             assert (store.leader_id, store.leads, store.voters) == (NODE_ID, True, (NODE_ID,))
         await run.stop()
@@ -38,8 +41,6 @@ async def test_pooled_connection_to_a_restarted_rqlited_is_replaced_transparentl
             await run.stop()
             run = await w.start("restart", http_port=run.spec.http_port)
             await client.strong_read(5)
-            await client.execute("CREATE TABLE t (n)", within=5)
-            assert await client.query("SELECT count(*) FROM t", 5) == [[0]]
         await run.stop()
 
 

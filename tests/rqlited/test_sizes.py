@@ -3,8 +3,7 @@ is full."""
 
 from __future__ import annotations
 
-import json
-import random
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -12,15 +11,17 @@ from typing import Any
 import pytest
 
 from runtime.machine.quota import KEYED, Full, Quota
+from runtime.pages.layout import PAGE, USABLE
 from runtime.rqlited import boltdb, raft_log
 from runtime.rqlited.monitors.sizes import MIN_BYTES, SizeMonitor
 from runtime.rqlited.wal import size
-from tests.rqlited.rqlited_world import INCARNATION, NAME, Run, World, world
+from runtime.sql import batch
+from runtime.sql.messages import encode
+from tests.rqlited.rqlited_world import INCARNATION, NAME, World, world
 
 pytestmark = pytest.mark.real
 
 OTHER = "s1-2-abcd"
-ROWS = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c LIMIT {}) INSERT INTO t SELECT x, zeroblob(1000) FROM c"
 IN_USE = "SELECT (c.page_count - f.freelist_count) * 4096 FROM pragma_page_count c, pragma_freelist_count f"
 MIB = 1 << 20
 
@@ -44,37 +45,28 @@ def monitor(
     )
 
 
-async def write(run: Run, *statements: str) -> None:
-    async with run.client() as client:
-        await client.execute(*statements, within=60)
-
-
 async def test_database_size_equals_the_pages_in_use(tmp_path: Path) -> None:
     async with world(tmp_path) as w:
         run = await w.start("bootstrap")
-        async with run.client() as client:
-            for statement in (
-                "CREATE TABLE t (id INTEGER PRIMARY KEY, b)",
-                ROWS.format(20_000),  # its log has an index of several blocks
-                *(f"UPDATE t SET b = zeroblob(999) WHERE id = {n}" for n in range(40)),
-                "DELETE FROM t WHERE id > 500",
-                "",
-                "INSERT INTO t(b) VALUES (1)",
-                "VACUUM",
-                ROWS.format(20_000).replace("x,", "x + 1000,"),
-            ):
-                if statement:
-                    reply = await client.request(
-                        "POST", "/db/execute", 60, json.dumps([statement]).encode()
-                    )
-                    reply.json()
-                else:
-                    assert (await w.supervisor.snapshot(INCARNATION, 10)).ok
-                assert [[size(run.files)]] == await client.query(IN_USE, 5, "none"), statement
+
+        async def snapshot() -> None:
+            assert (await w.supervisor.snapshot(INCARNATION, 10)).ok
+
+        for change in (
+            partial(run.grow, 9 * MIB),  # With its stages, the log has an index of several blocks.
+            partial(run.insert, 1),
+            partial(run.insert, 2),
+            partial(run.execute, "DELETE FROM padding"),
+            snapshot,
+            partial(run.grow, MIB),
+        ):
+            await change()
+            async with run.client() as client:
+                assert [[size(run.files)]] == await client.query(IN_USE, 5, "none"), change
         running_size = size(run.files)
         assert (await w.supervisor.snapshot(INCARNATION, 10)).ok
         await run.stop()
-        assert size(run.files) == running_size > 20 * MIB
+        assert size(run.files) == running_size > MIB
 
 
 async def test_a_database_is_full_until_rows_are_deleted_and_also_while_it_sleeps(
@@ -84,11 +76,11 @@ async def test_a_database_is_full_until_rows_are_deleted_and_also_while_it_sleep
     async with world(tmp_path) as w:
         run = await w.start("bootstrap")
         it = monitor(w, replicas(INCARNATION), reports, one=3 * MIB // 2)
-        await write(run, "CREATE TABLE t (id INTEGER PRIMARY KEY, b)", ROWS.format(1_000))
+        await run.grow(MIB)
         await it.check()
         assert (reports, it.sizes) == ([], {INCARNATION: size(run.files)})
         assert it.total == size(run.files)
-        await write(run, ROWS.format(1_000).replace("x,", "x + 1000,"))
+        await run.grow(MIB)
         await it.check()
         full = Full({INCARNATION: KEYED})
         assert reports == [full]
@@ -98,7 +90,7 @@ async def test_a_database_is_full_until_rows_are_deleted_and_also_while_it_sleep
         await again.check()
         assert reports == [full, full], "a node that starts learns it from the file"
         run = await w.start("restart")
-        await write(run, "DELETE FROM t WHERE id > 500")
+        await run.execute("DELETE FROM padding WHERE rowid = 2")
         await it.check()
         assert reports[2:] == [Full()], "without a VACUUM"
 
@@ -107,7 +99,9 @@ async def test_stages_do_not_count_towards_a_quota(tmp_path: Path) -> None:
     async with world(tmp_path) as w:
         run = await w.start("bootstrap")
         sizes = monitor(w, replicas(INCARNATION), [], app=MIB)
-        await write(run, "INSERT INTO staged VALUES (1, 1, zeroblob(2000000))")
+        edits = encode({page * PAGE: bytes(USABLE) for page in range(1, 129)})
+        for number in range(4):
+            await run.send(batch.stage(await run.position(), number, edits))
         await sizes.check()
         assert (sizes.sizes, sizes.full) == ({INCARNATION: 0}, Full())
 
@@ -116,7 +110,7 @@ async def test_all_databases_of_an_application_count_together(tmp_path: Path) ->
     reports: list[Full] = []
     async with world(tmp_path) as w:
         run = await w.start("bootstrap")
-        await write(run, "CREATE TABLE t (id INTEGER PRIMARY KEY, b)", ROWS.format(1_000))
+        await run.grow(MIB)
         await run.stop()
         await w.start("bootstrap", incarnation=OTHER)
         here, most = replicas(INCARNATION, OTHER), size(run.files) + MIN_BYTES
@@ -135,21 +129,18 @@ async def test_all_databases_of_an_application_count_together(tmp_path: Path) ->
 async def test_raft_log_of_a_small_database_stays_small(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The Raft log keeps whole statements, so rows that were deleted long ago could otherwise fill
+    """The Raft log keeps whole batches, so rows that were deleted long ago could otherwise fill
     the disk."""
     monkeypatch.setattr(raft_log, "LARGE_BATCH", 500_000)
-    text = random.Random(0).randbytes(50_000).hex()
     taken: list[int] = []
     async with world(tmp_path) as w:
         run = await w.start("bootstrap")
-        async with run.client() as client:
-            await client.execute("CREATE TABLE t (b)", within=5)
-            for n in range(100):
-                body = json.dumps([["INSERT INTO t VALUES (?)", text], ["DELETE FROM t"]]).encode()
-                (await client.request("POST", "/db/execute", 10, body)).json()
-                if n % 10 == 9:
-                    assert (await w.supervisor.snapshot(INCARNATION, 10)).ok
-                    taken.append(run.files.raft_log.stat().st_blocks)
+        await run.grow(1)
+        for n in range(100):
+            await run.execute("UPDATE padding SET b = randomblob(50000)")
+            if n % 10 == 9:
+                assert (await w.supervisor.snapshot(INCARNATION, 10)).ok
+                taken.append(run.files.raft_log.stat().st_blocks)
     assert taken[-1] == taken[-5] > taken[0]
 
 
@@ -157,15 +148,12 @@ async def test_raft_log_keeps_no_more_large_entries_than_a_slow_link_can_send_in
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(raft_log, "LARGE_BATCH", 400_000)
-    large = json.dumps([["INSERT INTO t VALUES (?)", random.Random(0).randbytes(50_000).hex()]])
     async with world(tmp_path) as w:
         run = await w.start("bootstrap")
-        async with run.client() as client:
-            await client.execute("CREATE TABLE t (b)", within=5)
-            for _ in range(20):
-                (await client.request("POST", "/db/execute", 10, large.encode())).json()
-            for _ in range(100):
-                await client.execute("INSERT INTO t VALUES (1)", within=5)
+        for _ in range(20):
+            await run.grow(50_000)
+        for n in range(100):
+            await run.insert(n)
         assert (await w.supervisor.snapshot(INCARNATION, 10)).ok
         await run.stop()
     sizes = [len(entry.data) for entry in boltdb.backwards(run.files.raft_log)]

@@ -3,21 +3,16 @@ read."""
 
 from __future__ import annotations
 
-import contextlib
 import json
 import shutil
 from pathlib import Path
 
 import pytest
-import trio
 
 from runtime.machine.directories import Directories
-from runtime.rqlited import lifecycle, preparation, snapshot_files
+from runtime.rqlited import contents, preparation, snapshot_files
 from runtime.rqlited import running as rqlited_live
 from runtime.rqlited.http import RqliteError, RqliteHttp
-from runtime.rqlited.supervisor import Snapshot
-from runtime.rqlited.wal import readers
-from tests.rqlited.reports import REPORT, ROWS
 from tests.rqlited.rqlited_world import INCARNATION, Run, World, world
 
 pytestmark = pytest.mark.real
@@ -69,23 +64,15 @@ async def test_interrupted_snapshot_is_repaired_and_no_row_is_lost(
         await run.stop()
 
 
-async def under_a_report(w: World, run: Run) -> Snapshot:
-    """A snapshot that is requested at the worst of moments: the report outlasts rqlited's
-    timeout."""
-
-    async def report() -> None:
-        async with run.client() as client:
-            with contextlib.suppress(RqliteError):
-                await client.query(REPORT, 7, "none")
-
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(report)
-        while readers(run.files).oldest is None:  # noqa: ASYNC110 (another process begins to read)
-            await trio.sleep(0.01)
-        taken = await w.supervisor.snapshot(INCARNATION, 10)
-    while readers(run.files).oldest is not None:  # noqa: ASYNC110 (the report goes on for a moment after its client)
-        await trio.sleep(0.01)
-    return taken
+def is_complete(run: Run) -> bool:
+    """Return whether the snapshot of a stopped replica has all that its database file has."""
+    newest = snapshot_files.newest_snapshot(run.files)
+    assert newest is not None
+    expected = contents.digest_of_file(run.files.database)
+    try:
+        return contents.digest_of_file(newest[0]) == expected
+    except contents.Unreadable:
+        return False
 
 
 @pytest.mark.parametrize("marked", [True, False], ids=["the next one is told", "as rqlited is"])
@@ -95,26 +82,22 @@ async def test_P36_snapshot_after_a_failed_one_contains_all_rows(
     """The test also runs without the mark that forces a full snapshot. Rows are then lost, which
     shows that this version of rqlited has the hazard."""
     # The snapshot that lacks rows also fails its checkpoint, which another rule would notice.
-    for module in () if marked else (rqlited_live, lifecycle):
-        monkeypatch.setattr(module, "is_unfinished", lambda _: False)
+    if not marked:
+        monkeypatch.setattr(rqlited_live, "is_unfinished", lambda _: False)
+        monkeypatch.setattr(rqlited_live, "require_full_snapshot", lambda _place: None)
     async with world(tmp_path) as w:
         run = await w.start("bootstrap")
-        async with run.client() as client:
-            await client.execute("CREATE TABLE t (n)", *ROWS, within=10)
-            await snapshot(w, run)
-            await client.execute(*ROWS, within=10)
-            with monkeypatch.context() as without:
-                if not marked:
-                    without.setattr(rqlited_live, "require_full_snapshot", lambda _place: None)
-                assert not (await under_a_report(w, run)).ok
-            await client.execute(*ROWS, within=10)
-            await snapshot(w, run)
-            assert await client.query("SELECT count(*) FROM t", 10) == [[300]]
+        await run.grow(100_000)
+        await snapshot(w, run)
+        await run.grow(100_000)
+        reader = await w.hold_read_lock(run, 60)
+        assert not (await w.supervisor.snapshot(INCARNATION, 10)).ok
+        reader.kill()
+        await reader.wait()
+        await run.grow(100_000)
+        await snapshot(w, run)
         await run.stop()
-        run = await w.start("restart")
-        async with run.client() as client:
-            (found,) = await client.query("SELECT count(*) FROM t", 10)
-        assert (found == [300]) == marked
+        assert is_complete(run) == marked
 
 
 async def test_P36_failed_snapshot_ends_rqlited_if_a_full_snapshot_cannot_be_requested(

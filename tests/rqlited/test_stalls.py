@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 from pathlib import Path
 
 import psutil
@@ -10,14 +9,11 @@ import pytest
 import trio
 
 from runtime.machine import processes
-from runtime.rqlited.http import RqliteError
 from runtime.rqlited.monitors import stall
 from runtime.rqlited.monitors.stall import StallMonitor
 from tests.rqlited.rqlited_world import INCARNATION, Run, world
 
 pytestmark = pytest.mark.real
-
-ENDLESS = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c) SELECT count(*) FROM c"
 
 
 @pytest.fixture(autouse=True)
@@ -31,11 +27,9 @@ def soon(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(stall, name, value)
 
 
-async def reads(run: Run) -> None:
-    async with run.client() as client:
-        while True:
-            with contextlib.suppress(RqliteError):  # its time is over
-                await client.query(ENDLESS, 1, "none")
+async def writes(run: Run) -> None:
+    while True:
+        await run.grow(10_000)
 
 
 async def test_rqlited_that_stalls_is_killed_and_a_busy_one_is_not(
@@ -46,8 +40,7 @@ async def test_rqlited_that_stalls_is_killed_and_a_busy_one_is_not(
         busy: Run = await w.start("bootstrap", name="app_other", incarnation="s1-2-abcd")
         monitor = StallMonitor(w.supervisor)
         nursery.start_soon(monitor.run)
-        for _ in range(4):
-            nursery.start_soon(reads, busy)
+        nursery.start_soon(writes, busy)
         assert still.ready is not None
         await still.insert(1)
         psutil.Process(still.ready.pid).suspend()

@@ -105,9 +105,7 @@ async def test_P54_bootstrap_sets_unknown_files_aside_instead_of_using_or_deleti
         await run.stop()
         run.files.marker.unlink()
         again = await w.start("bootstrap")
-        async with again.client() as client:
-            sql = "SELECT count(*) FROM sqlite_schema WHERE name = 't'"
-            assert await client.query(sql, 5, "strong") == [[0]]
+        assert await again.rows() == []
         await again.stop()
     kept = Path(".history", INCARNATION, "aside", "*", NAME, "rqlite", "raft.db")
     assert len(glob.glob(str(kept), root_dir=tmp_path)) == 1  # noqa: PTH207 (pathlib's own is refused in async code)

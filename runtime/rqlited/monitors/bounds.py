@@ -3,7 +3,7 @@
 A limit must end a process, never a statement (P37): a statement that fails on one replica makes it
 diverge, whereas a killed process replays its log and misses nothing.
 
-One statement can take gigabytes of disk. So when space is short, the processes that took it are
+One transaction can take gigabytes of disk. So when space is short, the processes that took it are
 killed first and their files removed, while the others keep serving. If there are none, all
 replicas of replicated databases are killed before the disk is full
 (:mod:`runtime.machine.reserve`).
@@ -25,7 +25,7 @@ from runtime.rqlited.running import Run
 from runtime.rqlited.supervisor import Supervisor
 
 INTERVAL_S: Final = 0.25
-"""Seconds between two checks. A statement can write half a gigabyte in this time, so the disk
+"""Seconds between two checks. A transaction can write half a gigabyte in this time, so the disk
 reserve must be larger than that."""
 GROWTH: Final = 1.5
 """A process may always have this many times the memory that it has when it is ready."""
@@ -105,18 +105,18 @@ class BoundsMonitor:
             self._on_room(short, spare, stored, exhausted)
 
     def _kill_disk_hogs(self, shortage: str) -> bool:
-        """Kill the processes whose temporary data is large enough to have caused the shortage.
+        """Kill the processes whose write-ahead log is large enough to have caused the shortage.
         Returns True if the caller should wait for the space that this frees. A database that needs
         the reserve is spared, because its restart would only take the same space again."""
         hogs = {
             run: taken
             for run in self._supervisor.running()
             if run.spec.replicated and not self._reserve.is_needed_by(run.spec.incarnation)
-            if (taken := _temporary_bytes(run)) >= self._reserve.wanted // 2
+            if (taken := run.files.wal_bytes) >= self._reserve.wanted // 2
         }
         living = [run for run in hogs if not run.killed]
         for run in living:
-            run.abort("disk", f"its statements took {hogs[run] >> 20} MiB; {shortage}")
+            run.abort("disk", f"its write-ahead log took {hogs[run] >> 20} MiB; {shortage}")
         return bool(living) or any(not self._reserve.critical(run.spec.incarnation) for run in hogs)
 
     def _limit_memory(self, run: Run) -> None:
@@ -126,12 +126,6 @@ class BoundsMonitor:
         if used > run.memory_limit:
             run.abort(
                 "crashed",
-                f"a statement took {used >> 20} MiB of memory; rqlite.max_memory is "
+                f"rqlited took {used >> 20} MiB of memory; rqlite.max_memory is "
                 f"{self._max_memory >> 20} MiB",
             )
-
-
-def _temporary_bytes(run: Run) -> int:
-    """Bytes of the disk that statements hold until they end, or until the next snapshot."""
-    assert run.process is not None
-    return run.files.wal_bytes + processes.unlinked_bytes(run.process.pid)
