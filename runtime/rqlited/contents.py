@@ -19,6 +19,8 @@ from runtime.rqlited import verification
 COMPARED_PAGES: Final = 2048
 """The digest of a database with up to this many pages also covers their checksums, because reading
 them takes only milliseconds."""
+_NEXT_KEYS: Final = "SELECT * FROM keys WHERE key > ? ORDER BY key LIMIT 128"
+"""A database can have millions of idempotency keys, which must not all be in the node's memory."""
 
 
 class Unreadable(Exception):
@@ -49,8 +51,14 @@ def digest_of_file(path: Path) -> bytes:
 
 
 def _digest(file: outer.OuterFile, *, with_pages: bool) -> bytes:
-    tables = file.state, file.migrations(), file.query("SELECT * FROM keys ORDER BY key")
-    hashed = hashlib.sha256(repr(tables).encode())
+    hashed = hashlib.sha256(repr((file.state, file.migrations())).encode())
+    after = ""
+    while keys := file.query(_NEXT_KEYS, after):
+        hashed.update(repr(keys).encode())
+        last = keys[-1][0]
+        if not isinstance(last, str) or last <= after:  # The loop would otherwise never end.
+            raise outer.Damaged("its idempotency keys are out of order")
+        after = last
     if with_pages:
         for page in file.pages():
             hashed.update(page[-4:])  # Reading the page has verified this checksum.

@@ -54,7 +54,7 @@ def test_P34_checkpoint_does_not_change_the_digest(pair: Pair) -> None:
         "UPDATE state SET head = head + 1",
         "UPDATE state SET foreign_keys = 0",
         "INSERT INTO keys VALUES ('key', 1, 'digest', x'00')",
-        "INSERT INTO migrations VALUES ('name', 'checksum', 1, 'digest', 1, 'torpor')",
+        "INSERT INTO migrations VALUES ('name', 'checksum', 1, 'digest', 'today', 'torpor')",
     ],
 )
 def test_P34_difference_in_a_table_without_checksums_changes_the_digest(
@@ -63,6 +63,17 @@ def test_P34_difference_in_a_table_without_checksums_changes_the_digest(
     leader, follower = pair
     follower.db.execute(change)
     assert digest(leader) != digest(follower) == digest(follower)
+
+
+def test_P34_digest_covers_the_last_of_many_keys(pair: Pair) -> None:
+    leader, follower = pair
+    keys = [(f"key {number:03}",) for number in range(300)]
+    for replica in pair:
+        with replica.db:
+            replica.db.executemany("INSERT INTO keys VALUES (?, 1, 'digest', x'00')", keys)
+    assert digest(leader) == digest(follower)
+    follower.db.execute("UPDATE keys SET outcome = x'01' WHERE key = 'key 299'")
+    assert digest(leader) != digest(follower)
 
 
 def test_P38_replicas_with_the_same_damage_cannot_outvote_an_intact_one(pair: Pair) -> None:
