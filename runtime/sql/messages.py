@@ -305,6 +305,8 @@ class ChangeSet(Struct, frozen=True, array_like=True):
     """The new record of migrations, if that has changed."""
     pages: int = 0
     """How many pages it writes or frees."""
+    by_deletes: bool = False
+    """Whether all statements that have written it are DELETE statements."""
 
 
 _Count = Annotated[int, Meta(ge=0, le=2**62)]

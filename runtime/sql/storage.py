@@ -76,13 +76,17 @@ class Storage:
 
 
 def only_deletes(changes: ChangeSet | None, effects: Sequence[Effect | None]) -> bool:
-    """Return whether a batch may use the disk reserve: it frees pages, or it takes none and each of
-    its requests leaves some table with fewer rows, whatever its triggers add to others. ``effects``
-    has one entry for each request, or None if unknown.
+    """Return whether a batch may use the disk reserve. ``effects`` has one entry for each request,
+    or None if unknown. A batch may if one of these holds:
+
+    - It frees pages.
+    - All its writes are DELETE statements. They may take pages, because a full-text index records a
+      deletion by adding to itself, and a trigger may insert.
+    - It takes no page, and each of its requests leaves some table with fewer rows.
 
     At a quota it is enough to take no page. But every write grows the logs, so an application's
     ordinary updates would use up the reserve before an operator could delete anything."""
-    if changes is None or changes.growth < 0:
+    if changes is None or changes.growth < 0 or changes.by_deletes:
         return True
     return changes.growth == 0 and all(
         effect is not None and any(rows.deleted > rows.inserted for rows in effect.tables.values())

@@ -24,6 +24,7 @@ pytestmark = [pytest.mark.real, pytest.mark.tools]
 MIB = 1 << 20
 AUDIT = """CREATE TABLE audit (id);
 CREATE TRIGGER audited AFTER DELETE ON t BEGIN INSERT INTO audit VALUES (old.id); END"""
+SEARCH = "CREATE VIRTUAL TABLE search USING fts5(text); INSERT INTO search VALUES ('a'), ('b')"
 
 
 @pytest.fixture
@@ -78,6 +79,7 @@ async def test_P37_all_databases_are_read_and_deleted_from_on_full_disks(disks: 
             for _ in range(10):
                 await first.execute(database, "INSERT INTO t(b) VALUES (randomblob(?))", [size])
         await first.execute("awake", AUDIT)
+        await first.execute("awake", SEARCH)
         await hibernate(nodes, "asleep")
         assert (await torpor(first, "fork", "shop/awake", "shop/fork"))[0] == 0
 
@@ -100,6 +102,7 @@ async def test_P37_all_databases_are_read_and_deleted_from_on_full_disks(disks: 
             rows -= 1
             await hibernate(nodes, "asleep")
 
+        await first.execute("awake", "DELETE FROM search WHERE rowid = 1")
         update = await first.post("exec", "awake", "UPDATE t SET b = 7")
         assert kind_of(update) == "storage-low", "updates would use up the reserve"
 
