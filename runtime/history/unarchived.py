@@ -15,13 +15,11 @@ import trio
 
 from protocol.state.node import NodeState
 from protocol.wire.records import Origin, Position
-from runtime.history.archiver import Archiver
+from runtime.history.archiver import Archiver, is_behind_snapshot
 from runtime.history.directory import log_writes
 from runtime.history.errors import Gap, HistoryError
 from runtime.history.segment import Segment, pack_entries
 from runtime.machine.directories import ReplicaFiles
-from runtime.rqlited.bootstrap import LOWEST_INDEX
-from runtime.rqlited.snapshot_files import snapshot_index
 
 _SEGMENT_BYTES: Final = 1 << 20
 """A segment ends once its writes have this size, because it is built in memory."""
@@ -50,10 +48,13 @@ class Unarchived:
         generation = replica.record.generation.number
         with suppress(HistoryError, OSError):
             if (files := archiver.files(replica.internal, history, generation)) is not None:
-                # A new database has no link yet, and would count as incomplete.
-                await archiver.link(history)
                 through = await archiver.applied(files)
                 listed = await archiver.thread(self._list, files, generation, through)
+                if listed is None:
+                    # A new database has no link yet, and so counts as incomplete. Other reads skip
+                    # this, because it waits while the archiver copies the log.
+                    await archiver.link(history)
+                    listed = await archiver.thread(self._list, files, generation, through)
                 if listed is not None:
                     return listed
         self._tasks.start_soon(self._archive, history, done := trio.Event())
@@ -66,7 +67,7 @@ class Unarchived:
         timeline = self._archiver.history(history).timeline()
         after = timeline.archived(generation)
         complete = timeline.holds(Origin(history, Position(generation, after)))
-        if not complete or timeline.link(generation) is None or _is_behind_snapshot(files, after):
+        if not complete or timeline.link(generation) is None or is_behind_snapshot(files, after):
             return None
         listed: list[Segment] = []
         if after >= through:
@@ -103,7 +104,7 @@ class Unarchived:
         if (
             files
             and through <= await archiver.applied(files)
-            and not _is_behind_snapshot(files, after)
+            and not is_behind_snapshot(files, after)
         ):
             writes = log_writes(files, after, through)
             packed, data = await archiver.thread(
@@ -115,9 +116,3 @@ class Unarchived:
 
     async def download(self, history: str, segment: Segment, path: Path) -> None:
         await self._archiver.thread(path.write_bytes, await self.contents(history, segment))
-
-
-def _is_behind_snapshot(files: ReplicaFiles, archived: int) -> bool:
-    """Return whether the replica's snapshot may have writes after the index ``archived``. The
-    snapshot with which a new database starts has none."""
-    return max(archived, LOWEST_INDEX) < snapshot_index(files)

@@ -95,6 +95,9 @@ class Run:
     """Held during a snapshot, and by whoever needs the files to stay as they are."""
     applied: int | None = None
     """The applied index that the last probe of its status saw."""
+    known_committed: int = 0
+    """The applied index that rqlited has last reported to the archiver. A reader of the history may
+    have been given that position."""
     log_check: LogCheck = Factory(lambda self: LogCheck(self.files), takes_self=True)
     damaged: bool = False
     """Whether :meth:`end_damaged` has ended the run."""

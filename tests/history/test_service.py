@@ -13,6 +13,7 @@ from itertools import pairwise
 from pathlib import Path
 
 import pytest
+import trio
 from attrs import evolve
 
 from protocol.wire.records import (
@@ -26,8 +27,11 @@ from runtime.history import segment as segments
 from runtime.history.directory import History
 from runtime.history.errors import Expired, Gap, NotYet, Unavailable
 from runtime.history.segment import Segment
+from runtime.history.unarchived import Unarchived
 from runtime.machine import clock
 from runtime.machine.directories import Directories
+from runtime.rqlited import bootstrap
+from runtime.rqlited.preparation import StartSpec
 from runtime.sql import batch
 from runtime.sql.messages import WriterState as WriterPosition
 from tests.history.places import (
@@ -37,6 +41,7 @@ from tests.history.places import (
     PEERS,
     START,
     Cluster,
+    Place,
     cluster,
     damage,
     logged,
@@ -318,3 +323,33 @@ async def test_sweep_deletes_only_old_histories_that_no_database_can_claim(
     finally:
         clock.CURRENT.reset(token)
     assert c.histories.ids() == [unknown.id, dropped.id]
+
+
+async def with_new_replica(cluster: Cluster) -> Place:
+    """Return a member that has the files with which a new database starts."""
+    place = cluster.places["a"]
+    name = place.engine.state.replicas[ID].internal
+    spec = StartSpec(
+        name=name, incarnation=ID, node_id="a", http_port=1, raft_port=2, mode="bootstrap", run=1
+    )
+    await bootstrap.write(Directories(cluster.directory / "a"), spec, None)
+    return place
+
+
+async def test_reading_the_log_of_a_new_database_archives_nothing(cluster: Cluster) -> None:
+    place = await with_new_replica(cluster)
+    committed = await place.histories.committed(ID, Position(1, 1))
+    assert committed == ([], Position(1, bootstrap.LOWEST_INDEX))
+    assert place.own.segments() == []
+
+
+async def test_listing_of_a_linked_history_does_not_wait_for_the_archiver(
+    cluster: Cluster, nursery: trio.Nursery
+) -> None:
+    place = await with_new_replica(cluster)
+    archiver = place.histories.archiver
+    unarchived = Unarchived(place.engine.state, archiver, nursery)
+    listed = await unarchived.segments(ID)
+    assert [segment.kind for segment in place.own.segments()] == ["link"]
+    async with archiver.log_lock(ID):
+        assert await unarchived.segments(ID) == listed != []
