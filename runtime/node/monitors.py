@@ -35,10 +35,6 @@ from runtime.services.local_node import LocalNode
 from runtime.services.service import Service
 from runtime.settings.load import Settings
 
-_DAMAGE_SHOWN_S: Final = 3600.0
-"""How long the status names a damaged replica. Its repair takes only a moment, so a failing disk
-would otherwise show nowhere but in the log."""
-
 
 class Monitors(Service):
     """All monitors of one node.
@@ -167,8 +163,8 @@ class Monitors(Service):
     def _recently_damaged(self) -> list[str]:
         return [
             self._name(incarnation)
-            for incarnation, at in self._supervisor.damaged_at.items()
-            if trio.current_time() - at < _DAMAGE_SHOWN_S and incarnation in self._state.records
+            for incarnation in self._supervisor.recently_damaged()
+            if incarnation in self._state.records
         ]
 
     def _full(self) -> list[str]:

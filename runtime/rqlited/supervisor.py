@@ -35,6 +35,10 @@ __all__ = ["Exit", "Orphan", "Probe", "Ready", "Snapshot", "StartSpec", "Supervi
 LONG_LOG: Final = 8 << 20
 """Bytes of a write-ahead log that is due for a snapshot."""
 
+DAMAGE_KEPT_S: Final = 3600.0
+"""How long the status names a damaged replica. Its repair takes only a moment, so a failing disk
+would otherwise show nowhere but in the log."""
+
 
 class Supervisor:
     """Starts, monitors and stops rqlited processes. All methods belong to one trio thread.
@@ -90,7 +94,7 @@ class Supervisor:
         self._maintained: dict[str, trio.Event] = {}
         """The incarnations in :meth:`while_stopped`, each with an event for the end of that."""
         self.archiver: Archiver | None = None
-        self.damaged_at: Final[dict[str, float]] = {}
+        self._damaged_at: dict[str, float] = {}
         """When each incarnation's replica was last found damaged, by trio's clock."""
         self.failed_starts = 0
         """How many processes could not be spawned, or crashed before they were ready."""
@@ -147,10 +151,24 @@ class Supervisor:
             del self._runs[spec.incarnation]
             run.http.close()
             if run.damaged:
-                self.damaged_at[spec.incarnation] = trio.current_time()
+                self.note_damage(spec.incarnation)
             differences = self._differences.pop(spec.incarnation, [])
             if run.difference is not None:
                 self._differences[spec.incarnation] = [*differences[-1:], run.difference]
+
+    def note_damage(self, incarnation: str) -> None:
+        """Record for the status that this replica has just been found damaged."""
+        self._forget_old_damage()
+        self._damaged_at[incarnation] = trio.current_time()
+
+    def recently_damaged(self) -> list[str]:
+        """Return the incarnations whose replicas were found damaged within the last hour."""
+        self._forget_old_damage()
+        return [*self._damaged_at]
+
+    def _forget_old_damage(self) -> None:
+        oldest = trio.current_time() - DAMAGE_KEPT_S
+        self._damaged_at = {key: at for key, at in self._damaged_at.items() if at > oldest}
 
     async def while_stopped(self, incarnation: str, work: Callable[[], None]) -> None:
         """Run ``work`` on a replica's files in a thread, unless they are in use. A start waits

@@ -136,7 +136,7 @@ async def test_database_whose_live_replicas_are_all_damaged_repairs_itself(tmp_p
         assert reply.json()["items"] == [{"v": VALUE}]
 
 
-async def test_follower_that_nobody_reads_is_restarted_if_damaged_and_then_rebuilt(
+async def test_damaged_follower_is_restarted_the_first_time_and_rebuilt_the_second(
     three: list[Node],
 ) -> None:
     await three[0].execute("users", "CREATE TABLE t AS SELECT 1 AS n")

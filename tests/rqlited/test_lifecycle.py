@@ -163,3 +163,19 @@ async def test_R62_supervisor_reports_pids_and_resources_of_running_processes(
         assert w.supervisor.resources()[run.spec.incarnation].rss > 10_000_000
         assert processes.command(run.ready.pid)[-1] == str(run.files.rqlite)
         await run.stop()
+
+
+async def test_damage_of_a_replica_is_forgotten_after_a_while(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with world(tmp_path) as here:
+        run = await here.start()
+        running = here.supervisor.run_of(run.spec.incarnation)
+        assert running is not None
+        running.end_damaged("crashed", "a page has a wrong checksum")
+        await run.until_ended()
+        assert here.supervisor.recently_damaged() == [run.spec.incarnation]
+        with monkeypatch.context() as patch:
+            patch.setattr("runtime.rqlited.supervisor.DAMAGE_KEPT_S", 0)
+            assert here.supervisor.recently_damaged() == []
+        assert here.supervisor.recently_damaged() == [], "it was hidden, but not deleted"

@@ -123,7 +123,7 @@ class ScrubMonitor:
 
     async def _repair(self, files: ReplicaFiles, record: Record, because: str) -> None:
         log.error("replica damaged", database=files.name, because=because, action="restart")
-        self._supervisor.damaged_at[files.incarnation] = trio.current_time()
+        self._supervisor.note_damage(files.incarnation)
         verification.mark(files)
         if record.phase != "quarantined":  # Otherwise its name would wake another database.
             await self._wake(record)
