@@ -58,6 +58,11 @@ _UPLOADS: Final = 4
 _SWEEP_S: Final = 3600.0
 _POLL_S: Final = 1.0
 _BACKOFF_MAX_S: Final = 30.0
+"""A task that has failed is repeated within this time, however rarely it runs otherwise, because
+the status warns until it has succeeded."""
+_REWRITING_REST: Final = 10
+"""A rewriting may download a whole database before it fails for a local reason. It then waits so
+many times as long as it took, up to ``JOURNAL_S``."""
 _SHOWN: Final = 3
 _RESURVEY_S: Final = 10.0
 """A survey of a running cluster may find a loss that an upload is about to fix. So a loss counts
@@ -251,6 +256,10 @@ class Bucket(Service):
         if not self._errors:  # Log one line for an outage, however many databases there are.
             log.warning("bucket fails", what=what, because=str(error))
         self._errors[what] = str(error)
+
+    def _interval(self, task: str, usual_s: float) -> float:
+        """Return the seconds until a periodic task runs again, which are fewer after a failure."""
+        return min(usual_s, _BACKOFF_MAX_S) if task in self._errors else usual_s
 
     async def _opened(self) -> None:
         await self._tried.wait()
@@ -514,6 +523,7 @@ class Bucket(Service):
             if self._state.syncing:  # A syncing node may not know the newest bookmarks yet.
                 continue
             failure = None
+            began = trio.current_time()
             for history in sorted({*growth.due(), *self._stale}):
                 replica = self._state.replicas.get(history)
                 try:
@@ -531,7 +541,10 @@ class Bucket(Service):
                 pause = _POLL_S
             else:
                 self._fail(_REWRITING, failure)
-                pause = min(2 * pause, JOURNAL_S)
+                pause = min(2 * pause, _BACKOFF_MAX_S)
+                if not isinstance(failure, BucketError):
+                    rest = _REWRITING_REST * (trio.current_time() - began)
+                    pause = max(pause, min(rest, JOURNAL_S))
 
     async def _rewrite(self, history: str) -> None:
         prefix = self._prefix
@@ -601,7 +614,7 @@ class Bucket(Service):
             left = len(old) < len(found) or bool(self._prefix.unreadable)
 
         while True:
-            await trio.sleep(self._age / 2)
+            await trio.sleep(self._interval("compaction", self._age / 2))
             if left or sent != self._journal.sent or live - self._node.live():
                 sent, left = self._journal.sent, True
                 async with self._compacting:
@@ -682,7 +695,9 @@ class Bucket(Service):
     async def _sweep(self) -> None:
         """Applies the retention, and uploads what no sleep has: the databases from before there was
         a bucket, and the base that is left when the window has passed the last write."""
+        every = min(_SWEEP_S, self._age * 6, self._schedule.keep or 60)
         due = 0.0
+        expiry_due = 0.0
         while True:
             await trio.sleep(_POLL_S)
             self._unknown_since = (self._unknown_since or clock.now()) if self._unknown() else None
@@ -690,12 +705,14 @@ class Bucket(Service):
             for history in self._errors.keys() - {*_TASKS, *self._state.uploads, *self._due}:
                 del self._errors[history]
             if not self._state.syncing and trio.current_time() >= due:
-                due = trio.current_time() + min(_SWEEP_S, self._age * 6, self._schedule.keep or 60)
+                due = trio.current_time() + every
                 for history in self._own():
                     if await thread(self._is_stale, history):
                         self._require(history, None, checkpoints=True)
-                await self._expire_dropped()
                 await self._save()
+            if not self._state.syncing and trio.current_time() >= expiry_due:
+                await self._expire_dropped()
+                expiry_due = trio.current_time() + self._interval("retention", every)
 
     def _own(self) -> list[str]:
         """Return the databases of whose members this node is the coordinator."""
@@ -721,6 +738,10 @@ class Bucket(Service):
         before = clock.earliest() - self._schedule.keep - 3 * self._age
         dropped = self._journal.changes.known.dropped
         expired = [key for key, at in dropped.items() if at < before]
+        if not expired:
+            # Another node may have done what this one has failed to do.
+            self._errors.pop("retention", None)
+            return
 
         def expire() -> None:
             for incarnation in expired:
@@ -728,7 +749,7 @@ class Bucket(Service):
             self._prefix.update(Catalog(), forget=expired)
 
         async with self._compacting:
-            if expired and await self._try("retention", expire):
+            if await self._try("retention", expire):
                 for incarnation in expired:
                     dropped.pop(incarnation, None)
 

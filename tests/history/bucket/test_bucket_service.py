@@ -1,0 +1,114 @@
+"""The background tasks of one node, with a bucket in a directory and a clock that tests advance."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+import trio
+from trio.testing import MockClock
+
+from runtime.history.bucket import service
+from runtime.history.bucket.catalog import Catalog, Profile
+from runtime.history.bucket.encryption import Secret
+from runtime.history.bucket.objects import Objects
+from runtime.history.bucket.prefix import Entry, Prefix
+from runtime.history.bucket.service import Bucket, Schedule
+from runtime.history.bucket.witness import Witness
+from runtime.machine import clock
+from runtime.trust.credentials import Credentials
+from tests.history.places import Cluster, cluster
+
+__all__ = ["cluster"]
+
+NODE = "c"
+STORE = "store"
+HOUR_S = 3600.0
+DAY_S = 24 * HOUR_S
+
+
+@pytest.fixture(autouse=True)
+def without_threads(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Run blocking calls in the event loop, because the clock would jump while a thread works."""
+
+    async def call(work: Callable[..., object], *arguments: object, **_options: object) -> object:
+        await trio.lowlevel.checkpoint()
+        return work(*arguments)
+
+    monkeypatch.setattr(trio.to_thread, "run_sync", call)
+
+
+def objects(directory: str) -> Objects:
+    return Objects(directory, "c" * 32, Secret(b"a" * 32))
+
+
+def start(cluster: Cluster, directory: str, tasks: trio.Nursery, evidence: list[str]) -> Bucket:
+    """Run the service of a node that has no replica. It reports a rollback to ``evidence``."""
+    place = cluster.places[NODE]
+    place.engine.state.syncing = False
+    place.engine.state.records.clear()
+    node = SimpleNamespace(state=place.engine.state, live=lambda: {NODE})
+    bucket = Bucket(
+        objects(directory),
+        Schedule(lag=10, keep=DAY_S, test_every=0),
+        cast("Any", node),
+        place.histories,
+        cluster.directory / service.DIRECTORY,
+        applying=dict,
+        spare=lambda: 1 << 30,
+        witness=Witness(cluster.directory, STORE),
+        rolled_back=evidence.append,
+        profile=lambda: Profile(Credentials("c" * 32, b"key", ()), (), 0),
+        tasks=tasks,
+    )
+    tasks.start_soon(bucket.run)
+    return bucket
+
+
+@pytest.mark.parametrize("ablated", [False, True], ids=["with the rule", "ablation"])
+async def test_P71_witness_keeps_a_rolled_back_node_from_writing_to_the_bucket(
+    cluster: Cluster,
+    directory: str,
+    nursery: trio.Nursery,
+    autojump_clock: MockClock,
+    monkeypatch: pytest.MonkeyPatch,
+    ablated: bool,
+) -> None:
+    if ablated:
+        monkeypatch.setattr(Witness, "evidence", lambda *_: "")
+    # The bucket has an upload of which the node's directory knows nothing.
+    Prefix(objects(directory)).append(NODE, Entry(catalog=Catalog(counts={STORE: 1})), 1)
+    before = {*await trio.Path(directory).rglob("*")}
+    evidence: list[str] = []
+    start(cluster, directory, nursery, evidence)
+    await trio.sleep(60)
+    has_written = {*await trio.Path(directory).rglob("*")} != before
+    assert has_written == ablated
+    assert bool(evidence) != ablated
+
+
+async def test_warning_about_failed_maintenance_ends_soon_after_the_outage(
+    cluster: Cluster,
+    directory: str,
+    nursery: trio.Nursery,
+    autojump_clock: MockClock,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Both the journal's compaction and the expiry of a dropped database fail."""
+    prefix = Prefix(objects(directory))
+    prefix.update(Catalog(dropped={"s1-9-ff": clock.now()}))
+    bucket = start(cluster, directory, nursery, [])
+    await trio.sleep(60)
+    assert bucket.problems() == []
+
+    away = await trio.Path(directory).rename(f"{directory}.away")
+    monkeypatch.setattr(clock, "earliest", lambda: clock.now() + 2 * DAY_S)
+    await trio.sleep(HOUR_S)
+    assert [problem.summary for problem in bucket.problems()] == ["The bucket is not maintained"]
+
+    await away.rename(directory)
+    await trio.sleep(35)
+    assert bucket.problems() == []
+    assert prefix.update(Catalog()).dropped == {}
