@@ -352,4 +352,5 @@ async def test_listing_of_a_linked_history_does_not_wait_for_the_archiver(
     listed = await unarchived.segments(ID)
     assert [segment.kind for segment in place.own.segments()] == ["link"]
     async with archiver.log_lock(ID):
-        assert await unarchived.segments(ID) == listed != []
+        with trio.fail_after(10):
+            assert await unarchived.segments(ID) == listed != []
