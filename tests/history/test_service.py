@@ -21,7 +21,7 @@ from protocol.wire.records import (
     Generation,
     LogEnd,
     Origin,
-    WriterState,
+    Position,
 )
 from runtime.history import segment as segments
 from runtime.history.directory import History
@@ -33,7 +33,7 @@ from runtime.machine.directories import Directories
 from runtime.rqlited import bootstrap
 from runtime.rqlited.preparation import StartSpec
 from runtime.sql import batch
-from runtime.sql.messages import WriterState as WriterPosition
+from runtime.sql.messages import WriterState
 from tests.history.places import (
     FORK,
     HOUR,
@@ -84,7 +84,7 @@ async def test_a_damaged_segment_is_replaced_from_another_member(cluster: Cluste
 async def test_H6_a_fork_needs_nothing_of_its_source_once_it_is_fetched(cluster: Cluster) -> None:
     a, b, c = cluster.places.values()
     first, _ = a.archive(1, 5, 9)
-    generation = Generation(origin=Origin(ID, WriterState(1, 4)))
+    generation = Generation(origin=Origin(ID, Position(1, 4)))
     for place in (a, c):
         await place.histories.fetch(FORK, generation, ("a", "b"))
         place.histories.begin("shop_fork", FORK, generation)
@@ -116,9 +116,9 @@ async def restored(cluster: Cluster) -> None:
     a.archive(1, 9)
     b.archive(1, 6)
     b.archive(6, 12, term=2)
-    generation = Generation(2, Origin(ID, WriterState(1, 4)), 12, LogEnd(1, 2, 12))
+    generation = Generation(2, Origin(ID, Position(1, 4)), 12, LogEnd(1, 2, 12))
     await a.histories.fetch(ID, generation, ("b",))
-    assert a.own.timeline().head() == WriterState(1, 9)
+    assert a.own.timeline().head() == Position(1, 9)
     for place in (a, b):
         link = Segment(ID, 2, 12, 12, "link", START + 25 * HOUR // 2)
         place.own.file(evolve(link, origin=generation.origin, end=generation.end)).touch()
@@ -135,7 +135,7 @@ async def test_H4_last_writes_of_a_generation_stay_readable_after_a_restore(
     cluster.down.add("b")
     assert await a.rows(14, 2) == upto(4, [13, 14])
     assert await a.rows(11) == upto(11)
-    assert await a.histories.resolve(ID, before=WriterState(2, 12)) == WriterState(1, 12)
+    assert await a.histories.resolve(ID, before=Position(2, 12)) == Position(1, 12)
 
 
 @pytest.mark.parametrize("cuts", [(1, 9), (1, 4, 9), (1, 3, 4, 5, 9)])
@@ -149,7 +149,7 @@ async def test_a_time_that_the_clock_has_passed_twice_is_an_error(
     for after, through in pairwise(cuts):
         part = [writes[index] for index in range(after + 1, through + 1)]
         segments.write_entries(a.own.path, ID, 1, after, through, part)
-    assert await a.histories.resolve(ID, time=START + 2 * HOUR) == WriterState(1, 2)
+    assert await a.histories.resolve(ID, time=START + 2 * HOUR) == Position(1, 2)
     with pytest.raises(Gap, match=r"the clock was set back before 1\.5"):
         await a.histories.resolve(ID, time=START + 7 * HOUR)
 
@@ -174,14 +174,14 @@ async def test_stages_and_takeovers_are_replayed_but_not_listed(cluster: Cluster
     a, large = cluster.places["a"], "CREATE TABLE t AS SELECT randomblob(1200000) AS b"
     with replica_with_sandbox(cluster.directory / "source") as (_, sandbox):
         reply = sandbox.prepare(request(large))
-        *stages, _ = sandbox.batches(reply, WriterPosition(1, 0))
+        *stages, _ = sandbox.batches(reply, WriterState(1, 0))
     assert len(stages) == 2
     origin = {"request": "r", "key": "k", "sql": [large]}
     log = [
         batch.takeover(7),
         *stages,
-        batch.Batch([origin], reply.changes).statements(WriterPosition(1, 2)),
-        batch.stage(WriterPosition(1, 3), 0, None),
+        batch.Batch([origin], reply.changes).statements(WriterState(1, 2)),
+        batch.stage(WriterState(1, 3), 0, None),
         batch.end_of(1),
     ]
     a.archive()
@@ -190,7 +190,7 @@ async def test_stages_and_takeovers_are_replayed_but_not_listed(cluster: Cluster
     listed = (await a.histories.entries(ID)).entries
     assert [(entry.position, entry.statements) for entry in listed] == [((1, 5), (large,))]
     for index, tables in ((4, 0), (5, 1), (7, 1)):
-        await a.histories.materialize(ID, WriterState(1, index), file := cluster.directory / "past")
+        await a.histories.materialize(ID, Position(1, index), file := cluster.directory / "past")
         with replica_with_sandbox(file) as (_, sandbox):
             assert rows_of(sandbox.read("SELECT count(*) FROM sqlite_schema")) == [(tables,)]
 
@@ -220,7 +220,7 @@ async def test_timestamp_resolves_to_the_last_write_before_it(cluster: Cluster) 
     with pytest.raises(NotYet):
         await resolve(ID, time=START + 101 * HOUR)
     with pytest.raises(NotYet, match="ended at index 12"):
-        await resolve(ID, at=WriterState(1, 13))
+        await resolve(ID, at=Position(1, 13))
 
 
 async def test_H3_a_time_in_a_gap_is_not_answered_with_an_earlier_state(cluster: Cluster) -> None:
@@ -259,7 +259,7 @@ async def test_retention_keeps_the_window_and_bookmarks_and_finally_one_full_che
     a = cluster.places["a"]
     a.archive(1, 5, 10, 15, 30)
     for index in (10, 15):
-        await a.histories.archiver.compact(a.own, WriterState(1, index), START + 99 * HOUR)
+        await a.histories.archiver.compact(a.own, Position(1, index), START + 99 * HOUR)
     cluster.publish(bookmarks=(Bookmark("kept", 1, 1, 3),))
     await a.histories.retention.sweep()  # the window begins after write 20
     assert [await a.rows(index) for index in (3, 20, 30)] == [upto(3), upto(20), upto(30)]
@@ -275,7 +275,7 @@ async def test_retention_keeps_the_window_and_bookmarks_and_finally_one_full_che
     await a.histories.retention.sweep()
     (base,) = [segment for segment in a.own.segments() if not segment.empty]
     assert (base.kind, base.parent, await a.rows(10)) == ("checkpoint", "", upto(10))
-    assert await a.histories.resolve(ID, time=START + 50 * HOUR) == WriterState(1, 10)
+    assert await a.histories.resolve(ID, time=START + 50 * HOUR) == Position(1, 10)
 
 
 async def test_history_that_exceeds_the_limit_of_its_application_is_shortened(
@@ -287,14 +287,14 @@ async def test_history_that_exceeds_the_limit_of_its_application_is_shortened(
             db.executescript(
                 f"DROP TABLE IF EXISTS t; CREATE TABLE t AS SELECT {index} n, randomblob(300000)"
             )
-        a.own.store(file, WriterState(1, index), START + index * HOUR)
+        a.own.store(file, Position(1, index), START + index * HOUR)
     retention = a.histories.retention
     await retention.sweep()
     await retention.make_room()
     assert (len(a.own.segments()), retention.problems()) == (10, [])
     for cluster.limit, oldest in ((2_000_000, 35), (1, 39)):
         await retention.make_room()
-        assert a.own.timeline().oldest() == WriterState(1, oldest)
+        assert a.own.timeline().oldest() == Position(1, oldest)
     assert await a.rows(39) == [39]
     assert ["shop holds as much" in problem.summary for problem in retention.problems()] == [True]
 
@@ -304,7 +304,7 @@ async def test_sweep_deletes_only_old_histories_that_no_database_can_claim(
 ) -> None:
     a, _, c = cluster.places.values()
     a.archive(1, 5)
-    await c.histories.fetch(FORK, Generation(origin=Origin(ID, WriterState(1, 4))), ("a",))
+    await c.histories.fetch(FORK, Generation(origin=Origin(ID, Position(1, 4))), ("a",))
     unknown, dropped = (c.histories.history(history_id) for history_id in ("s9-1-cc", "staged-dd"))
     for history in (unknown, dropped, c.own):
         shutil.copytree(a.own.path, history.path)
