@@ -39,7 +39,8 @@ _READ_PROBLEMS: Final = ("not-in-history",)
 _CHANGE_PROBLEMS: Final = ("not-in-history", "conflict", "rejected")
 _DATABASE: Final = {"database": "docs-example"}
 _BOOKMARK: Final = _DATABASE | {"name": "before-deploy"}
-_COPY: Final = {"name": "docs-example-copy"}
+_DROPPED: Final = {"name": "docs-example"}
+"""The database that the example of ``POST /v1/database/drop`` has dropped."""
 
 # The past of a database. These handlers are in ``handlers/past``.
 
@@ -345,7 +346,7 @@ UNDROP: Final = Operation(
     timeout_s=COPY_S,
     path="database/undrop",
     summary="Bring a dropped database back",
-    example=_COPY,
+    example=_DROPPED,
 )
 
 
@@ -373,7 +374,7 @@ ERASE: Final = Operation(
     timeout_s=60.0,
     path="database/erase",
     summary="Erase a dropped database with its history, everywhere",
-    example=_COPY,
+    example=_DROPPED,
 )
 
 

@@ -394,8 +394,10 @@ def test_R70_management_api_conforms_to_its_openapi_document(
 ) -> None:
     """Reads use an operator key. Changes use the key of an application, so that they cannot harm
     the shared cluster. Each operation gets its documented example, and then generated requests."""
-    three.create("fuzzed", "docs-example-copy")
+    three.create("fuzzed", "docs-example", "docs-example-copy")
     key = three.key("fuzzed")
+    with Client("fuzzed", three.urls[:1], key, tls=TLS) as client:
+        client.database("docs-example").drop()  # as the last example below /v1/database/ does
     document = httpx.get(f"{three.urls[0]}/openapi.json", verify=TLS).json()
     (ca := tmp_path / "ca.pem").write_text(AUTHORITY.certificate())
     schema = schemathesis.openapi.from_dict(document)

@@ -422,7 +422,7 @@ class IncomingLink(_Frames):
             self._send(Kind.RESULT, number, result, call.app)
         except msgspec.DecodeError as error:
             detail = f"this gateway does not understand the call of another one: {error}"
-            self._send(Kind.PROBLEM, number, encode(Problem("unavailable", detail, False, "")))
+            self._send(Kind.PROBLEM, number, encode(Problem("unavailable", detail)))
         except ApiError as error:
             problem = Problem(
                 error.type, error.detail, error.may_have_committed, error.code, error.limit

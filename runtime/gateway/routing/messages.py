@@ -84,9 +84,9 @@ class Problem(Struct, array_like=True):
 
     type: str
     detail: str
-    may_have_committed: bool
-    code: str
-    limit: str
+    may_have_committed: bool = False
+    code: str = ""
+    limit: str = ""
 
 
 _decode_forwarded: Final = msgspec.msgpack.Decoder(Forwarded).decode
