@@ -30,7 +30,7 @@ from runtime.history.segment import Segment
 from runtime.history.unarchived import Unarchived
 from runtime.machine import clock
 from runtime.machine.directories import Directories
-from runtime.rqlited import bootstrap
+from runtime.rqlited import boltdb, bootstrap
 from runtime.rqlited.preparation import StartSpec
 from runtime.sql import batch
 from runtime.sql.messages import WriterState
@@ -336,8 +336,16 @@ async def with_new_replica(cluster: Cluster) -> Place:
     return place
 
 
-async def test_reading_the_log_of_a_new_database_archives_nothing(cluster: Cluster) -> None:
+@pytest.mark.parametrize("has_joined", [False, True])
+async def test_reading_the_log_of_a_new_database_archives_nothing(
+    cluster: Cluster, has_joined: bool
+) -> None:
     place = await with_new_replica(cluster)
+    if has_joined:
+        # The leader has sent the first snapshot, so the log begins after it.
+        files = place.histories.archiver.files(place.engine.state.replicas[ID].internal, ID, 1)
+        assert files is not None
+        files.raft_log.write_bytes(boltdb.new_file(2, bootstrap.LOWEST_INDEX + 1))
     committed = await place.histories.committed(ID, Position(1, 1))
     assert committed == ([], Position(1, bootstrap.LOWEST_INDEX))
     assert place.own.segments() == []
