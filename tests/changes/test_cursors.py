@@ -9,6 +9,10 @@ from attrs import evolve
 
 from protocol.wire.records import Generation, LogEnd, Origin, Position, Record
 from runtime.changes.log import Cursor, Logs, Page
+from runtime.history.bucket.encryption import Secret
+from runtime.history.bucket.objects import Objects
+from runtime.history.bucket.prefix import Prefix
+from runtime.history.bucket.source import BucketSource
 from runtime.history.errors import Gap, Unavailable
 from runtime.history.segment import Segment
 from runtime.machine.directories import Directories
@@ -83,3 +87,17 @@ async def test_cursor_is_reset_if_no_member_has_its_writes(cluster: Cluster) -> 
     cluster.places["a"].archive(1, 5)
     with pytest.raises(Gap, match="no longer has all writes"):
         await read(cluster, repair(cluster), 8, counted=10)
+
+
+async def test_writes_that_only_the_bucket_still_has_do_not_reset_a_cursor(
+    cluster: Cluster,
+) -> None:
+    a = cluster.places["a"]
+    older, _newer = a.archive(1, 8, 9)
+    (bucket := cluster.directory / "bucket").mkdir()
+    prefix = Prefix(Objects(str(bucket), "c" * 32, Secret(b"a" * 32)))
+    prefix.put(ID, older, a.own.file(older))
+    a.histories.sources.append(BucketSource(prefix))
+    a.own.delete([older])
+    page = await read(cluster, repair(cluster), 8, counted=10)
+    assert [batch.position for batch in page.batches] == ["1.8", "1.9"]
