@@ -75,7 +75,7 @@ def forget_generation(replica: Replica) -> None:
     """Forget all differences between the replicas. Those of a new generation are built from one
     origin, so they are equal."""
     forget_divergence(replica)
-    replica.sleep.conflict = ""
+    replica.sleep.conflict = False
 
 
 def request(turn: Turn, replica: Replica, idle_after: int | None = None) -> None:
