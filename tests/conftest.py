@@ -202,8 +202,7 @@ class Shared:
 
         if not self._nodes:
             directory = self._directories.mktemp("shared")
-            # At the level "debug", logging would take much of the nodes' CPU time.
-            started = blocking_cluster(directory, logging={"level": "info"})
+            started = blocking_cluster(directory)
             self._nodes = self._stack.enter_context(started)
         return self._nodes
 

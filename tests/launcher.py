@@ -28,7 +28,7 @@ from typing import Any, Final, TypeAlias, TypeVar
 import httpx
 import psutil
 import trio
-from attrs import define, field
+from attrs import define, field, frozen
 
 from protocol.limits import REPLICA_COUNTS
 from runtime.gateway.callers.key_ring import new_key
@@ -64,6 +64,9 @@ POLL_INTERVAL: Final = 0.05
 """Seconds between two requests for a state that a test waits for."""
 WAIT_TIMEOUT: Final = 20.0
 """Seconds after which a test stops waiting for a state, and fails."""
+DEBUG: Final = {"level": "debug"}
+"""The section ``logging`` for a test that looks for an :func:`action` or an :func:`outcome`, or
+checks that a secret is never logged. Other tests do without it, because it costs CPU time."""
 
 _SCHEDULES: Final = {"health_check_interval": "1s", "discovery_interval": "2s"}
 _LOG_POLL_INTERVAL: Final = 0.002
@@ -77,14 +80,24 @@ def event(name: str, **fields: Any) -> Seen:
     )
 
 
+@frozen
+class _DebugEvent:
+    """Matches a line that only a node with :data:`DEBUG` writes."""
+
+    seen: Seen
+
+    def __call__(self, line: Line) -> bool:
+        return self.seen(line)
+
+
 def action(kind: str, **fields: Any) -> Seen:
     """Matches the debug line that the executor writes when it executes this effect."""
-    return event("action", kind=kind, **fields)
+    return _DebugEvent(event("action", kind=kind, **fields))
 
 
 def outcome(kind: str, **fields: Any) -> Seen:
     """Matches the debug line of this input on its way to the engine."""
-    return event("outcome", kind=kind, **fields)
+    return _DebugEvent(event("outcome", kind=kind, **fields))
 
 
 def merged(line: Line) -> bool:
@@ -132,7 +145,7 @@ class Node(SpawnedNode):
         directory.mkdir(parents=True, exist_ok=True)
         digests = {digest: app for app, (_, digest) in keys.items()}
         defaults = sections(directory, digests, block=port_block())
-        defaults["logging"] = {"level": "debug", "format": "json"}
+        defaults["logging"] = {"level": "info", "format": "json"}
         texts = {app: text for app, (text, _) in keys.items()}
         no_process: Any = None
         node = cls(no_process, "", directory / "data", directory, defaults, texts)
@@ -233,11 +246,18 @@ class Node(SpawnedNode):
         self._log_offset += self.log.read_bytes()[self._log_offset :].rfind(b"\n") + 1
         self._lines = []
 
+    def _check_level(self, seen: Seen) -> None:
+        """Without this check, a test that expects no such line could never fail."""
+        if isinstance(seen, _DebugEvent):
+            assert self.settings["logging"]["level"] == "debug", "start the node with logging=DEBUG"
+
     def count(self, seen: Seen, *, since: int = 0) -> int:
+        self._check_level(seen)
         return sum(1 for line in self.lines[since:] if seen(line))
 
     async def until(self, seen: Seen, *, since: int = 0, within: float = WAIT_TIMEOUT) -> Line:
         """Wait for the first such line after the first ``since`` ones, and return it."""
+        self._check_level(seen)
         with trio.move_on_after(within):
             return await self._first(seen, since, POLL_INTERVAL / 5)
         # The message is one line, because a report that is cut short may keep no more.
@@ -249,6 +269,7 @@ class Node(SpawnedNode):
 
     def trap(self, seen: Seen, do: Callable[[], object]) -> None:
         """Call ``do`` once, within milliseconds of the next such line."""
+        self._check_level(seen)
         since, trap = len(self.lines), object()
         self.traps.append(trap)
 

@@ -30,7 +30,7 @@ from runtime.requests.registry import OPERATIONS
 from runtime.spawned.cluster import node_rpc
 from tests.cluster.actions import die
 from tests.gateway.tls_world import Authority
-from tests.launcher import APP, Node, blocking, blocking_cluster, single_node
+from tests.launcher import APP, DEBUG, Node, blocking, blocking_cluster, single_node
 from tests.waits import until, until_named
 from torpor import (
     Admin,
@@ -105,7 +105,7 @@ def three(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
             "tls_key": str(key),
         },
     }
-    with blocking_cluster(directory, each=[each] * 3) as shared:
+    with blocking_cluster(directory, each=[each] * 3, logging=DEBUG) as shared:
         for node in shared:
             blocking(until_named, node, "node0", "node1", "node2")
         made = blocking(node_rpc, shared[0], "key create", scope="operator")

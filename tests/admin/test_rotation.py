@@ -24,7 +24,7 @@ from runtime.spawned.cluster import node_rpc
 from tests.cli.command import torpor
 from tests.gateway.pair_world import exchange
 from tests.gateway.transaction import Transaction, failure_of
-from tests.launcher import APP, POLL_INTERVAL, Node, action, cluster, event, is_live, merged
+from tests.launcher import APP, DEBUG, POLL_INTERVAL, Node, action, cluster, event, is_live, merged
 from tests.waits import until_all, until_asleep
 from torpor import AsyncAdmin, AsyncClient
 
@@ -123,7 +123,7 @@ async def rejections(nodes: list[Node], token: str) -> list[str | None]:
 async def test_P77_two_secret_rotations_under_load_lock_out_a_retired_machine(
     tmp_path: Path,
 ) -> None:
-    async with cluster(tmp_path, 4, hibernation_timeout="10m") as (*nodes, gone):
+    async with cluster(tmp_path, 4, hibernation_timeout="10m", logging=DEBUG) as (*nodes, gone):
         first, second, _ = nodes
         assert await forwards(gone, first)
         await stop(gone)

@@ -132,8 +132,7 @@ async def measured(
     """A client for the launcher's :func:`cluster`, which takes ``options``. Raises
     :class:`runtime.spawned.node.NodeDidNotStart`."""
     database = {"replication_factor": replicas} | options.pop("database", {})
-    # At the level "debug", logging would take much of the nodes' CPU time.
-    options |= {"database": database, "logging": {"level": "info"}}
+    options |= {"database": database}
     async with (
         cluster(directory, size, replayed=False, **options) as nodes,
         nodes[0].client(timeout=60.0) as client,

@@ -74,8 +74,7 @@ async def scale(directory: Path, databases: int, window: float, console: Console
                 await _use_views(ours, databases)
             memory = psutil.Process(ours.nodes[0].pid).memory_info().rss / 2**20
         with console.status("a fourth node joins"):
-            info = {"logging": {"level": "info"}}
-            ours.nodes.append(Node.of(directory / "node3", {}, info, joining(ours.nodes[0])))
+            ours.nodes.append(Node.of(directory / "node3", {}, joining(ours.nodes[0])))
             stack.push_async_callback(ours.nodes[-1].close)
             async with _timed(ours.nodes[0], pauses, "join"):
                 joined = await _join(ours.nodes[-1], databases, pauses)

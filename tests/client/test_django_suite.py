@@ -52,7 +52,7 @@ async def test_R21_django_test_suite_passes_except_for_the_listed_differences(
 ) -> None:
     assert THEIRS.is_dir(), "make django-tests"
     report = tmp_path / "report.json"
-    async with single_node(tmp_path, hibernation_timeout="1h", logging={"level": "info"}) as node:
+    async with single_node(tmp_path, hibernation_timeout="1h") as node:
         host = node.gateway.removeprefix("http://")
         options = ["--settings", "torpor_settings", "--parallel", "1", "--noinput"]
         given = {

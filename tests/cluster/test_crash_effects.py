@@ -18,7 +18,7 @@ from runtime.admin.rpc import Rejected, Unreachable
 from runtime.spawned.cluster import node_rpc
 from runtime.spawned.node import NodeDidNotStart
 from tests.cluster.actions import die
-from tests.launcher import APP, POLL_INTERVAL, Node, action, cluster, merged
+from tests.launcher import APP, DEBUG, POLL_INTERVAL, Node, action, cluster, merged
 from tests.waits import inspected
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -149,7 +149,7 @@ async def test_R8_drop_is_atomic_when_a_node_is_killed_at_any_of_its_effects(
     tmp_path: Path, most: int
 ) -> None:
     """After the kill, the database either has all its rows or does not exist."""
-    async with cluster(tmp_path, 3, hibernation_timeout="0") as nodes:
+    async with cluster(tmp_path, 3, hibernation_timeout="0", logging=DEBUG) as nodes:
 
         async def drop(database: str, kind: str) -> dict[str, int]:
             await written(nodes[0], database, 1)
@@ -178,7 +178,9 @@ async def test_R44_P53_a_replacement_survives_kills_at_its_effects(tmp_path: Pat
     """A machine dies, and then a node that takes part in its replacement is killed. Afterwards the
     three remaining nodes have every row."""
     database_settings = {"replication_factor": 3, "replace_after": "2s"}
-    async with cluster(tmp_path, 4, hibernation_timeout="0", database=database_settings) as nodes:
+    async with cluster(
+        tmp_path, 4, hibernation_timeout="0", database=database_settings, logging=DEBUG
+    ) as nodes:
 
         async def replace(database: str, kind: str) -> list[str]:
             await written(nodes[0], database, 1)

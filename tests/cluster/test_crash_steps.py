@@ -20,7 +20,7 @@ import pytest
 import trio
 from attrs import define, field
 
-from tests.launcher import APP, Line, Node, Seen, action, event, outcome, single_node
+from tests.launcher import APP, DEBUG, Line, Node, Seen, action, event, outcome, single_node
 from tests.waits import until_asleep
 
 pytestmark = [pytest.mark.real, pytest.mark.long]
@@ -196,7 +196,7 @@ async def asleep(client: Client) -> None:
 async def test_acknowledged_writes_survive_a_kill_at_each_step_of_a_creation(
     tmp_path: Path, victim: str
 ) -> None:
-    async with single_node(tmp_path) as w:
+    async with single_node(tmp_path, logging=DEBUG) as w:
         await story(w, victim, CREATE, nothing)
 
 
@@ -204,7 +204,7 @@ async def test_acknowledged_writes_survive_a_kill_at_each_step_of_a_creation(
 async def test_acknowledged_writes_survive_a_kill_at_each_step_of_hibernation(
     tmp_path: Path, victim: str
 ) -> None:
-    async with single_node(tmp_path, hibernation_timeout=HIBERNATION) as w:
+    async with single_node(tmp_path, hibernation_timeout=HIBERNATION, logging=DEBUG) as w:
         await story(w, victim, SLEEP, one_row)
 
 
@@ -212,5 +212,5 @@ async def test_acknowledged_writes_survive_a_kill_at_each_step_of_hibernation(
 async def test_acknowledged_writes_survive_a_kill_at_each_step_of_a_wake(
     tmp_path: Path, victim: str
 ) -> None:
-    async with single_node(tmp_path, hibernation_timeout=HIBERNATION) as w:
+    async with single_node(tmp_path, hibernation_timeout=HIBERNATION, logging=DEBUG) as w:
         await story(w, victim, WAKE, asleep)

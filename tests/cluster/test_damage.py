@@ -11,7 +11,7 @@ import trio
 
 from tests.cli.command import answer, torpor
 from tests.cluster.actions import two_replicas
-from tests.launcher import APP, Node, cluster, outcome
+from tests.launcher import APP, DEBUG, Node, cluster, outcome
 from tests.waits import inspected, until_asleep
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -49,7 +49,7 @@ async def brings_back(node: Node, *command: str) -> None:
 async def test_database_with_one_of_two_replicas_damaged_is_recovered_as_the_status_advises(
     tmp_path: Path,
 ) -> None:
-    async with cluster(tmp_path, 2, hibernation_timeout="2s") as nodes:
+    async with cluster(tmp_path, 2, hibernation_timeout="2s", logging=DEBUG) as nodes:
         place = await damage(nodes, "**/*.db", GARBAGE, f"move {APP}_users out of this node's data")
         place.rename(tmp_path / "damaged")
         await nodes[0].until(outcome("ProcessExited", cause="data_missing"))  # at its next start

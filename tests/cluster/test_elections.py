@@ -15,7 +15,7 @@ import trio
 from runtime.spawned.cluster import node_rpc
 from tests.bench.failover import leader_of
 from tests.cluster.actions import write_on
-from tests.launcher import APP, Node, cluster, event, outcome
+from tests.launcher import APP, DEBUG, Node, cluster, event, outcome
 from tests.waits import until_asleep
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -31,7 +31,7 @@ async def test_nodes_start_every_raft_election_themselves_and_depose_no_healthy_
     tmp_path: Path,
 ) -> None:
     timers = {"heartbeat_timeout": "10s"}
-    async with cluster(tmp_path, hibernation_timeout="0", rqlite=timers) as nodes:
+    async with cluster(tmp_path, hibernation_timeout="0", rqlite=timers, logging=DEBUG) as nodes:
 
         async def leader() -> Node:
             found = await leader_of([*nodes])

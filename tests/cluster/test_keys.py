@@ -16,7 +16,7 @@ import trio
 from runtime.machine.directories import matching
 from tests.cli.command import answer, torpor
 from tests.gateway.gateway_world import kind_of
-from tests.launcher import APP, Node, cluster, event
+from tests.launcher import APP, DEBUG, Node, cluster, event
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
@@ -47,7 +47,11 @@ async def until_answered(
 async def test_R36_a_key_is_shown_once_known_everywhere_and_revoked_everywhere(
     tmp_path: Path,
 ) -> None:
-    async with cluster(tmp_path, 3, database={"replication_factor": 1}) as (first, second, third):
+    async with cluster(tmp_path, 3, database={"replication_factor": 1}, logging=DEBUG) as (
+        first,
+        second,
+        third,
+    ):
         made = await answer(
             first,
             "key",

@@ -13,7 +13,7 @@ import pytest
 import trio
 
 from tests.cluster.actions import answer
-from tests.launcher import Node, action, cluster
+from tests.launcher import DEBUG, Node, action, cluster
 from tests.waits import until_asleep
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -35,7 +35,9 @@ async def test_no_query_fails_while_a_large_database_wakes_slowly(
         "database": {"replication_factor": 3, "wake_on": "write"},
         "gateway": {"wake_timeout": f"{WAKE_TIMEOUT}s"},
     }
-    async with cluster(tmp_path, 3, hibernation_timeout="500ms", **settings) as nodes:
+    async with cluster(
+        tmp_path, 3, hibernation_timeout="500ms", **settings, logging=DEBUG
+    ) as nodes:
         await nodes[0].execute("users", "CREATE TABLE t (v)")
         await nodes[0].execute("users", "INSERT INTO t VALUES (zeroblob(9000000))")
         await until_asleep(nodes, sealed=True)

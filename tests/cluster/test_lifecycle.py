@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from runtime.spawned.cluster import node_rpc
-from tests.launcher import APP, ELSE, Node, action, cluster, event
+from tests.launcher import APP, DEBUG, ELSE, Node, action, cluster, event
 from tests.waits import inspected, listening, until_asleep
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -75,7 +75,7 @@ async def test_R1_R2_R3_R40_R41_R42_R43_two_databases_are_created_used_hibernate
 async def test_concurrent_clients_create_a_database_once_and_wake_it_once(
     tmp_path: Path,
 ) -> None:
-    async with cluster(tmp_path, hibernation_timeout="2s") as nodes:
+    async with cluster(tmp_path, hibernation_timeout="2s", logging=DEBUG) as nodes:
         async with trio.open_nursery() as nursery:
             for node in nodes:
                 nursery.start_soon(node.execute, "users", "CREATE TABLE IF NOT EXISTS t (n INT)")

@@ -18,7 +18,7 @@ import trio
 from runtime.machine.directories import Directories
 from runtime.rqlited import raft_log
 from runtime.spawned.cluster import node_rpc
-from tests.launcher import APP, POLL_INTERVAL, WAIT_TIMEOUT, Node, action, cluster, event
+from tests.launcher import APP, DEBUG, POLL_INTERVAL, WAIT_TIMEOUT, Node, action, cluster, event
 from tests.waits import inspected, until_all, until_asleep, until_leader, until_rows
 
 pytestmark = pytest.mark.real
@@ -61,7 +61,7 @@ async def test_P80_paused_database_answers_reads_and_only_a_write_resumes_it(
     tmp_path: Path,
 ) -> None:
     """Each read opens a connection, so that both workers of each node get some."""
-    async with cluster(tmp_path, database=ALWAYS, gateway={"workers": 2}) as nodes:
+    async with cluster(tmp_path, database=ALWAYS, gateway={"workers": 2}, logging=DEBUG) as nodes:
         leader, _ = await paused_with_one_row(nodes)
         if (await log_end(leader))[0] > FIRST_TERM:
             # The creation took a second election. After one, each worker compares the members'
@@ -91,7 +91,7 @@ async def test_P80_paused_database_answers_reads_and_only_a_write_resumes_it(
 
 
 async def test_open_transaction_keeps_its_database_running(tmp_path: Path) -> None:
-    async with cluster(tmp_path, database=ALWAYS) as nodes:
+    async with cluster(tmp_path, database=ALWAYS, logging=DEBUG) as nodes:
         leader, _ = await paused_with_one_row(nodes)
         async with leader.client() as client:
             step = {"database": "users", "queries": ["BEGIN IMMEDIATE", "INSERT INTO t VALUES (1)"]}

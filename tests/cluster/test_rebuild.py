@@ -14,7 +14,7 @@ import trio
 
 from tests.cli.command import torpor
 from tests.cluster.actions import die, lose_disk
-from tests.launcher import Node, action, cluster, event, merged
+from tests.launcher import DEBUG, Node, action, cluster, event, merged
 from tests.waits import own_rows, until_asleep, until_leader, until_one, until_rows
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -88,7 +88,7 @@ async def test_P54_replica_whose_directory_was_deleted_is_rebuilt_with_every_row
 @pytest.mark.long
 async def test_P62_node_that_lost_its_disk_rebuilds_its_replicas(tmp_path: Path) -> None:
     """The node keeps only its identity. It is killed once more in the middle of the rebuild."""
-    async with cluster(tmp_path, hibernation_timeout="4s") as nodes:
+    async with cluster(tmp_path, hibernation_timeout="4s", logging=DEBUG) as nodes:
         await nodes[0].execute("users", "CREATE TABLE t (n INT)")
         await nodes[0].execute("users", "INSERT INTO t VALUES (7)")
         lost = nodes[2]

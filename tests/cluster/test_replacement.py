@@ -12,7 +12,7 @@ import trio
 from runtime.spawned.cluster import node_rpc
 from tests.cli.command import torpor
 from tests.cluster.actions import die, holdable, lose_disk, starts_held
-from tests.launcher import APP, POLL_INTERVAL, Node, action, cluster, event
+from tests.launcher import APP, DEBUG, POLL_INTERVAL, Node, action, cluster, event
 from tests.waits import members, until_asleep, until_one, until_rows
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -66,7 +66,9 @@ async def test_P69_hibernating_databases_are_repaired_and_no_rqlited_starts(
     have received their data only through repairs."""
     names = ["users", "orders", "books"]
     replaced = {"replace_after": "2s"}
-    async with cluster(tmp_path, 4, hibernation_timeout="2s", database=replaced) as nodes:
+    async with cluster(
+        tmp_path, 4, hibernation_timeout="2s", database=replaced, logging=DEBUG
+    ) as nodes:
         first, wiped, dead, spare = nodes
         await node_rpc(spare, "decommission", peer=spare.peer)
         for number, name in enumerate(names):

@@ -19,7 +19,7 @@ from tests.cli.command import torpor
 from tests.cluster.actions import die
 from tests.fork_server import run_command
 from tests.history.bucket.backups import ROWS, fill, settings, sleep, until_backed_up
-from tests.launcher import WAIT_TIMEOUT, Node, action, cluster, single_node
+from tests.launcher import DEBUG, WAIT_TIMEOUT, Node, action, cluster, single_node
 from tests.ports import free_port
 from tests.waits import until_down, until_rows
 
@@ -100,7 +100,7 @@ async def test_P71_cluster_from_snapshots_leaves_its_backup_alone_and_is_restore
     tmp_path: Path, bucket: Path
 ) -> None:
     history = settings(tmp_path, str(bucket))
-    async with cluster(tmp_path, history=history, each=joinable()) as nodes:
+    async with cluster(tmp_path, history=history, each=joinable(), logging=DEBUG) as nodes:
         first, *others = nodes
         await fill(first, "users", 1)
         await take_snapshots(*nodes)
@@ -132,7 +132,9 @@ async def test_P71_cluster_from_snapshots_leaves_its_backup_alone_and_is_restore
 async def test_P71_node_from_a_snapshot_serves_while_its_bucket_is_down_and_then_stops_for_good(
     tmp_path: Path, bucket: Path
 ) -> None:
-    async with single_node(tmp_path, history=settings(tmp_path, str(bucket))) as node:
+    async with single_node(
+        tmp_path, history=settings(tmp_path, str(bucket)), logging=DEBUG
+    ) as node:
         await fill(node, "users", 1)
         await take_snapshots(node)
         await fill(node, "users", 2)
@@ -154,7 +156,7 @@ async def test_P71_node_from_a_snapshot_serves_while_its_bucket_is_down_and_then
 
 async def test_P71_peer_stops_a_node_from_a_snapshot_which_then_joins_again(tmp_path: Path) -> None:
     """There is no bucket. The restored node and the one that was away would be a majority."""
-    async with cluster(tmp_path, hibernation_timeout="1h", each=joinable()) as nodes:
+    async with cluster(tmp_path, hibernation_timeout="1h", each=joinable(), logging=DEBUG) as nodes:
         witness, away, restored = nodes
         await fill(witness, "users", 1)
         for node in nodes:
@@ -181,7 +183,7 @@ async def test_P71_two_of_three_nodes_from_snapshots_are_replaced_and_no_write_i
     tmp_path: Path, bucket: Path
 ) -> None:
     history = settings(tmp_path, str(bucket))
-    async with cluster(tmp_path, history=history, each=joinable()) as nodes:
+    async with cluster(tmp_path, history=history, each=joinable(), logging=DEBUG) as nodes:
         survivor, *restored = nodes
         await fill(survivor, "users", 1)
         await take_snapshots(*restored)

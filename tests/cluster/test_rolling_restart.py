@@ -112,7 +112,7 @@ async def test_R68_rolling_restart_with_60_tenants_fails_no_request(tmp_path: Pa
     failures: list[str] = []
     inserted = Counter[str]()
     choose = random.Random(0).choice
-    settings = {"database": {"max_databases": 62}, "logging": {"level": "info"}}
+    settings = {"database": {"max_databases": 62}}
     async with cluster(tmp_path, each=[settings] * 3) as nodes:
         for name in names:
             await nodes[0].execute(name, CREATE)

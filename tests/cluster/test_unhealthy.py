@@ -17,7 +17,7 @@ from runtime.rqlited.raft import TIMEOUT_NOW, client_context
 from runtime.spawned.cluster import node_rpc
 from tests.cli.command import torpor
 from tests.cluster.actions import die, write_on
-from tests.launcher import POLL_INTERVAL, Line, Node, cluster, event, joining
+from tests.launcher import DEBUG, POLL_INTERVAL, Line, Node, cluster, event, joining
 from tests.waits import inspected, members, until_asleep, until_leader, until_one, until_rows
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -116,7 +116,7 @@ async def test_leader_below_its_disk_reserve_hands_over_and_no_write_fails(tmp_p
     free = shutil.disk_usage(tmp_path).free
     each = [{"node": {"disk_reserve": f"{free - room * GIB}B"}} for room in (1, 3, 3)]
     ballast = [tmp_path / "first ballast", tmp_path / "second ballast"]
-    async with cluster(tmp_path, each=each) as nodes:
+    async with cluster(tmp_path, each=each, logging=DEBUG) as nodes:
         short, *healthy = nodes
         await short.execute("users", "CREATE TABLE t (n INT)")
         await until_one(short, lambda view: view["state"] in ("active", "idle"))

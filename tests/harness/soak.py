@@ -60,7 +60,6 @@ SETTINGS: Final[Settings] = {
     | {"port_range_raft_start": 7001, "port_range_raft_end": 7999},
     "discovery": {"health_check_interval": "10s", "discovery_interval": "30s"},
     "recorder": {"segment_bytes": "1MiB"},
-    "logging": {"level": "info"},
 }
 """The defaults of production, except that the flight recorder reaches its limit early."""
 KEEP: Final = "10m"

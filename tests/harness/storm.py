@@ -178,7 +178,6 @@ def _settings() -> Settings:
         },
         "discovery": {"health_check_interval": "10s", "discovery_interval": "30s"},  # the defaults
         "gateway": {"query_timeout": f"{TIMEOUT:g}s", "transaction_timeout": f"{TIMEOUT:g}s"},
-        "logging": {"level": "info"},
     }
 
 

@@ -22,7 +22,7 @@ from tests import waits
 from tests.cli.command import answer, torpor
 from tests.cluster.actions import die
 from tests.history.bucket.backups import opened, settings
-from tests.launcher import APP, Node, cluster, event, merged
+from tests.launcher import APP, DEBUG, Node, cluster, event, merged
 from tests.sql import hrana
 from tests.sql.database import Database
 from tests.waits import until_down
@@ -134,7 +134,7 @@ async def test_no_log_audit_entry_or_statistic_keeps_a_value_of_an_erased_databa
     canary, bucket = secrets.token_hex(8), tmp_path / "bucket"
     bucket.mkdir()
     history = settings(tmp_path, str(bucket))
-    logging = {"slow_query": "1ms"}
+    logging = DEBUG | {"slow_query": "1ms"}
     async with cluster(tmp_path, history=history, logging=logging) as nodes:
         await nodes[0].execute(
             "t-1", "CREATE TABLE t AS SELECT ?1 AS a UNION ALL SELECT ?1", [canary]

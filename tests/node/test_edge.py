@@ -17,7 +17,7 @@ from runtime.machine.directories import Directories
 from runtime.rqlited import credentials
 from tests.cli.command import answer, torpor
 from tests.gateway.tls_world import Authority
-from tests.launcher import Node, event, single_node
+from tests.launcher import DEBUG, Node, event, single_node
 from tests.node.command import node
 from tests.rqlited.rqlited_world import confinement_status
 from tests.waits import until_asleep
@@ -131,7 +131,7 @@ async def test_a_node_confines_its_rqlited_by_default_and_not_when_that_is_switc
 async def test_the_password_of_a_database_is_in_no_log_recording_or_command_line(
     tmp_path: Path,
 ) -> None:
-    async with single_node(tmp_path, hibernation_timeout="2s") as w:
+    async with single_node(tmp_path, hibernation_timeout="2s", logging=DEBUG) as w:
         await w.execute("orders", "CREATE TABLE t (n INTEGER)")
         (place,) = Directories(w.data).replicas()
         password = credentials.password_of(place)

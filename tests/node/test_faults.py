@@ -14,7 +14,7 @@ import httpx
 import pytest
 
 from runtime.rqlited.binary import VARIABLE, find_binary
-from tests.launcher import Node, event, outcome, single_node
+from tests.launcher import DEBUG, Node, event, outcome, single_node
 from tests.waits import inspected, until_asleep
 
 pytestmark = pytest.mark.real
@@ -101,7 +101,7 @@ async def test_a_vanished_binary_fails_the_first_write_with_its_cause_until_it_i
 async def test_P54_hibernating_replica_that_was_wiped_does_not_wake_as_an_empty_database(
     tmp_path: Path,
 ) -> None:
-    async with single_node(tmp_path, hibernation_timeout="300ms") as w:
+    async with single_node(tmp_path, hibernation_timeout="300ms", logging=DEBUG) as w:
         await asleep_with_a_row(w)
         (incarnation,) = (w.data / "shop_orders").iterdir()
         shutil.rmtree(incarnation / "rqlite")

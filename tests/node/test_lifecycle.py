@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from tests.cli.command import answer
-from tests.launcher import event, outcome, single_node
+from tests.launcher import DEBUG, event, outcome, single_node
 from tests.waits import listening, open_files_below, until_asleep
 
 pytestmark = pytest.mark.real
@@ -105,7 +105,7 @@ async def test_a_query_in_flight_is_answered_before_the_node_ends(tmp_path: Path
         "WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c WHERE n < 300000) "
         "SELECT count(*) AS n FROM c"
     )
-    async with single_node(tmp_path, hibernation_timeout="1s") as w:
+    async with single_node(tmp_path, hibernation_timeout="1s", logging=DEBUG) as w:
         await w.execute("a", "CREATE TABLE t (n)")
         await until_asleep([w], "a")
         since = len(w.lines)

@@ -26,7 +26,7 @@ from runtime.network import identity
 from runtime.node.driver import Driver, EngineFailed
 from runtime.node.recorder import LAST_FLUSH, PAUSE, Recorder
 from runtime.node.store import Store
-from tests.launcher import action, event, single_node
+from tests.launcher import DEBUG, action, event, single_node
 from tests.protocol.bench import replica_rows
 from tests.sim.command import command, in_new_process
 
@@ -364,7 +364,7 @@ async def test_R65_no_secret_is_in_a_recording_and_a_killed_node_leaves_one_that
     tmp_path: Path,
 ) -> None:
     statement, argument = "SELECT 'statement-9c1f' AS said", "argument-7b2e"
-    async with single_node(tmp_path, hibernation_timeout="300ms") as it:
+    async with single_node(tmp_path, hibernation_timeout="300ms", logging=DEBUG) as it:
         await it.execute("users", "CREATE TABLE t (secret TEXT)")
         await it.execute("users", "INSERT INTO t VALUES (?)", [argument])
         await it.rows("users", statement)

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 import trio
 
-from tests.launcher import Line, Node, Seen, action, event, outcome, single_node
+from tests.launcher import DEBUG, Line, Node, Seen, action, event, outcome, single_node
 from tests.waits import until_asleep
 
 pytestmark = pytest.mark.real
@@ -21,7 +21,7 @@ pytestmark = pytest.mark.real
 async def test_thousand_queries_to_a_hibernating_database_cause_one_wake(
     tmp_path: Path, wake: bool | None
 ) -> None:
-    async with single_node(tmp_path, hibernation_timeout="300ms", logging={"level": "info"}) as w:
+    async with single_node(tmp_path, hibernation_timeout="300ms") as w:
         await w.execute("orders", "CREATE TABLE t (n INT)")
         await w.execute("orders", "INSERT INTO t VALUES (1)")
         await until_asleep([w], "orders")
@@ -72,7 +72,7 @@ async def test_queries_at_each_step_of_hibernation_are_answered(tmp_path: Path) 
         "hibernated": event("hibernated"),
     }
     moments = {"gate": closing} | {moment: _after(closing, step) for moment, step in steps.items()}
-    async with single_node(tmp_path, hibernation_timeout="300ms") as w:
+    async with single_node(tmp_path, hibernation_timeout="300ms", logging=DEBUG) as w:
         await w.execute("orders", "CREATE TABLE t (moment TEXT)")
         for moment, seen in moments.items():
             await _write_at(w, moment, seen)

@@ -298,7 +298,6 @@ def site(tmp_path: Path) -> Iterator[Site]:
             tmp_path,
             1,
             security={"jwt": [{"algorithm": "HS256", "key_file": str(file), "audience": "tests"}]},
-            logging={"level": "info"},
         ) as (node,),
         httpx.Client(base_url=node.gateway, timeout=60, verify=False) as http,
     ):

@@ -33,7 +33,6 @@ SETTINGS: Final[Settings] = {
         "hibernation_timeout": "2s",
         "keep_running": 0,
     },
-    "logging": {"level": "info"},
 }
 """Only schedules are shorter than by default, so that a run of minutes has hibernations and
 replacements. Every database may be paused."""
