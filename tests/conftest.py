@@ -9,8 +9,8 @@ import re
 import subprocess
 import sys
 from collections.abc import Generator, Iterator
-from contextlib import ExitStack, closing, suppress
-from itertools import combinations, count
+from contextlib import closing, suppress
+from itertools import combinations
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -24,6 +24,7 @@ from runtime.spawned.node import children
 
 if TYPE_CHECKING:  # The launcher loads most of the node, which the engine's tests do not need.
     from tests.launcher import Node
+    from tests.shared_cluster import Shared
 
 # ci: the same examples on every machine, a failing one printed so that it can be replayed. No
 # deadline and no complaint about slowness: how fast a machine is says nothing about what is true.
@@ -188,31 +189,10 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
     return True
 
 
-class Shared:
-    """The cluster that the tests of this process share. It starts when a test first needs it."""
-
-    def __init__(self, directories: pytest.TempPathFactory) -> None:
-        self.applications = (f"app{number}" for number in count(1))
-        self._directories = directories
-        self._nodes: list[Node] = []
-        self._stack = ExitStack()
-
-    def nodes(self) -> list[Node]:
-        from tests.launcher import blocking_cluster
-
-        if not self._nodes:
-            directory = self._directories.mktemp("shared")
-            started = blocking_cluster(directory)
-            self._nodes = self._stack.enter_context(started)
-        return self._nodes
-
-    def close(self) -> None:
-        self._nodes = []
-        self._stack.close()
-
-
 @pytest.fixture(scope="session")
 def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shared]:
+    from tests.shared_cluster import Shared
+
     with closing(Shared(tmp_path_factory)) as cluster:
         yield cluster
 
@@ -223,19 +203,7 @@ def three(shared: Shared, request: pytest.FixtureRequest) -> Iterator[list[Node]
 
     The test may kill nodes, which are started again after it. It must not change their settings or
     the cluster's. If it fails, the next test gets a new cluster."""
-    from tests.launcher import begin_application, blocking, end_application
-
-    nodes, failures = shared.nodes(), request.session.testsfailed
-    with ExitStack() as discard:
-        discard.callback(shared.close)
-        blocking(begin_application, nodes, next(shared.applications))
-        yield [*nodes]
-        if request.session.testsfailed > failures:
-            for node in nodes:
-                node.print_log()
-        else:
-            blocking(end_application, nodes)
-            discard.pop_all()
+    yield from shared.lend(request)
 
 
 @pytest.fixture(autouse=True)

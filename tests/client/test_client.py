@@ -91,14 +91,12 @@ def _a_life(world: World) -> None:
         assert "people" not in users.schema()
 
 
-async def test_R20_asynchronous_client_works_on_trio(tmp_path: Path) -> None:
-    async with users(tmp_path) as world:
-        await _an_async_life(world)
+async def test_R20_asynchronous_client_works_on_trio(empty: World) -> None:
+    await _an_async_life(empty)
 
 
-async def test_R20_asynchronous_client_works_on_asyncio(tmp_path: Path) -> None:
-    async with users(tmp_path) as world:
-        await trio.to_thread.run_sync(asyncio.run, _an_async_life(world))
+async def test_R20_asynchronous_client_works_on_asyncio(empty: World) -> None:
+    await trio.to_thread.run_sync(asyncio.run, _an_async_life(empty))
 
 
 async def _an_async_life(world: World) -> None:
@@ -148,9 +146,8 @@ TIMES = [
 ]
 
 
-async def test_stored_values_are_read_back_unchanged(tmp_path: Path) -> None:
-    async with users(tmp_path) as world:
-        await trio.to_thread.run_sync(_values_and_back, world)
+async def test_stored_values_are_read_back_unchanged(empty: World) -> None:
+    await trio.to_thread.run_sync(_values_and_back, empty)
 
 
 def _values_and_back(world: World) -> None:
@@ -193,11 +190,10 @@ def test_value_that_sqlite_cannot_store_is_rejected_before_sending(value: object
         client.database("users").execute("INSERT INTO t VALUES (?)", [value])
 
 
-async def test_R36_a_wrong_key_is_reported_at_once(tmp_path: Path) -> None:
-    async with users(tmp_path) as world:
-        with pytest.raises(Unauthorized):
-            async with AsyncClient("one", [world.address], world.keys["one"][:-1] + "!"):
-                pass
+async def test_R36_a_wrong_key_is_reported_at_once(empty: World) -> None:
+    with pytest.raises(Unauthorized):
+        async with AsyncClient("one", [empty.address], empty.keys["one"][:-1] + "!"):
+            pass
 
 
 async def test_a_key_of_another_application_is_refused_at_once(tmp_path: Path) -> None:
@@ -238,14 +234,13 @@ async def test_write_repeated_with_its_idempotency_key_is_applied_once(tmp_path:
         assert caught.value.type == "idempotency-key-reused"
 
 
-async def test_the_next_gateway_is_tried_when_one_is_down(tmp_path: Path) -> None:
-    async with users(tmp_path) as world:
-        down = f"http://127.0.0.1:{free_port()}"
-        async with AsyncClient("one", [down, world.address], world.keys["one"]) as client:
-            assert (await client.database("users").query("SELECT 1")).scalar() == 1
-        with pytest.raises(Unreachable) as caught:
-            await AsyncClient("one", [down], world.keys["one"], retry_timeout=0).list()
-        assert down in caught.value.detail
+async def test_the_next_gateway_is_tried_when_one_is_down(empty: World) -> None:
+    down = f"http://127.0.0.1:{free_port()}"
+    async with AsyncClient("one", [down, empty.address], empty.keys["one"]) as client:
+        assert (await client.database("users").query("SELECT 1")).scalar() == 1
+    with pytest.raises(Unreachable) as caught:
+        await AsyncClient("one", [down], empty.keys["one"], retry_timeout=0).list()
+    assert down in caught.value.detail
 
 
 async def test_write_whose_connection_breaks_is_retried_only_with_an_idempotency_key() -> None:

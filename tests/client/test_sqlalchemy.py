@@ -19,7 +19,6 @@ from sqlalchemy import Engine, ForeignKey, create_engine, exc, inspect, select, 
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, relationship
 
-from tests.client.users import users
 from tests.gateway.gateway_world import World
 from torpor.sqlalchemy import TorporDialect
 
@@ -192,10 +191,9 @@ def _alembic_keeps_child_rows(world: World) -> None:
     ],
 )
 async def test_R20_sqlalchemy_dialect_works_on_a_real_gateway(
-    story: Callable[[World], None], tmp_path: Path
+    story: Callable[[World], None], empty: World
 ) -> None:
-    async with users(tmp_path) as world:
-        await trio.to_thread.run_sync(story, world)
+    await trio.to_thread.run_sync(story, empty)
 
 
 def test_package_registers_the_dialects_as_entry_points() -> None:

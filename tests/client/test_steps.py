@@ -12,6 +12,7 @@ import pytest
 import trio
 
 from tests.client.users import users
+from tests.gateway.gateway_world import World
 from torpor import AsyncClient, AsyncTransaction, Conflict
 from torpor.awaiting import AsyncDatabase
 from torpor.errors import (
@@ -31,11 +32,8 @@ LOST = MayHaveCommitted(Problem("broken", "", may_have_committed=True))
 
 
 @asynccontextmanager
-async def counter(directory: Path) -> AsyncIterator[tuple[AsyncClient, AsyncDatabase]]:
-    async with (
-        users(directory) as world,
-        AsyncClient("one", [world.address], world.keys["one"]) as client,
-    ):
+async def counter(world: World) -> AsyncIterator[tuple[AsyncClient, AsyncDatabase]]:
+    async with AsyncClient("one", [world.address], world.keys["one"]) as client:
         database = client.database("users")
         await database.execute("CREATE TABLE t (k UNIQUE, n)")
         await database.execute("INSERT INTO t VALUES ('k', 0)")
@@ -58,8 +56,8 @@ def failing(client: AsyncClient, error: TorporError, *, sent: bool) -> Callable[
     return lossy
 
 
-async def test_statements_that_are_sent_at_once_commit_together(tmp_path: Path) -> None:
-    async with counter(tmp_path) as (_, database):
+async def test_statements_that_are_sent_at_once_commit_together(empty: World) -> None:
+    async with counter(empty) as (_, database):
         async with database.begin() as transaction, trio.open_nursery() as nursery:
             for _ in range(3):
                 nursery.start_soon(transaction.execute, ADD)
@@ -67,11 +65,11 @@ async def test_statements_that_are_sent_at_once_commit_together(tmp_path: Path) 
 
 
 async def test_transaction_cannot_commit_after_a_statement_got_no_response(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    empty: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The client cannot know whether that statement has run, so a commit could store a write that
     the application saw fail."""
-    async with counter(tmp_path) as (client, database):
+    async with counter(empty) as (client, database):
         transaction = database.begin()
         await transaction.execute(ADD)
         with monkeypatch.context() as late, pytest.raises(Timeout):  # noqa: PT012
@@ -88,10 +86,10 @@ async def test_transaction_cannot_commit_after_a_statement_got_no_response(
 
 @pytest.mark.parametrize(("kind", "sent"), [(Unreachable, False), (MayHaveCommitted, True)])
 async def test_a_commit_that_has_failed_can_be_repeated(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: type[TorporError], sent: bool
+    empty: World, monkeypatch: pytest.MonkeyPatch, kind: type[TorporError], sent: bool
 ) -> None:
     error = kind(Problem("", "", may_have_committed=sent))
-    async with counter(tmp_path) as (client, database):
+    async with counter(empty) as (client, database):
         transaction = database.begin()
         await transaction.execute(ADD)
         with monkeypatch.context() as cut, pytest.raises(kind):  # noqa: PT012
@@ -109,14 +107,14 @@ async def test_a_commit_that_has_failed_can_be_repeated(
 
 
 async def test_a_commit_whose_response_is_lost_is_repeated(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    empty: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def lose_one(call: Any, _timeout: float | None) -> None:
         monkeypatch.undo()
         await client.request(call)
         raise LOST
 
-    async with counter(tmp_path) as (client, database):
+    async with counter(empty) as (client, database):
         async with database.begin() as transaction:
             await transaction.execute(ADD)
             monkeypatch.setattr(client, "request", lose_one)
@@ -124,9 +122,9 @@ async def test_a_commit_whose_response_is_lost_is_repeated(
 
 
 async def test_a_transaction_that_sqlite_has_rolled_back_runs_nothing_more(
-    tmp_path: Path,
+    empty: World,
 ) -> None:
-    async with counter(tmp_path) as (_, database):
+    async with counter(empty) as (_, database):
         transaction = database.begin()
         await transaction.execute(ADD)
         for ending in ("COMMIT", f"ROLLBACK; {ADD}"):
@@ -155,10 +153,10 @@ async def test_read_only_transaction_fails_when_its_worker_dies(tmp_path: Path) 
 
 
 async def test_a_transaction_can_switch_foreign_keys_off_and_a_failed_commit_ends_it(
-    tmp_path: Path,
+    empty: World,
 ) -> None:
     orphan = "INSERT INTO c VALUES ('nobody')"
-    async with counter(tmp_path) as (_, database):
+    async with counter(empty) as (_, database):
         await database.execute("CREATE TABLE c (k REFERENCES t (k) DEFERRABLE INITIALLY DEFERRED)")
         transaction = database.begin()
         await transaction.execute(orphan)
@@ -172,10 +170,10 @@ async def test_a_transaction_can_switch_foreign_keys_off_and_a_failed_commit_end
 
 
 async def test_a_commit_whose_outcome_is_no_longer_stored_is_not_a_conflict(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    empty: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     forgotten = MayHaveCommitted(Problem("transaction-gone", "", may_have_committed=True))
-    async with counter(tmp_path) as (client, database):
+    async with counter(empty) as (client, database):
         transaction = database.begin()
         await transaction.execute(ADD)
         monkeypatch.setattr(client, "request", failing(client, forgotten, sent=True))
@@ -184,9 +182,9 @@ async def test_a_commit_whose_outcome_is_no_longer_stored_is_not_a_conflict(
 
 
 async def test_a_rollback_after_a_lost_commit_is_an_error(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    empty: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async with counter(tmp_path) as (client, database):
+    async with counter(empty) as (client, database):
         transaction = database.begin()
         await transaction.execute(ADD)
         with monkeypatch.context() as cut, pytest.raises(MayHaveCommitted):  # noqa: PT012
@@ -198,9 +196,9 @@ async def test_a_rollback_after_a_lost_commit_is_an_error(
 
 
 async def test_failed_first_statement_leaves_the_transaction_open_with_its_write_lock(
-    tmp_path: Path,
+    empty: World,
 ) -> None:
-    async with counter(tmp_path) as (_, database):
+    async with counter(empty) as (_, database):
         transaction = database.begin()
         with pytest.raises(SQLError, match="UNIQUE"):
             await transaction.execute("INSERT INTO t VALUES ('k', 1)")
@@ -212,8 +210,8 @@ async def test_failed_first_statement_leaves_the_transaction_open_with_its_write
         assert (await database.query("SELECT * FROM t")).rows == ()
 
 
-async def test_a_write_after_an_outdated_read_ends_the_transaction(tmp_path: Path) -> None:
-    async with counter(tmp_path) as (_, database):
+async def test_a_write_after_an_outdated_read_ends_the_transaction(empty: World) -> None:
+    async with counter(empty) as (_, database):
         transaction = database.begin()
         await transaction.query("SELECT n FROM t")
         await database.execute(ADD)
@@ -225,7 +223,7 @@ async def test_a_write_after_an_outdated_read_ends_the_transaction(tmp_path: Pat
         assert await count(database) == 1
 
 
-async def test_atomically_waits_for_the_write_lock_instead_of_failing(tmp_path: Path) -> None:
+async def test_atomically_waits_for_the_write_lock_instead_of_failing(empty: World) -> None:
     async def increment(transaction: AsyncTransaction) -> None:
         ((n,),) = await transaction.query("SELECT n + 1 FROM t")
         await transaction.execute("UPDATE t SET n = ?", [n])
@@ -234,7 +232,7 @@ async def test_atomically_waits_for_the_write_lock_instead_of_failing(tmp_path: 
         for _ in range(10):
             await database.atomically(increment, tries=1)
 
-    async with counter(tmp_path) as (_, database):
+    async with counter(empty) as (_, database):
         async with trio.open_nursery() as nursery:
             for _ in range(8):
                 nursery.start_soon(ten_times)

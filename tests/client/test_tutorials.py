@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.client.users import users
 from tests.gateway.gateway_world import World
 
 ROOT = Path(__file__).parents[2]
@@ -34,16 +33,14 @@ def address_of(world: World) -> str:
 
 
 @pytest.mark.real
-async def test_R20_R21_django_application_runs_unchanged(tmp_path: Path) -> None:
-    async with users(tmp_path) as world:
-        await output_of("django_app.py", address_of(world))
+async def test_R20_R21_django_application_runs_unchanged(empty: World) -> None:
+    await output_of("django_app.py", address_of(empty))
 
 
 @pytest.mark.real
 async def test_R20_R21_sqlalchemy_application_prints_the_same_as_on_sqlite(
-    tmp_path: Path,
+    empty: World,
 ) -> None:
     expected = await output_of("sqlalchemy_app.py", "sqlite://")
     assert "that name is taken" in expected
-    async with users(tmp_path) as world:
-        assert await output_of("sqlalchemy_app.py", address_of(world)) == expected
+    assert await output_of("sqlalchemy_app.py", address_of(empty)) == expected

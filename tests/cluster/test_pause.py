@@ -9,6 +9,8 @@ See ``specs/design/hibernation.md#pausing``.
 from __future__ import annotations
 
 import signal
+from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import psutil
@@ -19,6 +21,7 @@ from runtime.machine.directories import Directories
 from runtime.rqlited import raft_log
 from runtime.spawned.cluster import node_rpc
 from tests.launcher import APP, DEBUG, POLL_INTERVAL, WAIT_TIMEOUT, Node, action, cluster, event
+from tests.shared_cluster import Shared
 from tests.waits import inspected, until_all, until_asleep, until_leader, until_rows
 
 pytestmark = pytest.mark.real
@@ -27,6 +30,17 @@ ALWAYS = {"keep_running": 0}
 """With these settings of the section ``database``, every database may be paused."""
 FIRST_TERM = 1
 """The term of a new Raft group's first leader."""
+
+
+@pytest.fixture(scope="module")
+def pausing(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shared]:
+    with closing(Shared(tmp_path_factory, database=ALWAYS, logging=DEBUG)) as shared:
+        yield shared
+
+
+@pytest.fixture
+def nodes(pausing: Shared, request: pytest.FixtureRequest) -> Iterator[list[Node]]:
+    yield from pausing.lend(request)
 
 
 async def until_paused(nodes: list[Node]) -> None:
@@ -90,78 +104,75 @@ async def test_P80_paused_database_answers_reads_and_only_a_write_resumes_it(
             assert leader.count(event("resumed")) == 1
 
 
-async def test_open_transaction_keeps_its_database_running(tmp_path: Path) -> None:
-    async with cluster(tmp_path, database=ALWAYS, logging=DEBUG) as nodes:
-        leader, _ = await paused_with_one_row(nodes)
-        async with leader.client() as client:
-            step = {"database": "users", "queries": ["BEGIN IMMEDIATE", "INSERT INTO t VALUES (1)"]}
-            begun = (await client.post("/v1/database/session", json=step)).json()
-            leader.forget_log()
-            await leader.until(action("Gate", paused="leader"))
-            await leader.until(action("Gate", paused=""))
-            assert not leader.count(action("Pause"))
-            step = {"database": "users", "queries": ["COMMIT"], "n": 1}
-            step |= {"session": begun["session"], "state": begun["state"]}
-            assert "error" not in (await client.post("/v1/database/session", json=step)).json()
-        await until_paused(nodes)
-        assert await read(leader) == [0, 1]
+async def test_open_transaction_keeps_its_database_running(nodes: list[Node]) -> None:
+    leader, _ = await paused_with_one_row(nodes)
+    async with leader.client() as client:
+        step = {"database": "users", "queries": ["BEGIN IMMEDIATE", "INSERT INTO t VALUES (1)"]}
+        begun = (await client.post("/v1/database/session", json=step)).json()
+        leader.forget_log()
+        await leader.until(action("Gate", paused="leader"))
+        await leader.until(action("Gate", paused=""))
+        assert not leader.count(action("Pause"))
+        step = {"database": "users", "queries": ["COMMIT"], "n": 1}
+        step |= {"session": begun["session"], "state": begun["state"]}
+        assert "error" not in (await client.post("/v1/database/session", json=step)).json()
+    await until_paused(nodes)
+    assert await read(leader) == [0, 1]
 
 
-async def test_paused_database_hibernates_with_a_seal(tmp_path: Path) -> None:
-    async with cluster(tmp_path, database=ALWAYS) as nodes:
-        leader, _ = await paused_with_one_row(nodes)
-        await node_rpc(leader, "sleep", app=APP, name="users")
-        await until_asleep(nodes, sealed=True)
-        assert not any(node.count(event("sleep vetoed")) for node in nodes)
+async def test_paused_database_hibernates_with_a_seal(nodes: list[Node]) -> None:
+    leader, _ = await paused_with_one_row(nodes)
+    await node_rpc(leader, "sleep", app=leader.app, name="users")
+    await until_asleep(nodes, sealed=True)
+    assert not any(node.count(event("sleep vetoed")) for node in nodes)
 
 
 async def test_paused_database_outlives_its_leaders_node_which_leaves_no_process(
-    tmp_path: Path,
+    nodes: list[Node],
 ) -> None:
     """The node is first killed and then stopped. Either has to end its stopped rqlited."""
-    async with cluster(tmp_path, database=ALWAYS) as nodes:
-        await paused_with_one_row(nodes)
-        for n, number in enumerate((signal.SIGKILL, signal.SIGTERM), 1):
-            leader = await until_leader(nodes)
-            others = [node for node in nodes if node is not leader]
-            leader.process.send_signal(number)
-            await leader.ended()
-            await others[0].execute("users", "INSERT INTO t VALUES (?)", [n])
-            await until_paused(others)
-            assert await read(others[1], "strong") == [*range(n + 1)]
-            await leader.start()
-            await until_paused(nodes)
-            await until_rows(leader, range(n + 1))
+    await paused_with_one_row(nodes)
+    for n, number in enumerate((signal.SIGKILL, signal.SIGTERM), 1):
+        leader = await until_leader(nodes)
+        others = [node for node in nodes if node is not leader]
+        leader.process.send_signal(number)
+        await leader.ended()
+        await others[0].execute("users", "INSERT INTO t VALUES (?)", [n])
+        await until_paused(others)
+        assert await read(others[1], "strong") == [*range(n + 1)]
+        await leader.start()
+        await until_paused(nodes)
+        await until_rows(leader, range(n + 1))
 
 
-async def test_paused_rqlited_that_others_kill_or_continue_is_paused_again(tmp_path: Path) -> None:
+async def test_paused_rqlited_that_others_kill_or_continue_is_paused_again(
+    nodes: list[Node],
+) -> None:
     """The kernel may kill any process when memory is short, and an operator may send SIGCONT."""
-    async with cluster(tmp_path, database=ALWAYS) as nodes:
-        leader, followers = await paused_with_one_row(nodes)
-        leader.forget_log()
-        followers[1].rqliteds()[0].resume()
-        await leader.until(event("resumed"))
+    leader, followers = await paused_with_one_row(nodes)
+    leader.forget_log()
+    followers[1].rqliteds()[0].resume()
+    await leader.until(event("resumed"))
+    await until_paused(nodes)
+    for node in (followers[0], leader):
+        node.forget_log()
+        node.rqliteds()[0].kill()
+        await node.until(event("instance started"))
         await until_paused(nodes)
-        for node in (followers[0], leader):
-            node.forget_log()
-            node.rqliteds()[0].kill()
-            await node.until(event("instance started"))
-            await until_paused(nodes)
-            assert await read(node) == [0]
+        assert await read(node) == [0]
 
 
-async def test_restore_and_drop_end_a_pause(tmp_path: Path) -> None:
-    async with cluster(tmp_path, database=ALWAYS) as nodes:
-        leader, followers = await paused_with_one_row(nodes)
-        which = {"app": APP, "database": "users"}
-        position = (await node_rpc(followers[0], "resolve", **which))["position"]
-        await leader.execute("users", "INSERT INTO t VALUES (1)")
-        await until_paused(nodes)
-        assert await read(leader) == [0, 1]
-        await node_rpc(followers[0], "restore", at=position, **which)
-        assert await leader.rows("users", "SELECT n FROM t") == [{"n": 0}]
-        await until_paused(nodes)
-        await node_rpc(followers[0], "drop", app=APP, name="users")
-        with trio.fail_after(WAIT_TIMEOUT):
-            while any(node.rqliteds() for node in nodes):  # noqa: ASYNC110
-                await trio.sleep(POLL_INTERVAL)
+async def test_restore_and_drop_end_a_pause(nodes: list[Node]) -> None:
+    leader, followers = await paused_with_one_row(nodes)
+    which = {"app": leader.app, "database": "users"}
+    position = (await node_rpc(followers[0], "resolve", **which))["position"]
+    await leader.execute("users", "INSERT INTO t VALUES (1)")
+    await until_paused(nodes)
+    assert await read(leader) == [0, 1]
+    await node_rpc(followers[0], "restore", at=position, **which)
+    assert await leader.rows("users", "SELECT n FROM t") == [{"n": 0}]
+    await until_paused(nodes)
+    await node_rpc(followers[0], "drop", app=leader.app, name="users")
+    with trio.fail_after(WAIT_TIMEOUT):
+        while any(node.rqliteds() for node in nodes):  # noqa: ASYNC110
+            await trio.sleep(POLL_INTERVAL)

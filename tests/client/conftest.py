@@ -1,0 +1,5 @@
+"""The tests of one module share a gateway, as the gateway's own tests do."""
+
+from tests.gateway.conftest import empty, shared_gateway
+
+__all__ = ["empty", "shared_gateway"]
