@@ -22,6 +22,7 @@ class _OddStatus(Service):
         return {"odd": {1, 2}}
 
 
+@pytest.mark.slow
 async def test_R61_response_that_cannot_be_encoded_fails_only_its_request(tmp_path: Path) -> None:
     node = lone_node(tmp_path)
     node.add(_OddStatus())

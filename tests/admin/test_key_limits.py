@@ -69,6 +69,7 @@ async def test_R36_a_revocation_makes_room_for_a_key(tmp_path: Path) -> None:
     await service.create_key(NEW, Request(OPERATOR))
 
 
+@pytest.mark.slow
 async def test_R70_an_application_cannot_fill_the_nodes_with_expired_keys(tmp_path: Path) -> None:
     service = with_keys(tmp_path, 0)
     for _ in range(KEYS_A_DAY):

@@ -15,6 +15,7 @@ def response(ms: float, failure: str = "", *, at: float = 0, row: int = 0) -> Re
     return Response(Request(at, 1, 0, row), ms, failure)
 
 
+@pytest.mark.slow
 def test_schedule_has_a_zipf_distribution_and_is_the_same_in_every_run() -> None:
     requests = zipf_schedule(150, [(50, 100), (500, 50)])
     assert requests == zipf_schedule(150, [(50, 100), (500, 50)])

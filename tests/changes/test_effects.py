@@ -136,6 +136,7 @@ def inverse_applies(oracle: Any, changeset: bytes) -> bool:
     return applies
 
 
+@pytest.mark.slow
 @given(st.lists(scripts, min_size=1, max_size=5), st.data())
 def test_mirror_matches_sqlite_and_revert_matches_the_session_extension(
     writes: list[str], data: st.DataObject
@@ -311,6 +312,7 @@ def test_rows_are_found_by_the_collation_of_their_primary_key(sandbox: Sandbox, 
     assert rows_of(sandbox.read("SELECT * FROM t ORDER BY v")) == [("A", 1), ("a", 2)]
 
 
+@pytest.mark.slow
 def test_small_update_of_many_pages_is_recorded(sandbox: Sandbox) -> None:
     numbers = "WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 1200)"
     write(

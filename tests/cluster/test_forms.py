@@ -33,6 +33,7 @@ async def test_R7_R12_P60_three_nodes_form_a_cluster_and_report_replicas_that_sh
         assert any("(east, east, west). Add a node in" in text for text in texts)
 
 
+@pytest.mark.slow
 async def test_P60_R61_joining_without_the_cluster_secret_fails_with_advice_on_what_to_copy(
     tmp_path: Path,
 ) -> None:
@@ -75,6 +76,7 @@ def test_P60_node_joins_once_and_rejects_the_secret_of_another_cluster(tmp_path:
         join_cluster(third, first / DIRECTORY / SECRET)
 
 
+@pytest.mark.slow
 def test_P60_a_store_with_the_secret_of_another_cluster_does_not_start(tmp_path: Path) -> None:
     config = write_settings(tmp_path / "node.yaml", sections(tmp_path, {}))
     data = tmp_path / "data"

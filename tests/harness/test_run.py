@@ -65,6 +65,7 @@ def test_invalid_arguments_give_a_one_line_error(arguments: list[str], message: 
     assert run.stderr.count("\n") == 1
 
 
+@pytest.mark.slow
 def test_machine_without_namespaces_gives_a_one_line_error(tmp_path: Path) -> None:
     run = harness(path=str(tmp_path))
     assert run.returncode == 2

@@ -93,6 +93,7 @@ def damaged_histories_keep_their_positions() -> None:
             assert after.holds(at(index)) == before.holds(at(index)), (seed, index)
 
 
+@pytest.mark.slow
 def test_H9_compaction_neither_loses_a_position_nor_hides_a_gap() -> None:
     damaged_histories_keep_their_positions()
 
@@ -158,6 +159,7 @@ async def test_read_is_complete_although_a_compaction_replaces_the_files_that_it
     assert len(a.own.segments()) < 10
 
 
+@pytest.mark.slow
 async def test_damaged_segment_is_not_merged_and_another_member_replaces_it(
     cluster: Cluster,
 ) -> None:

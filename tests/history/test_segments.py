@@ -64,6 +64,7 @@ def test_new_base_replaces_the_chain_of_its_position() -> None:
     assert Timeline("h", [*chain, checkpoint(9, 2)]).needless(100, []) == chain
 
 
+@pytest.mark.slow
 def test_each_checkpoint_of_a_chain_reproduces_its_file(tmp_path: Path) -> None:
     history, source, chance = History(tmp_path / "h"), tmp_path / "db", random.Random(1)
     files: dict[int, bytes] = {}

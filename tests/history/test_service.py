@@ -53,6 +53,7 @@ from tests.pages.replica import replica_with_sandbox, request, rows_of, stored
 __all__ = ["cluster"]
 
 
+@pytest.mark.slow
 async def test_any_node_materializes_a_position_from_the_segments_of_several_members(
     cluster: Cluster,
 ) -> None:
@@ -66,6 +67,7 @@ async def test_any_node_materializes_a_position_from_the_segments_of_several_mem
         await c.rows(8)
 
 
+@pytest.mark.slow
 async def test_a_damaged_segment_is_replaced_from_another_member(cluster: Cluster) -> None:
     a, b, c = cluster.places.values()
     damage(a.own.file(a.archive(1, 9)[0]))
@@ -81,6 +83,7 @@ async def test_a_damaged_segment_is_replaced_from_another_member(cluster: Cluste
     assert await a.rows(4) == upto(4)
 
 
+@pytest.mark.slow
 async def test_H6_a_fork_needs_nothing_of_its_source_once_it_is_fetched(cluster: Cluster) -> None:
     a, b, c = cluster.places.values()
     first, _ = a.archive(1, 5, 9)
@@ -127,6 +130,7 @@ async def restored(cluster: Cluster) -> None:
     a.archive(12, 15, generation=2)
 
 
+@pytest.mark.slow
 async def test_H4_last_writes_of_a_generation_stay_readable_after_a_restore(
     cluster: Cluster,
 ) -> None:
@@ -170,6 +174,7 @@ async def test_entries_are_listed_page_by_page_and_found_by_their_text(cluster: 
     assert (one.position, one.time, one.requests) == ((1, 7), START + 7 * HOUR, ("r7",))
 
 
+@pytest.mark.slow
 async def test_stages_and_takeovers_are_replayed_but_not_listed(cluster: Cluster) -> None:
     a, large = cluster.places["a"], "CREATE TABLE t AS SELECT randomblob(1200000) AS b"
     with replica_with_sandbox(cluster.directory / "source") as (_, sandbox):
@@ -243,6 +248,7 @@ async def test_a_list_names_the_expired_writes_at_the_end_of_a_generation(cluste
     assert (await histories.entries(ID)).gaps == ("1.7 to 1.12",)
 
 
+@pytest.mark.slow
 async def test_H2_a_member_fills_its_gaps_from_another_one(cluster: Cluster) -> None:
     a, b, _ = cluster.places.values()
     a.archive(1, 30, 40, 50)
@@ -253,6 +259,7 @@ async def test_H2_a_member_fills_its_gaps_from_another_one(cluster: Cluster) -> 
     assert await b.rows(42) == upto(42)
 
 
+@pytest.mark.slow
 async def test_retention_keeps_the_window_and_bookmarks_and_finally_one_full_checkpoint(
     cluster: Cluster,
 ) -> None:

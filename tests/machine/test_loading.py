@@ -36,6 +36,7 @@ def loaded(program: str) -> tuple[set[str], Any]:
     return set(modules), said
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("module", "unused"),
     [
@@ -52,6 +53,7 @@ def test_serving_processes_import_no_unused_modules(module: str, unused: set[str
     assert frozen > 10_000, "but not among the code"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "unused"),
     [

@@ -20,6 +20,7 @@ from runtime.network.muxer import Muxer
 from tests.network.transport_world import beat, stations
 
 
+@pytest.mark.slow
 async def test_cancelled_streams_do_not_block_later_messages(tmp_path: Path) -> None:
     chance = random.Random(131)
     async with stations(tmp_path, 2) as (a, b):

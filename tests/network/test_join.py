@@ -123,6 +123,7 @@ async def rejected(place: Path, url: str, token: str) -> str:
     return str(caught.value)
 
 
+@pytest.mark.slow
 async def test_a_wrong_or_expired_token_gets_an_error_and_changes_nothing(
     tmp_path: Path,
 ) -> None:
@@ -160,6 +161,7 @@ async def test_a_cluster_of_0_2_0_is_refused_with_how_to_import_it(tmp_path: Pat
         assert "`torpor import`" in await rejected(tmp_path, its.url, its.token().text)
 
 
+@pytest.mark.slow
 async def test_join_sends_no_request_to_a_server_of_another_cluster(tmp_path: Path) -> None:
     async with cluster(tmp_path) as its:
         theirs = OTHER.issue(["127.0.0.1"])
@@ -173,6 +175,7 @@ async def test_join_sends_no_request_to_a_server_of_another_cluster(tmp_path: Pa
             assert not received
 
 
+@pytest.mark.slow
 async def test_a_wrong_url_or_a_closed_port_is_named(tmp_path: Path) -> None:
     async with cluster(tmp_path) as its:
         token = its.token().text
@@ -189,6 +192,7 @@ async def test_a_wrong_url_or_a_closed_port_is_named(tmp_path: Path) -> None:
             assert f"port {port}" in await rejected(tmp_path, its.url, token)
 
 
+@pytest.mark.slow
 async def test_a_retired_machine_with_the_key_of_the_ca_cannot_relay_or_answer_a_join(
     tmp_path: Path,
 ) -> None:
@@ -228,6 +232,7 @@ async def test_garbage_and_silent_connections_do_not_end_the_listener(tmp_path: 
         assert welcome == its.welcome
 
 
+@pytest.mark.slow
 async def test_joining_node_inherits_settings_and_bucket_and_needs_its_token_only_once(
     tmp_path: Path,
 ) -> None:
@@ -318,6 +323,7 @@ async def test_certificate_is_renewed_before_it_expires_and_for_a_new_address(
     assert renewed[-1] == tls.pair
 
 
+@pytest.mark.slow
 async def test_login_sends_its_key_only_to_the_pinned_ca(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

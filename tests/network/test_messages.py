@@ -31,6 +31,7 @@ async def test_R7_messages_arrive_in_order_in_both_directions_and_name_their_sen
         assert {event.sender for event in a.inputs if hasattr(event, "sender")} == {b.peer}
 
 
+@pytest.mark.slow
 async def test_R7_a_broadcast_burst_reaches_everyone_before_what_was_sent_after_it(
     tmp_path: Path,
 ) -> None:

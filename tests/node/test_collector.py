@@ -5,6 +5,8 @@ from __future__ import annotations
 import subprocess
 import sys
 
+import pytest
+
 PROGRAM = """
 import gc, weakref
 from runtime.node import collector
@@ -27,6 +29,7 @@ with collector.short_pauses(lambda: 0):
 """
 
 
+@pytest.mark.slow
 def test_R63_full_collection_skips_old_objects_until_too_many_are_frozen() -> None:
     """The test runs in a separate process, because the collector's policy applies to a whole
     process."""

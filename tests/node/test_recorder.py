@@ -95,6 +95,7 @@ class Fed:
 # --- the ring -------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_R65_recorder_ring_stays_within_its_bound_and_each_segment_replays(
     tmp_path: Path,
 ) -> None:

@@ -126,6 +126,7 @@ def test_R13_invalid_configuration_gives_a_one_line_error_with_its_key_and_creat
     assert not (config.parent / "data").exists()
 
 
+@pytest.mark.slow
 def test_R13_check_option_validates_the_configuration_and_creates_nothing(config: Path) -> None:
     done = node(config, "--check")
     assert (done.returncode, done.stderr) == (0, "")

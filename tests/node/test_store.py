@@ -42,6 +42,7 @@ store.write(batch())
 """
 
 
+@pytest.mark.slow
 def test_a_kill_inside_a_batch_leaves_nothing_of_it(tmp_path: Path) -> None:
     done = subprocess.run([sys.executable, "-c", KILLED_IN_BATCH, str(tmp_path)], check=False)
     assert done.returncode == -9
@@ -64,6 +65,7 @@ except sqlite3.Error as error:
 """
 
 
+@pytest.mark.slow
 def test_P1_a_batch_that_does_not_fit_on_the_disk_raises_and_leaves_nothing(tmp_path: Path) -> None:
     done = subprocess.run(
         [sys.executable, "-c", FULL_DISK, str(tmp_path)], capture_output=True, text=True, check=True
@@ -140,6 +142,7 @@ sys.stdin.read()
 """
 
 
+@pytest.mark.slow
 def test_a_second_process_is_refused_with_the_owners_pid_until_the_owner_has_exited(
     tmp_path: Path,
 ) -> None:

@@ -140,6 +140,7 @@ def test_R61_a_log_file_that_cannot_be_opened_is_reported(tmp_path: Path) -> Non
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("level", ["info", "debug"])
 def test_R60_importing_libp2p_does_not_override_the_logging_settings(
     tmp_path: Path, level: str

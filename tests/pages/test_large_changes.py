@@ -79,6 +79,7 @@ def test_temporary_files_of_a_write_are_bounded_by_the_quota(tmp_path: Path) -> 
     assert (reply.changes, error and error.type) == (None, "quota-reached")
 
 
+@pytest.mark.slow
 def test_file_shrinks_after_a_staged_transaction_and_a_delete(tmp_path: Path) -> None:
     with replica_with_sandbox(tmp_path / "db") as (replica, sandbox):
         reply = sandbox.write(request(FILL))
@@ -101,6 +102,7 @@ def test_free_pages_take_no_disk_space_in_an_unwrapped_file(tmp_path: Path) -> N
     assert written.st_blocks * 512 < written.st_size / 10
 
 
+@pytest.mark.slow
 def test_small_change_set_is_rejected_if_its_pages_do_not_fit_on_the_disk(tmp_path: Path) -> None:
     with replica_with_sandbox(tmp_path / "db") as (_, sandbox):
         sandbox.write(request(FILL))
@@ -112,6 +114,7 @@ def test_small_change_set_is_rejected_if_its_pages_do_not_fit_on_the_disk(tmp_pa
         asyncio.run(Stages(limits, Storage()).check_room(changes.pages))
 
 
+@pytest.mark.slow
 def test_session_write_that_times_out_while_it_commits_has_no_effect(tmp_path: Path) -> None:
     """SQLite checks the deadline after so many instructions, which may be after the commit."""
     with replica_with_sandbox(tmp_path / "db") as (replica, sandbox):

@@ -106,6 +106,7 @@ async def relayed(directory: Path) -> AsyncGenerator[Served]:
     assert not children(os.getpid(), relay_server.__name__)
 
 
+@pytest.mark.slow
 async def test_members_reach_their_own_databases(tmp_path: Path) -> None:
     async def check(incarnation: str, data: bytes) -> None:
         assert await served.as_member(incarnation, data) == data
@@ -171,6 +172,7 @@ async def test_removed_route_admits_nobody(tmp_path: Path) -> None:
         assert await served.as_member(SECOND) == b"hello"
 
 
+@pytest.mark.slow
 async def test_idle_connections_of_an_attacker_do_not_displace_a_member(tmp_path: Path) -> None:
     """The member's connection is the oldest that waits, but its address is not the busiest."""
     async with relayed(tmp_path) as served, AsyncExitStack() as idle:
@@ -189,6 +191,7 @@ async def test_idle_connections_of_an_attacker_do_not_displace_a_member(tmp_path
             assert await stream.receive_some() == b"hello"
 
 
+@pytest.mark.slow
 async def test_restarted_relay_keeps_the_routes_of_the_killed_one(tmp_path: Path) -> None:
     async with relayed(tmp_path) as served:
         assert await served.as_member(FIRST) == b"hello"

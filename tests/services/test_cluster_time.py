@@ -108,6 +108,7 @@ async def test_nodes_with_right_clocks_have_exactly_their_time(
             assert (machine.clock.earliest_ns(), machine.problems()) == (true_ns(), [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [2, 3, 4, 5])
 async def test_one_wrong_clock_moves_no_time_whichever_nodes_respond(
     autojump_clock: MockClock, size: int

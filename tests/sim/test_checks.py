@@ -74,6 +74,7 @@ def _blind_probe(self: Executor, action: Any) -> None:
     self._feed(inputs.Probed, *seen, (rqlited.start.node_id,))
 
 
+@pytest.mark.slow
 def test_R8_incomplete_drop_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     """The first bug leaves the data of a dropped database in place. The second commits a drop that
     most members have not prepared."""

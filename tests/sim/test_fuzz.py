@@ -90,6 +90,7 @@ def test_generators_wait_only_for_events_that_the_engine_has() -> None:
     assert sorted(event for event in events if f'"{event}"' not in engine) == []
 
 
+@pytest.mark.slow
 def test_saved_seed_replays_with_the_same_digest() -> None:
     scenario = cluster.scenario(3)
     assert play(loader.loads(writer.dumps(scenario))).digest == play(scenario).digest
@@ -113,6 +114,7 @@ def no_scenario(seed: int) -> Scenario:
     raise KeyError(seed)
 
 
+@pytest.mark.slow
 def test_failing_seed_is_shrunk_and_stored(tmp_path: Path) -> None:
     output = list[str]()
     found = fuzz.run(range(1, 8), 2, tmp_path / "failures", output.append, impossible)
@@ -143,6 +145,7 @@ def test_generator_exception_counts_as_a_failure(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.slow
 def test_fuzz_command_rejects_invalid_options_and_prints_coverage(
     tmp_path: Path,
 ) -> None:
@@ -162,6 +165,7 @@ def test_fuzz_command_rejects_invalid_options_and_prints_coverage(
 # --- coverage ---
 
 
+@pytest.mark.slow
 def test_paths_taken_are_counted_and_the_others_are_listed() -> None:
     paths = Counter[str]()
     scenario = Scenario(
@@ -187,6 +191,7 @@ def test_paths_taken_are_counted_and_the_others_are_listed() -> None:
 # --- shrinking ---
 
 
+@pytest.mark.slow
 def test_failing_scenario_shrinks_to_what_makes_it_fail() -> None:
     noise = tuple(
         Fault(verb, target, at * SECOND)

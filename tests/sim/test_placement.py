@@ -100,6 +100,7 @@ def test_concurrent_creations_count_each_other_before_they_have_records() -> Non
     assert set(cluster.replicas().values()) == {3}
 
 
+@pytest.mark.slow
 def test_node_that_joins_later_gets_the_new_databases() -> None:
     cluster = Cluster(5, late=("n4",))
     cluster.create(12)
@@ -117,6 +118,7 @@ def test_node_that_stores_many_bytes_gets_fewer_replicas() -> None:
     assert cluster.replicas() == {"n0": 9, "n1": 3, "n2": 9, "n3": 9}
 
 
+@pytest.mark.slow
 def test_zones_come_before_balance_at_creations_replacements_decommissions_and_resizes() -> None:
     cluster = Cluster(8, zones="aaaabccc")
     cluster.create(12)
@@ -147,6 +149,7 @@ def test_zones_come_before_balance_at_creations_replacements_decommissions_and_r
     assert cluster.zones() == {"abc"}
 
 
+@pytest.mark.slow
 def test_replicas_of_a_dead_node_go_to_the_nodes_that_have_fewest() -> None:
     cluster = Cluster(6, late=("n5",))
     cluster.create(15)

@@ -30,6 +30,7 @@ def plan(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) ->
     return answer
 
 
+@pytest.mark.slow
 def test_R64_capacity_plan_is_close_to_the_measured_needs_of_real_nodes(plan: Any) -> None:
     answer = plan("--size 12KiB")
     usual = answer["needs"][needs.ALL]
@@ -43,6 +44,7 @@ def test_R64_capacity_plan_is_close_to_the_measured_needs_of_real_nodes(plan: An
     assert "no other node can take its place" in answer["advice"][1]
 
 
+@pytest.mark.slow
 def test_R64_plan_needs_more_per_node_once_a_node_is_replaced(plan: Any) -> None:
     found = plan("--nodes 4 --size 1GiB")["needs"]
     before, after = found[needs.ALL], found[needs.REPLACED]
@@ -57,6 +59,7 @@ def test_R64_plan_reports_failed_queries_for_a_dead_node_with_one_replica(plan: 
     assert "10 of 20 databases are unavailable" in answer["advice"][1]
 
 
+@pytest.mark.slow
 def test_R64_following_the_plans_overload_advice_makes_the_load_fit(plan: Any) -> None:
     busy = "--nodes 1 --queries 1500/s"
     assert "more --cores" in plan(f"{busy} --cores 1")["advice"][0]
@@ -64,6 +67,7 @@ def test_R64_following_the_plans_overload_advice_makes_the_load_fit(plan: Any) -
     assert plan(f"{busy} --cores 4 --workers 2")["advice"][0] == "This fits."
 
 
+@pytest.mark.slow
 def test_R64_paused_databases_need_memory_and_slots_but_no_cpu(plan: Any) -> None:
     answer = plan("--databases 240 --queries 2/s --visit 10s --sleep-after 3m")
     usual = answer["needs"][needs.ALL]
@@ -73,6 +77,7 @@ def test_R64_paused_databases_need_memory_and_slots_but_no_cpu(plan: Any) -> Non
     assert answer["advice"][-1].startswith("Set database.max_databases to more than 1")
 
 
+@pytest.mark.slow
 def test_R64_settings_that_are_too_small_are_named(plan: Any) -> None:
     advice = plan("--nodes 1 --databases 1100 --awake 10% --cores 8 --sleep-after 1m")["advice"]
     assert advice[2].startswith("Set database.max_databases to more than 11")

@@ -14,6 +14,7 @@ from sim.scenario.play import play
 from tests.tripwires import Touched, tripwires
 
 
+@pytest.mark.slow
 def test_no_engine_step_uses_a_clock_entropy_file_or_socket(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

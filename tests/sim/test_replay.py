@@ -155,6 +155,7 @@ def test_until_option_stops_at_that_step_and_shows_it(
     assert "steps: 3;" in output
 
 
+@pytest.mark.slow
 def test_replay_does_not_depend_on_the_order_of_hashes(recorded: Recorded) -> None:
     for seed in ("1", "4711"):
         done = subprocess.run(
@@ -280,6 +281,7 @@ def test_unreadable_recording_gives_one_error_line_and_status_2(
         assert why in output
 
 
+@pytest.mark.slow
 def test_each_node_of_a_simulated_cluster_replays(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -35,6 +35,7 @@ SEVERAL = (
 visible effect on a correct engine."""
 
 
+@pytest.mark.slow
 def test_digest_is_the_same_in_every_process_with_any_hash_seed_from_any_directory(
     tmp_path: Path,
 ) -> None:

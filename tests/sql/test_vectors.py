@@ -30,6 +30,7 @@ def both(sql: str, *arguments: Any) -> tuple[Any, Any]:
     return OURS.execute(sql, arguments).get, LIBSQL.execute(sql, arguments).fetchone()[0]
 
 
+@pytest.mark.slow
 @given(vectors, st.sampled_from(CONVERTERS), st.sampled_from(CONVERTERS))
 def test_vectors_are_converted_as_in_libsql(vector: list[float], first: str, second: str) -> None:
     # libSQL does not initialize the padding of a blob, so each side also reads the other's.
@@ -41,6 +42,7 @@ def test_vectors_are_converted_as_in_libsql(vector: list[float], first: str, sec
     assert ours == theirs
 
 
+@pytest.mark.slow
 @given(vectors, vectors, st.sampled_from(CONVERTERS), st.sampled_from(["cos", "l2"]))
 def test_distances_are_those_of_libsql(
     first: list[float], second: list[float], converter: str, metric: str

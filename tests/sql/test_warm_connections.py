@@ -111,6 +111,7 @@ def differences_after(earlier: Request, how: str = "write") -> list[str]:
         return [probe for probe, on_warm, on_new in results if on_warm != on_new]
 
 
+@pytest.mark.slow
 @given(
     st.lists(statements, min_size=1, max_size=5),
     st.dictionaries(settings, values, max_size=2),

@@ -536,6 +536,7 @@ def test_R69_the_keys_of_an_application_share_its_rate() -> None:
     assert passes(rate_limits, three)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rate", "sent", "accepted"),
     [

@@ -187,6 +187,7 @@ def test_connection_whose_response_is_never_read_is_closed() -> None:
             assert gone.wait(20)
 
 
+@pytest.mark.slow
 def test_unread_responses_do_not_fill_the_memory(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -54,6 +54,7 @@ def hardened(answer: httpx.Response) -> httpx.Response:
     return answer
 
 
+@pytest.mark.slow
 async def test_every_response_has_security_headers_and_no_cors_headers_by_default() -> None:
     async with gateway() as world, world.client() as client:
         for path in ("/healthz", "/readyz", "/nothing", "/v1/database/list", "/v1/database/query"):
@@ -66,6 +67,7 @@ async def test_every_response_has_security_headers_and_no_cors_headers_by_defaul
             hardened(await outsider.get("/v1/database/list"))
 
 
+@pytest.mark.slow
 async def test_cors_allows_only_the_configured_origins() -> None:
     async with gateway(origins=(SITE,)) as world, world.client() as client:
         node_requests = {"Origin": SITE, "Access-Control-Request-Method": "POST"}
@@ -207,6 +209,7 @@ def test_R13_invalid_cors_origin_is_rejected(wrong: str) -> None:
         load(None, [f'gateway.cors_origins=["{wrong}"]'])
 
 
+@pytest.mark.slow
 async def test_P61_gateway_is_healthy_but_not_ready_while_its_node_syncs() -> None:
     async with gateway() as world, world.client() as client:
         for complete in (True, False, True):
@@ -345,6 +348,7 @@ def test_unexpected_error_is_logged_with_its_type_and_location_but_not_its_messa
     assert MARKER not in json.dumps(line)
 
 
+@pytest.mark.slow
 async def test_ordinary_requests_are_not_logged_without_an_access_log(
     capfd: pytest.CaptureFixture[str],
 ) -> None:
@@ -353,6 +357,7 @@ async def test_ordinary_requests_are_not_logged_without_an_access_log(
     assert "request_id" not in capfd.readouterr().err
 
 
+@pytest.mark.slow
 def test_R60_failure_to_write_a_log_line_does_not_raise() -> None:
     program = (
         "from runtime.gateway.log import Log; "

@@ -18,6 +18,7 @@ async def slow_iteration(seconds: float) -> None:
     await trio.lowlevel.checkpoint()
 
 
+@pytest.mark.slow
 async def test_node_reads_many_frames_in_few_loop_iterations() -> None:
     async with gateway({("one", "users"): "http://127.0.0.1:1"}) as world:
         for _ in range(200):
@@ -29,6 +30,7 @@ async def test_node_reads_many_frames_in_few_loop_iterations() -> None:
         assert turns < 200
 
 
+@pytest.mark.slow
 async def test_a_worker_that_is_seconds_late_to_close_a_sealed_replica_is_not_killed() -> None:
     async with gateway() as world:
         (worker,) = world.workers()
@@ -41,6 +43,7 @@ async def test_a_worker_that_is_seconds_late_to_close_a_sealed_replica_is_not_ki
         assert not world.engine.of(WorkerLeft)
 
 
+@pytest.mark.slow
 async def test_worker_is_not_killed_while_its_acknowledgement_waits_unread_at_the_node(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

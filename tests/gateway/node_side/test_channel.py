@@ -83,6 +83,7 @@ ANY_FRAME = st.one_of(
 )
 
 
+@pytest.mark.slow
 @given(st.lists(ANY_FRAME, max_size=6), st.integers(1, 50))
 @settings(max_examples=40)
 def test_frames_are_decoded_however_their_bytes_are_split(

@@ -8,6 +8,7 @@ from contextlib import closing
 from pathlib import Path
 
 import apsw
+import pytest
 from attrs import astuple
 
 from runtime.channel.frames import SealedReplica
@@ -16,6 +17,7 @@ from runtime.machine.file_stat import FileStat
 from tests.pages.replica import stored
 
 
+@pytest.mark.slow
 def test_export_of_a_sealed_file_is_not_used_after_a_write(tmp_path: Path) -> None:
     file = tmp_path / "rqlite" / "db.sqlite"
     file.parent.mkdir()

@@ -8,6 +8,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
+import pytest
 import trio.testing
 
 from tests.harness.chaos.schedule import LOSSES, WEIGHTS, Fault, Injector, schedule
@@ -44,6 +45,7 @@ def test_at_most_two_machines_are_disturbed_at_one_time() -> None:
             assert len(same) <= 2
 
 
+@pytest.mark.slow
 def test_schedule_leaves_minutes_between_losses_of_machines() -> None:
     for seed in range(50):
         faults = schedule(seed, 3600, 5)

@@ -182,6 +182,7 @@ def converges(history: list[tuple[Any, ...]]) -> None:
         )
 
 
+@pytest.mark.slow
 @given(HISTORY)
 @settings(max_examples=150, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 def test_P20_directories_converge_to_the_merge_of_their_history(
@@ -190,6 +191,7 @@ def test_P20_directories_converge_to_the_merge_of_their_history(
     converges(history)
 
 
+@pytest.mark.slow
 @given(HISTORY, st.randoms(use_true_random=False))
 @settings(max_examples=60, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 def test_order_and_duplication_of_updates_do_not_change_the_directory(
@@ -263,6 +265,7 @@ def test_malformed_digest_leaves_are_compared_without_error(theirs: bytes) -> No
     assert digest.differing(state, digest.leaves(state)) == []
 
 
+@pytest.mark.slow
 def test_sync_cost_depends_only_on_the_differences() -> None:
     """There are a thousand databases. While p3 was away, ten changed, ten were created and ten were
     dropped. The test counts the messages, and the bytes apart from the digest tree."""

@@ -6,6 +6,7 @@ from __future__ import annotations
 import hashlib
 from typing import Any
 
+import pytest
 from attrs import define, evolve
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
@@ -257,6 +258,7 @@ HISTORY = st.lists(
 )
 
 
+@pytest.mark.slow
 @given(HISTORY)
 @settings(max_examples=150, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 def test_P23_nodes_converge_to_the_union_of_keys_and_revocations(

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from unittest.mock import patch
 
+import pytest
+
 from protocol.invariants import violations
 from protocol.limits import SECOND
 from protocol.reconfigure import sleepers
@@ -53,5 +55,6 @@ def polls(databases: int) -> int:
     return poll.call_count
 
 
+@pytest.mark.slow
 def test_repair_poll_cost_does_not_grow_with_sleeping_databases() -> None:
     assert polls(5) == polls(1) > 0

@@ -95,6 +95,7 @@ def test_R68_decommission_without_a_spare_machine_moves_and_wakes_no_database() 
     assert world.problem(request) is None
 
 
+@pytest.mark.slow
 def test_R68_dead_member_is_replaced_before_a_decommissioning_one() -> None:
     """Without both of them, the remaining member would not be a majority."""
     world = created(5)
@@ -107,6 +108,7 @@ def test_R68_dead_member_is_replaced_before_a_decommissioning_one() -> None:
     assert sorted(record(world).peers) == ["p1", "p4", "p5"]
 
 
+@pytest.mark.slow
 def test_decommission_survives_a_member_failure_during_the_join() -> None:
     """p1 and p3 have stored the list with p4. p2 has not, and never will."""
     world = created()
@@ -162,6 +164,7 @@ def test_R61_R68_down_node_cannot_be_decommissioned() -> None:
     assert "torpor node retire p3" in answer.detail
 
 
+@pytest.mark.slow
 def test_R68_node_that_announced_its_absence_is_not_replaced_before_that_time_ends() -> None:
     world = created(maintenance=60 * SECOND)
     world.step("p3", ip.Stopping)

@@ -53,6 +53,7 @@ def calls(work: Callable[[], object]) -> Counter[str]:
     return count
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("members", "reachable"), [("123", "2345"), ("123", "245"), ("123", ""), ("012", "0345")]
 )
@@ -109,6 +110,7 @@ def test_R35_pages_have_every_name_with_the_prefix_once(
     assert listed == sorted(name for name in names if name.startswith(prefix))
 
 
+@pytest.mark.slow
 @given(
     st.lists(
         st.tuples(
@@ -198,6 +200,7 @@ def joined(world: Several, lose: Callable[[str, Any], bool], within: int) -> Cou
     return counts
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "delay", [MILLISECOND, pytest.param(500 * MILLISECOND, marks=pytest.mark.long)]
 )
@@ -218,6 +221,7 @@ def test_P20_one_step_writes_the_seen_row_of_a_store_once() -> None:
     assert seen == [rows.Seen("s9", 0, (3, 3, 5, 5, 7, 7))]
 
 
+@pytest.mark.slow
 def test_P61_lost_sync_message_repeats_only_one_round(world: Several) -> None:
     lost = list[Any]()
 
@@ -230,6 +234,7 @@ def test_P61_lost_sync_message_repeats_only_one_round(world: Several) -> None:
     assert counts["names"] <= 3 * MANY + ROUND
 
 
+@pytest.mark.slow
 def test_P61_peer_that_stops_answering_does_not_keep_the_others_queued(world: Several) -> None:
     first = list[str]()
 

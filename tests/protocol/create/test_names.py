@@ -21,6 +21,7 @@ def test_R3_underscores_in_names_do_not_cause_a_collision() -> None:
     assert DatabaseName("a_b", "c").internal != DatabaseName("a", "b_c").internal
 
 
+@pytest.mark.slow
 @given(NAMES, NAMES)
 def test_R3_distinct_names_have_distinct_internal_names(
     one: DatabaseName, other: DatabaseName
@@ -28,6 +29,7 @@ def test_R3_distinct_names_have_distinct_internal_names(
     assert (one.internal == other.internal) == (one == other)
 
 
+@pytest.mark.slow
 @given(NAMES)
 def test_R3_internal_name_can_be_read_back(name: DatabaseName) -> None:
     assert DatabaseName.of_internal(name.internal) == name

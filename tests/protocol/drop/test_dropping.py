@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from protocol import inputs as ip
 from protocol import limits
 from protocol.limits import SECOND
@@ -98,6 +100,7 @@ def test_sole_member_that_lost_its_store_drops_only_after_every_node_responded()
     assert not world.incarnations()
 
 
+@pytest.mark.slow
 def test_member_that_wrongly_believes_it_is_alone_cannot_drop() -> None:
     world = formed(7, rf=1)
     world.query("p1")

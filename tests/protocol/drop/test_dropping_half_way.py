@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from protocol import inputs as ip
 from protocol.limits import PAUSE_PROMISE, SECOND
 from protocol.wire.messages import DropRequest, PrepareDrop, PromiseRequest, RecordUpdate
@@ -44,6 +46,7 @@ def test_R8_database_of_which_most_copies_are_lost_can_be_dropped() -> None:
     assert drop(world, "p1") == ""
 
 
+@pytest.mark.slow
 def test_R8_drop_completes_when_it_needs_members_without_a_replica() -> None:
     world = sleepless(5)
     without_room(world, "p4", "p5")
@@ -53,6 +56,7 @@ def test_R8_drop_completes_when_it_needs_members_without_a_replica() -> None:
     assert drop(world, "p1") == ""
 
 
+@pytest.mark.slow
 def test_drop_does_not_start_while_unreachable_members_could_serve() -> None:
     world = sleepless(5)
     without_room(world, "p4", "p5")
@@ -67,6 +71,7 @@ def test_drop_does_not_start_while_unreachable_members_could_serve() -> None:
     assert "dropping" not in world.states().values()
 
 
+@pytest.mark.slow
 def test_started_drop_does_not_complete_while_unreachable_members_could_serve() -> None:
     world = sleepless(5)
     without_room(world, "p4", "p5")
@@ -93,6 +98,7 @@ def test_drop_succeeds_with_one_of_five_members_down() -> None:
     assert drop(world, "p1") == ""
 
 
+@pytest.mark.slow
 def test_two_of_five_members_with_lost_promises_block_a_drop_and_report_it() -> None:
     world = created(5, rf=5)
     slept_and_woken(world)
@@ -108,6 +114,7 @@ def test_two_of_five_members_with_lost_promises_block_a_drop_and_report_it() -> 
     assert drop(world, "p1") == ""
 
 
+@pytest.mark.slow
 def test_member_that_runs_without_a_vote_is_not_relied_on_when_a_voter_leaves() -> None:
     world = sleepless(7)
     (group,) = world.groups.values()

@@ -6,6 +6,7 @@ from __future__ import annotations
 import random
 from copy import deepcopy
 
+import pytest
 from attrs import evolve
 from hypothesis import given
 from hypothesis import strategies as st
@@ -218,6 +219,7 @@ def creations(draws: list[tuple[int, int, int]]) -> list[Record]:
     return list(found.values())
 
 
+@pytest.mark.slow
 @given(
     st.lists(
         st.tuples(st.integers(1, 3), st.integers(1, 2), st.integers(1, 2)), min_size=2, max_size=5

@@ -3,6 +3,8 @@ neither leads nor is read (P38)."""
 
 from __future__ import annotations
 
+import pytest
+
 from protocol.limits import SECOND
 from tests.protocol.setups import created, message_with, until
 
@@ -23,6 +25,7 @@ def test_P38_diverged_replica_replays_its_log_and_the_next_sleep_is_sealed() -> 
     assert set(world.states().values()) == {"hibernating"}
 
 
+@pytest.mark.slow
 def test_P38_database_sleeps_without_a_member_whose_replicas_keep_diverging() -> None:
     """The first replica that is set aside is rebuilt at once. When the new one differs too, the
     machine is probably at fault, so the next rebuild waits."""

@@ -291,6 +291,7 @@ def test_P2_two_members_competing_for_an_epoch_do_not_livelock() -> None:
 # --- counts of messages, and further cases --------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rf", [1, 2, 3, 5])
 def test_R40_R42_R43_broadcasts_of_each_operation_are_counted(rf: int) -> None:
     """A creation broadcasts its request and its record, a wake its intent and its record, and a

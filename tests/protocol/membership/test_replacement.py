@@ -26,6 +26,7 @@ from tests.protocol.setups import agreed, all_asleep, lose, message_with, nothin
 from tests.protocol.several import COPY_BYTES, Group, Several, only
 
 
+@pytest.mark.slow
 def test_R44_P51_member_that_is_down_for_too_long_is_replaced() -> None:
     world = created()
     world.crash("p3")
@@ -76,6 +77,7 @@ def short_copy_window(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "COPY_WINDOW", 45 * SECOND)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("short_copy_window")
 @pytest.mark.parametrize("timeout", [0, 5 * SECOND], ids=["awake", "asleep"])
 def test_another_node_takes_the_place_of_a_member_without_room(timeout: int) -> None:
@@ -213,6 +215,7 @@ def test_repair_does_not_start_without_a_spare_node() -> None:
     assert not world.events("repair begun")
 
 
+@pytest.mark.slow
 def test_node_that_became_a_member_after_its_offer_is_not_added_twice() -> None:
     """Two members are down, and p4 was the leader. Before it died, it replaced p5 with p7. p1
     learns that while it searches for a replacement for p4."""
@@ -375,6 +378,7 @@ def test_second_member_becomes_a_voter_despite_an_address_change_while_copying()
     assert (len(voters(world)), record(world).member(new).host) == (2, "elsewhere")
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("short_copy_window")
 def test_member_without_disk_space_is_replaced_despite_a_leader_change() -> None:
     world = Several(4, 3, hibernation_timeout=0)

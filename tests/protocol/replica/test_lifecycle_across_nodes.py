@@ -208,6 +208,7 @@ def test_node_that_missed_the_record_finds_the_database() -> None:
     agreed(world)
 
 
+@pytest.mark.slow
 def test_node_that_was_away_catches_up_and_drops_stay_dropped() -> None:
     world = formed(3, 1)
     for i in range(30):
@@ -359,6 +360,7 @@ def test_P61_wiped_node_syncs_with_a_majority_before_it_creates() -> None:
     agreed(world)
 
 
+@pytest.mark.slow
 def test_R7_heartbeats_do_not_grow_with_databases() -> None:
     from protocol.cluster import liveness
     from protocol.turn import Turn

@@ -35,6 +35,7 @@ def in_use() -> Several:
     return world
 
 
+@pytest.mark.slow
 def test_sleep_that_failed_without_any_use_is_retried_soon() -> None:
     world = in_use()
     world.lose = only(SleepVote)

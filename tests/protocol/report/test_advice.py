@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from attrs import evolve
 
 from protocol.inputs import Decommission, PutToSleep
@@ -73,6 +74,7 @@ def test_R61_cpu_warning_is_one_line_and_ends_with_the_overload() -> None:
     assert views.node(solo.node.state, solo.now).advice == ()
 
 
+@pytest.mark.slow
 def test_R61_status_advises_adding_a_node_only_until_one_has_joined() -> None:
     world = Several(4, up=("p1", "p2", "p3"), hibernation_timeout=0)
     world.run(2 * SECOND)
@@ -94,6 +96,7 @@ def test_R61_status_advises_adding_a_node_only_until_one_has_joined() -> None:
     assert not message_with(world)
 
 
+@pytest.mark.slow
 def test_R44_status_counts_down_to_the_replacement() -> None:
     world = created(replace_after=600 * SECOND)
     world.crash("p3")
@@ -115,6 +118,7 @@ def test_R44_status_counts_down_to_the_replacement() -> None:
     assert not message_with(world)
 
 
+@pytest.mark.slow
 def test_R44_status_says_that_no_other_node_has_room() -> None:
     world = created()
     state = world.state("p4")

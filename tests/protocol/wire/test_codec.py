@@ -22,6 +22,7 @@ ANY_MESSAGE = st.one_of([values(kind) for tag, kind in codec.TAGS.items() if tag
 ANY_ROW = st.one_of([values(kind) for tag, kind in codec.TAGS.items() if tag not in codec.WIRE])
 
 
+@pytest.mark.slow
 @given(ANY_MESSAGE)
 def test_message_round_trips_through_the_codec(message: Any) -> None:
     assert codec.decode(codec.encode(message)) == message
@@ -38,6 +39,7 @@ def test_random_bytes_raise_a_codec_error(data: bytes) -> None:
         codec.decode(data)
 
 
+@pytest.mark.slow
 @given(ANY_MESSAGE, st.data())
 def test_mutated_message_is_rejected_or_decodes_to_a_known_type(
     message: Any, data: st.DataObject
@@ -141,11 +143,13 @@ class Grammar:
 GRAMMAR = Grammar((Path(__file__).parents[3] / "specs" / "reference" / "messages.cddl").read_text())
 
 
+@pytest.mark.slow
 @given(ANY_MESSAGE)
 def test_grammar_accepts_what_the_codec_writes(message: Any) -> None:
     assert GRAMMAR.matches(cbor2.loads(codec.encode(message)), "message")
 
 
+@pytest.mark.slow
 @given(ANY_MESSAGE, st.data())
 def test_grammar_and_codec_reject_the_same_messages(message: Any, data: st.DataObject) -> None:
     value = cbor2.loads(codec.encode(message))

@@ -55,6 +55,7 @@ def test_recording_returns_the_inputs_and_effects_that_were_written() -> None:
 ANY_INPUT = st.one_of([values(kind) for kind in inputs.Input.__args__])
 
 
+@pytest.mark.slow
 @given(ANY_INPUT)
 def test_every_input_can_be_recorded(input: Any) -> None:
     writer = Writer()
@@ -134,6 +135,7 @@ HOSTILE = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(HOSTILE)
 def test_well_framed_garbage_is_rejected(payload: Any) -> None:
     writer = Writer()

@@ -182,6 +182,7 @@ def test_scope_is_checked_before_a_virtual_table_parses_its_pages(tmp_path: Path
         assert rejected.value.type == problem
 
 
+@pytest.mark.slow
 def test_confined_import_sorts_on_disk_and_enforces_its_size_limit(tmp_path: Path) -> None:
     """The default of an added column makes a small file large."""
     table = f"CREATE TABLE t AS {ROWS.format(3000)} SELECT i FROM n"
