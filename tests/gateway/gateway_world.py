@@ -55,7 +55,7 @@ from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.api.endpoint import Endpoint
 from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.api.management import Management
-from runtime.gateway.api.openapi import KEYED
+from runtime.gateway.api.openapi import KEYED, OF_CONNECTIONS
 from runtime.gateway.api.past import Past
 from runtime.gateway.api.routes import endpoints_of
 from runtime.gateway.api.tokens import TokenEndpoints
@@ -536,4 +536,8 @@ def _described() -> dict[tuple[str, str], tuple[str, ...]]:
     """Method and path → what the OpenAPI document says that it can come to, beside what any
     endpoint can."""
     table = endpoints()
-    return {(m, public_path(e.path)): (*e.problems, *KEYED) for e in table for m in e.methods}
+    return {
+        (m, public_path(e.path)): (*e.problems, *KEYED, *OF_CONNECTIONS)
+        for e in table
+        for m in e.methods
+    }
