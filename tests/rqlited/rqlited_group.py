@@ -108,6 +108,8 @@ class Group:
         with trio.fail_after(WITHIN):
             while True:
                 try:
+                    # A new leader may not have applied its predecessor's batches yet.
+                    await self.runs[member].position("strong")
                     return await self.runs[member].insert(n)
                 except RqliteError as error:
                     if "leader not found" not in str(error):

@@ -1,6 +1,7 @@
 """A Raft group of real rqlited processes starts from an origin."""
 
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
 import trio
@@ -18,8 +19,13 @@ pytestmark = pytest.mark.real
 
 
 def with_rows(*rows: int) -> Materialize:
+    # The file is built once, because its head is random, and all members need the same origin.
+    with TemporaryDirectory() as directory:
+        inserts = (f"INSERT INTO t VALUES ({n})" for n in rows)
+        origin = stored(Path(directory, "origin"), "CREATE TABLE t (n)", *inserts).read_bytes()
+
     async def materialize(path: Path) -> None:
-        stored(path, "CREATE TABLE t (n)", *(f"INSERT INTO t VALUES ({n})" for n in rows))
+        await trio.Path(path).write_bytes(origin)
 
     return materialize
 

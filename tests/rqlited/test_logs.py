@@ -36,18 +36,17 @@ async def test_no_snapshot_begins_while_the_files_are_being_compared(tmp_path: P
 async def test_P36_long_wal_is_checkpointed_by_the_monitor_and_not_by_rqlited(
     tmp_path: Path,
 ) -> None:
-    async with world(tmp_path, long_log=LONG) as w:
+    async with world(tmp_path, long_log=4 * LONG) as w:
         run = await w.start("bootstrap")
-        await run.grow(3 * LONG)
-        assert run.files.wal_bytes > LONG
-        assert snapshot_index(run.files) == 2, "only that of the bootstrap"
         monitor = LogMonitor(w.supervisor)
-        await monitor.check()
-        assert (run.files.wal_bytes, snapshot_index(run.files) > 3) == (0, True)
-        taken = snapshot_index(run.files)
         await run.insert(1)
         await monitor.check()
-        assert snapshot_index(run.files) == taken, "a short log is left alone"
+        assert snapshot_index(run.files) == 2, "a short log is left alone"
+        await run.grow(5 * LONG)
+        assert run.files.wal_bytes > 4 * LONG
+        assert snapshot_index(run.files) == 2, "only that of the bootstrap"
+        await monitor.check()
+        assert (run.files.wal_bytes, snapshot_index(run.files) > 3) == (0, True)
         await run.stop()
         assert await (await w.start("restart")).rows() == [[1]]
 

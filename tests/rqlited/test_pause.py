@@ -4,7 +4,6 @@ See ``specs/design/hibernation.md#pausing``.
 """
 
 from collections.abc import Callable
-from functools import partial
 from pathlib import Path
 
 import pytest
@@ -52,7 +51,7 @@ async def test_follower_is_not_stopped_before_it_has_applied_its_writes(tmp_path
             assert await stop(four, other, (term, index))
 
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(partial(leader.http.execute, "CREATE TABLE t (n)", within=WITHIN))
+            nursery.start_soon(first.insert, 1)
             assert not await stop(four, follower, (term, index + 1))
             pause.resume(others[0])
         await until_applied(follower)
