@@ -35,9 +35,14 @@ openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 1 -su
 PYTHON: Final = f"""#!/bin/sh
 exec {sys.executable} "$@"
 """
-SETTINGS: Final = "--set gateway.listen=127.0.0.1:0 --set discovery.health_check_interval=1s"
+SETTINGS: Final = (
+    "--set gateway.listen=127.0.0.1:0 --set discovery.health_check_interval=1s "
+    "--set database.hibernation_timeout=5s"
+)
 """The settings that differ from the pages. Here the machines cannot each have port 9443, and tests
-should not wait long for heartbeats."""
+should not wait long for heartbeats. The pages create dozens of databases, and use each only
+briefly. If they stayed awake for a minute, their idle Raft groups would take half of the CPU
+time."""
 RUN: Final = """
 import ast, asyncio, os, sys
 code = compile(sys.argv[1], "page", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
@@ -85,12 +90,13 @@ class Machines:
         for name in ("fullchain.pem", "privkey.pem"):
             shutil.copy(self.directory / name, place)
         text = block.text if number < 3 else block.text.replace("10.0.0.2", f"10.0.0.{number}")
+        raft_port = f" --set node.raft_port={free_port(f'127.0.0.{number}')}"
         with (place / "printed").open("wb") as printed:
             process = await trio.lowlevel.open_process(
                 ["bash", "-ec", COMMANDS + self.here(text)],
                 cwd=place,
                 env=self.environment
-                | {"SETTINGS": self.here(" --set ".join([SETTINGS, *settings]))},
+                | {"SETTINGS": self.here(" --set ".join([SETTINGS, *settings])) + raft_port},
                 stdin=subprocess.DEVNULL,
                 stdout=printed,
                 stderr=printed,
