@@ -33,13 +33,13 @@ from msgspec.structs import replace
 from runtime.sql.sandbox.limits import _address_space
 from runtime.sql.session.connection import Connection
 from runtime.sql.session.runner import Runner
-from runtime.sql.messages import Position, Run
+from runtime.sql.messages import SandboxJob, WriterState
 from tests.pages.replica import LIMITS, request
 
 limits = replace(LIMITS, scratch=sys.argv[1])
 resource.setrlimit(resource.RLIMIT_AS, (_address_space() + (40 << 20),) * 2)
 runner = Runner(Connection((), limits), limits, lambda edits: None)
-reply = runner.run(Run("", [request(*sys.argv[2:])], Position()))
+reply = runner.run(SandboxJob("", [request(*sys.argv[2:])], WriterState()))
 print(reply.outcomes[0].error or reply.changes.growth)
 """
 
