@@ -90,19 +90,21 @@ class Sandbox:
     """A session's connection to a replica."""
 
     def __init__(self, replica: Files, limits: Limits = LIMITS) -> None:
-        self._replica, self._stages = replica, list[bytes]()
+        self._replica = replica
+        self.stages: list[bytes] = []
+        """The encoded stages of the last reply."""
         files = [os.open(path, os.O_RDONLY) for path in replica.paths]
         self.runner = Runner(
             MigratingConnection(files, limits),
             limits,
-            lambda edits: self._stages.append(encode(edits)),
+            lambda edits: self.stages.append(encode(edits)),
         )
 
     def close(self) -> None:
         self.runner.close()
 
     def run(self, run: SandboxJob) -> Reply:
-        self._stages = []
+        self.stages = []
         reply = self.runner.run(msgspec.msgpack.decode(encode(run), type=SandboxJob))
         return msgspec.msgpack.decode(encode(reply), type=Reply)
 
@@ -116,10 +118,9 @@ class Sandbox:
     def batches(self, reply: Reply, after: WriterState) -> list[list[batch.Sql]]:
         """Return the batches that a writer at this position would send for the last reply."""
         at = [
-            WriterState(after.fencing_token, after.batches + n)
-            for n in range(len(self._stages) + 1)
+            WriterState(after.fencing_token, after.batches + n) for n in range(len(self.stages) + 1)
         ]
-        stages = [batch.stage(at[n], n, edits) for n, edits in enumerate(self._stages)]
+        stages = [batch.stage(at[n], n, edits) for n, edits in enumerate(self.stages)]
         return [*stages, batch.Batch((), reply.changes).statements(at[-1])]
 
     def write(self, *requests: Request) -> Reply:

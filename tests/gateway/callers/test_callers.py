@@ -367,6 +367,21 @@ def test_R36_remembered_caller_ends_with_its_expiry_or_revocation() -> None:
     assert "signed neither" in rejection(issued, lambda: made.rotated((TokenKey("", bytes(32)),)))
 
 
+def test_R36_token_is_not_cached_if_its_signing_key_is_replaced_during_its_check() -> None:
+    database = Described(None, "incarnation", "active", 0)
+
+    async def describe(*_request: Any) -> Described:
+        made.rotated((TokenKey("", bytes(32)),))
+        made.described(database)
+        return database
+
+    made = Callers(WorkerConfig({}, token_keys=(TokenKey("", SECRET),)), Clock(), describe)
+    made.learn(Keys(None, (), complete=True))
+    issued, _ = made.tokens.issue("shop", "users", database, "read", None)
+    of(made, issued)  # This request has arrived before the rotation.
+    assert "signed neither" in problem(lambda: of(made, issued))
+
+
 def test_R36_unknown_key_gives_unavailable_while_the_key_list_is_incomplete() -> None:
     """The key may be valid and not have reached this node yet, so the client should retry instead
     of giving up."""

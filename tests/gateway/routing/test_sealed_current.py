@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -17,6 +18,7 @@ from runtime.requests.calls import Call, Caller
 from runtime.sql.gates import Gates
 from runtime.sql.messages import Outcome, Reply
 from runtime.sql.sandboxes import Source
+from tests.gateway.sealed_world import sealed_copy
 
 COPY = SealedReplica("one", "users", "one-users", 1, True, "the copy")
 
@@ -128,3 +130,21 @@ def test_sealed_read_interrupted_by_a_start_is_retried_a_limited_number_of_times
         assert await without_result is None
 
     asyncio.run(story())
+
+
+@pytest.mark.slow
+def test_token_of_a_dropped_database_cannot_export_its_successor(tmp_path: Path) -> None:
+    (tmp_path / "rqlite").mkdir()
+    successor = sealed_copy(tmp_path / "rqlite")
+
+    async def export(incarnation: str) -> Any:
+        here = reader(Node())
+        call = Call(Caller("one", incarnation=incarnation), "", "backup", b"", 1e6, 1e12)
+        exporting = asyncio.create_task(here.whole(call, "users", as_sql=False))
+        await turns()
+        here.learn(successor)
+        return await exporting
+
+    with asyncio.run(export(successor.incarnation)) as file:
+        assert file.read(6) == b"SQLite"
+    assert asyncio.run(export("dropped")) is None

@@ -61,6 +61,12 @@ def test_every_modification_of_an_encrypted_object_is_detected() -> None:
         list(OTHER.decrypt("name", [whole]))
 
 
+def test_same_object_is_never_encrypted_with_the_same_key_twice() -> None:
+    """The nonces only count blocks, so a repeated key would repeat the key stream."""
+    first, second = (b"".join(SECRET.encrypt("name", [bytes(32)])) for _ in range(2))
+    assert first[HEAD:] != second[HEAD:]
+
+
 def test_history_secret_must_be_a_private_file_of_64_hex_digits(tmp_path: Path) -> None:
     identity.mint(tmp_path)
     with pytest.raises(WrongSecret, match="64 hex digits"):
