@@ -26,6 +26,8 @@ from torpor import TorporError
 REPLICAS: Final = 3
 TIMEOUT: Final = 180.0
 """Seconds for each condition."""
+CHECKED_AT_ONCE: Final = 4
+"""How many databases are checked at one time. A gateway worker runs at most four exports."""
 _TABLES: Final = ("appends", "moves", "accounts", "ballast")
 
 
@@ -42,16 +44,18 @@ async def heal(machines: Machines, databases: Sequence[Database], journal: Journ
     async def asleep() -> bool:
         return not machines.awake()
 
-    await expect(
-        "all databases have their replicas", partial(fully_replicated, machines, databases)
-    )
-    await expect("all databases hibernate", asleep)
-    for database in databases:
+    async def read_all(database: Database) -> None:
         reads = [partial(database.read_list, number) for number in range(database.lists + 1)]
         for read in (database.read_bank, *reads):
             if await until(read, TIMEOUT) is None:
                 journal.fail(f"{database.name} does not answer after {TIMEOUT:g} s without faults")
-                break
+                return
+
+    await expect(
+        "all databases have their replicas", partial(fully_replicated, machines, databases)
+    )
+    await expect("all databases hibernate", asleep)
+    await for_each(databases, read_all)
     await expect("all databases were read, and hibernate again", asleep)
     await expect("all damage is repaired", partial(_repaired, machines, databases))
     # Read the replicas at once, because a later change of members would leave other files.
@@ -83,6 +87,21 @@ async def heal(machines: Machines, databases: Sequence[Database], journal: Journ
                 journal.fail(f"{where} is corrupt: {integrity}")
             if any(filler != ballast_of(int(filler[:8])) for _, filler in ballast):
                 journal.fail(f"{where} has a part of a staged transaction")
+
+
+async def for_each(
+    databases: Sequence[Database], check: Callable[[Database], Awaitable[None]]
+) -> None:
+    """Check a few databases at a time, because a check mostly waits for the delayed network."""
+    limiter = trio.CapacityLimiter(CHECKED_AT_ONCE)
+
+    async def limited(database: Database) -> None:
+        async with limiter:
+            await check(database)
+
+    async with trio.open_nursery() as nursery:
+        for database in databases:
+            nursery.start_soon(limited, database)
 
 
 async def is_backed_up(machines: Machines) -> bool:

@@ -22,6 +22,7 @@ from attrs import define, field, frozen
 
 from protocol.wire.records import Position
 from tests.harness.chaos.clients import CLIENTS, Database
+from tests.harness.chaos.healing import for_each
 from tests.harness.chaos.history import ACCOUNTS, History, Operation, Read, Write
 from tests.harness.journal import Journal
 from torpor import NotInHistory, TorporError, calls
@@ -86,11 +87,14 @@ class Past:
 
     async def restore(self) -> None:
         """The faults are over, and nobody writes any more."""
-        for database in self.databases:
+
+        async def check(database: Database) -> None:
             try:
                 await self._restore(database)
             except TorporError as error:
                 self.journal.fail(f"{database.name}: its past cannot be restored: {error}")
+
+        await for_each(self.databases, check)
         self.journal.log(f"{self.journal.counts['positions restored']} positions were restored")
 
     async def _restore(self, database: Database) -> None:
