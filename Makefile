@@ -12,6 +12,7 @@ FIRST ?= 1
 SEED ?= 1
 JOBS ?= 2
 MINUTES ?= 4
+SAMPLE ?= 200
 
 # Packages come as wheels; the two pure source distributions are built by tools that are locked as well.
 INSTALL := $(UV) pip install --quiet --compile-bytecode --python $(PY) --no-deps --require-hashes --build-constraints $(LOCK)/build.txt
@@ -39,7 +40,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help install dev rqlited test-tools django-tests run test check test-slow test-real long lint types format pages client docs console-libraries screenshot fuzz fuzz-parsers seeds chaos storm soak bench lock dist clean distclean
+.PHONY: help install dev rqlited test-tools django-tests run test check test-slow test-real long lint types format pages client docs console-libraries screenshot fuzz fuzz-parsers mutants seeds chaos storm soak bench lock dist clean distclean
 
 help: ## This list
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1\t/p' $(firstword $(MAKEFILE_LIST)) | expand -t 18
@@ -119,6 +120,9 @@ fuzz: dev ## The property tests with the long profile (many minutes; a failure p
 fuzz-parsers: dev ## Ten minutes of atheris for each parser of outside input (ARGS='hrana api': only these; failures/ gets what breaks)
 	for parser in $(or $(ARGS),hrana api statistics anonymous sandboxes peers); do $(PY) -m tests.parsers $$parser 10 || exit 1; done
 
+mutants: $(VENV)/.mutants ## Put random mistakes into a copy of the runtime, and print those that no test notices (SAMPLE=200 SEED=1 JOBS=2)
+	$(PY) configs/tools/mutants.py --sample $(SAMPLE) --seed $(SEED) --jobs $(JOBS) $(ARGS)
+
 seeds: $(VENV)/.run ## Generated scenarios of all kinds in turn (SEEDS=2000 FIRST=1 JOBS=2; failures/ gets what breaks, shrunk)
 	$(PY) -m sim fuzz --profile all --seeds $(SEEDS) --first $(FIRST) --jobs $(JOBS) $(ARGS)
 
@@ -171,6 +175,10 @@ $(VENV)/.dev: $(LOCK)/dev.txt $(LOCK)/build.txt $(PROJECTS) | $(UV)
 	@$(TORPOR)
 	@rm -rf $(VENV)/lib/python*/site-packages/trio-stubs # libp2p's trio_typing brings them: of 2022, they hide trio's own types
 	@touch $(VENV)/.run $@
+
+$(VENV)/.mutants: $(LOCK)/mutants.txt $(VENV)/.dev
+	@$(INSTALL) --requirement $<
+	@touch $@
 
 # An environment of its own, so that its versions need not agree with those of the node.
 $(VENV)/.docs: $(LOCK)/docs.txt | $(UV)

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 import psutil
 import pytest
 import structlog
-from hypothesis import HealthCheck, settings
+from hypothesis import HealthCheck, Phase, settings
 
 from runtime.rqlited.binary import RqlitedMissing, find_binary
 from runtime.spawned.node import children
@@ -29,6 +29,7 @@ if TYPE_CHECKING:  # The launcher loads most of the node, which the engine's tes
 # ci: the same examples on every machine, a failing one printed so that it can be replayed. No
 # deadline and no complaint about slowness: how fast a machine is says nothing about what is true.
 # long: `make fuzz`, new examples every time.
+# mutants: `make mutants`, which runs a test many times in one process and needs no minimal example.
 settings.register_profile(
     "ci",
     derandomize=True,
@@ -37,6 +38,13 @@ settings.register_profile(
     suppress_health_check=[HealthCheck.too_slow],
 )
 settings.register_profile("long", settings.get_profile("ci"), derandomize=False, max_examples=5_000)
+settings.register_profile(
+    "mutants",
+    settings.get_profile("ci"),
+    phases=[Phase.explicit, Phase.generate],
+    report_multiple_bugs=False,
+    suppress_health_check=list(HealthCheck),
+)
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "ci"))
 
 MARK = "TORPOR_TEST_SESSION"
