@@ -132,7 +132,7 @@ chaos: dev ## Real nodes, 20 ms apart, whose machines fail as a seed says; porcu
 storm: dev ## More databases than the machine can keep awake, then no load; the cluster has to recover (MINUTES=4 SEED=1)
 	$(PY) -m tests.harness.storm --minutes $(MINUTES) --seed $(SEED) $(ARGS)
 
-soak: dev ## 200 tenants for two hours, with faults; nothing may be lost, and resources must level off (ARGS='--minutes 30')
+soak: dev ## 200 tenants with faults, in 45 minutes; nothing may be lost, and resources must level off (ARGS='--minutes 120')
 	$(PY) -m tests.harness.soak --seed $(SEED) $(ARGS)
 
 bench: install ## Benchmark against plain rqlited, and the simulator's speed (ARGS=--json: one object each)

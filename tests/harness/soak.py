@@ -1,9 +1,13 @@
-"""A soak test: 200 tenants in light use for hours, with a bucket, migrations, followers of the change
-feed, and a fault every few minutes.
+"""A soak test: 200 tenants in light use, with a bucket, migrations, followers of the change feed,
+and a fault every few minutes.
 
 Afterwards every acknowledged row must be in its database, in the bucket and at each follower, and
 every database must have the last migration. Memory, file descriptors and disk use must have levelled
 off. The first machine is never restarted, because a restart would hide a leak.
+
+The limits on disk use are so short that they take effect in the first third of the run, and each
+must be reached several times (:mod:`tests.harness.disk_limits`). A much shorter run therefore fails.
+The load lasts 40 minutes. With the creation of the tenants and the checks, a run takes about 45.
 
 Run it with ``make soak``, with nothing beside it: it takes more than one core.
 The exit code is 1 if a check has failed.
@@ -34,6 +38,7 @@ from runtime.rqlited import relay_server
 from tests.harness.chaos.clients import Gateways
 from tests.harness.chaos.healing import TIMEOUT, extract, fully_replicated, is_backed_up
 from tests.harness.chaos.schedule import Fault, Injector, transient
+from tests.harness.disk_limits import DiskLimits
 from tests.harness.journal import Journal, conclude
 from tests.harness.machines import Machines, until
 from tests.harness.network import unshare
@@ -55,15 +60,28 @@ SAMPLES: Final = 120
 GROWTH: Final = 1.15
 """The most that a resource may grow from the second third of the run to the last. Each third is
 represented by its median."""
+REACHED: Final = 3
+"""How many times each limit on disk use must be reached."""
 SETTINGS: Final[Settings] = {
     "database": {"max_databases": 100, "port_range_http_start": 5001, "port_range_http_end": 5999}
     | {"port_range_raft_start": 7001, "port_range_raft_end": 7999},
     "discovery": {"health_check_interval": "10s", "discovery_interval": "30s"},
-    "recorder": {"segment_bytes": "1MiB"},
+    "recorder": {"segment_bytes": "512KiB"},
 }
 """The defaults of production, except that the flight recorder reaches its limit early."""
-KEEP: Final = "10m"
+KEEP: Final = "5m"
 """``history.keep``. Disk use can only level off once history has begun to expire."""
+SHORT_LOGS: Final = Path(__file__).with_name("short_logs")
+_PARTS: Final = {
+    "Raft logs": "*/*/rqlite/raft.db",
+    "WALs": "*/*/rqlite/db.sqlite-wal",
+    "databases": "*/*/rqlite/db.sqlite",
+    "snapshots": "*/*/rqlite/rsnapshots/**/*",
+    "history": ".history/**/*",
+    "store": "torpor.db*",
+    "recordings": "recorder/*",
+}
+"""The large parts of a data directory. Their sizes explain a disk that has not levelled off."""
 _RESTARTS: Final = ("kill", "restart", "power", "syscall")
 
 
@@ -81,6 +99,7 @@ class Soak:
         self._acknowledged: defaultdict[str, set[int]] = defaultdict(set)
         self._followed = [defaultdict[str, set[int]](set) for _ in range(FOLLOWERS)]
         self._samples: defaultdict[str, list[float]] = defaultdict(list)
+        self._parts: defaultdict[str, list[float]] = defaultdict(list)
         self._migrations = 0
 
     async def play(self) -> None:
@@ -90,6 +109,8 @@ class Soak:
             for name in TENANTS:
                 await self._write(name)
             self._journal.log(f"{len(TENANTS)} tenants were created")
+            data = self._machines.present[0].node.data
+            self._limits = DiskLimits(data, self._directory / "bucket", f"{APP}_{TENANTS[0]}")
             for rows in self._followed:
                 followers.start_soon(self._follow, rows)
             async with trio.open_nursery() as nursery:
@@ -98,6 +119,7 @@ class Soak:
                 nursery.start_soon(self._push_migrations)
                 nursery.start_soon(self._sample)
             self._check_growth()
+            self._check_limits()
             await self._check_rows()
             followers.cancel_scope.cancel()
             await self._gateways.close()
@@ -152,8 +174,9 @@ class Soak:
                 rows[found.database] |= await _rows_of_change(client, found.database, change)
 
     async def _push_migrations(self) -> None:
+        began = trio.current_time()
         for number in range(MIGRATIONS):
-            await trio.sleep(self._seconds / (MIGRATIONS + 1))
+            await trio.sleep_until(began + (number + 1) * self._seconds / (MIGRATIONS + 1))
             await self._migrate(f"ALTER TABLE entries ADD COLUMN c{number} DEFAULT {number}")
 
     async def _migrate(self, sql: str) -> None:
@@ -198,13 +221,21 @@ class Soak:
     # The checks.
 
     async def _sample(self) -> None:
-        for _ in range(SAMPLES):
-            await trio.sleep(self._seconds / SAMPLES)
+        began = trio.current_time()
+        for number in range(SAMPLES):
+            await trio.sleep_until(began + (number + 1) * self._seconds / SAMPLES)
+            await trio.to_thread.run_sync(self._limits.sample)
             with suppress(psutil.Error, OSError):  # a file or a process has just gone
                 sample = await trio.to_thread.run_sync(self._resources)
                 self._journal.write(resources=sample)
                 for resource, value in sample.items():
                     self._samples[resource].append(value)
+                await trio.to_thread.run_sync(self._measure_parts)
+
+    def _measure_parts(self) -> None:
+        data = self._machines.present[0].node.data
+        for part, pattern in _PARTS.items():
+            self._parts[part].append(_size(data, pattern) / 2**20)
 
     def _resources(self) -> dict[str, float]:
         """Measure the first machine and the bucket. Sandboxes and rqlited processes come and go with
@@ -225,11 +256,19 @@ class Soak:
 
     def _check_growth(self) -> None:
         for resource, values in self._samples.items():
-            third = len(values) // 3
-            first, second, last = (median(values[at : at + third]) for at in (0, third, -third - 1))
+            first, second, last = _thirds(values)
             self._journal.log(f"{resource}: {first:.0f}, {second:.0f}, {last:.0f}")
             if last > GROWTH * second:
                 self._journal.fail(f"{resource} has not levelled off")
+        for part, values in self._parts.items():
+            first, second, last = _thirds(values)
+            self._journal.log(f"{part} on the disk, MiB: {first:.1f}, {second:.1f}, {last:.1f}")
+
+    def _check_limits(self) -> None:
+        for limit, times in self._limits.reached.items():
+            self._journal.counts[f"limits: {limit}"] = times
+            if times < REACHED:
+                self._journal.fail(f"{limit}: {times} times, instead of at least {REACHED}")
 
     async def _check_rows(self) -> None:
         journal, client = self._journal, self._gateways.all()
@@ -279,10 +318,16 @@ def _rows_of_file(file: Path) -> set[int]:
         return {row for (row,) in connection.execute("SELECT id FROM entries")}
 
 
-def _size(directory: Path) -> int:
-    """Return the bytes of all files below a directory, from which files may be deleted meanwhile."""
+def _thirds(values: list[float]) -> list[float]:
+    """Return the median of each third of the samples."""
+    third = len(values) // 3
+    return [median(values[at : at + third]) for at in (0, third, -third - 1)]
+
+
+def _size(directory: Path, pattern: str = "**/*") -> int:
+    """Return the bytes of the matching files below a directory. Files may be deleted meanwhile."""
     size = 0
-    for path in directory.rglob("*"):
+    for path in directory.glob(pattern):
         with suppress(FileNotFoundError):
             size += path.stat().st_size if path.is_file() else 0
     return size
@@ -290,7 +335,7 @@ def _size(directory: Path) -> int:
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.harness.soak", description=__doc__)
-    parser.add_argument("--minutes", type=float, default=120.0, help="of load (default: 120)")
+    parser.add_argument("--minutes", type=float, default=40.0, help="of load (default: 40)")
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--unshared", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
@@ -299,6 +344,7 @@ def main() -> int:
             parser.error("this machine gives a process no namespaces of its own (unshare, ip)")
         again = [sys.executable, "-m", "tests.harness.soak", "--unshared", *sys.argv[1:]]
         os.execvp(prefix[0], [*prefix, *again])
+    os.environ["PYTHONPATH"] = str(SHORT_LOGS)
     directory = Path(tempfile.mkdtemp(prefix="torpor-soak-"))
     with closing(Journal(directory / "journal.jsonl")) as journal:
         try:
