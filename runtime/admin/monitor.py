@@ -26,7 +26,7 @@ from runtime.admin.health import Consumption
 from runtime.admin.pace import Pace
 from runtime.encoding.node_names import NAME, with_names
 from runtime.history.handlers import backups
-from runtime.machine import state_files
+from runtime.machine import state_files, threads
 from runtime.machine.directories import Directories
 from runtime.network.peer_query import PeerQuery
 from runtime.rqlited import raft_log
@@ -317,7 +317,7 @@ class Monitor(Service):
         directories = Directories(self._directory)
 
         files = directories.replica(internal, incarnation)
-        return await trio.to_thread.run_sync(raft_log.end_of, files, abandon_on_cancel=True)
+        return await threads.run(raft_log.end_of, files, abandon_on_cancel=True)
 
     def _own_counts(self, incarnations: str) -> Counts:
         lacking = advice.lacking(self._state) | health.forgotten(self._state)

@@ -30,6 +30,7 @@ from protocol.turn import Turn
 from protocol.wire.records import Record
 from runtime.admin import health, operations
 from runtime.encoding.node_names import with_names
+from runtime.machine import threads
 from runtime.machine.directories import Directories
 from runtime.network.peer_query import PeerQuery
 from runtime.requests.operations import Arguments
@@ -210,7 +211,7 @@ class Redundancy(Service):
             for files in started:
                 reports[files.incarnation].end = raft_log.end_of(files)
 
-        await trio.to_thread.run_sync(read_logs, abandon_on_cancel=True)
+        await threads.run(read_logs, abandon_on_cancel=True)
         return reports
 
 

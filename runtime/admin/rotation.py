@@ -33,7 +33,7 @@ from runtime.admin import operations
 from runtime.encoding.node_names import with_names
 from runtime.gateway.callers.tokens import signing_key
 from runtime.gateway.node_side.workers import GatewayHost
-from runtime.machine import clock, state_files
+from runtime.machine import clock, state_files, threads
 from runtime.network import identity
 from runtime.network.cluster_ca import ca_key
 from runtime.network.keyring import Keyring, Secret
@@ -367,7 +367,7 @@ class Rotation(Service):
             merged, before = keyring.merged(rotations), keyring.current
             if merged == keyring:
                 return
-            await trio.to_thread.run_sync(identity.store, self._data_dir, merged)
+            await threads.run(identity.store, self._data_dir, merged)
             keyring.rotations = merged.rotations
             if keyring.current.id != before.id:
                 keyring.holders, self._trusted = {self._me}, {self._me, *keyring.current.members}

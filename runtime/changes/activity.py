@@ -7,7 +7,6 @@ database that is awake on other nodes only may change at any time.
 
 from __future__ import annotations
 
-import secrets
 from collections.abc import Callable, Iterator
 from itertools import takewhile
 from typing import Final
@@ -17,6 +16,7 @@ import trio
 from protocol import limits
 from protocol.report import views
 from protocol.wire.records import Record
+from runtime.machine import randomness
 from runtime.machine.directories import WalState
 from runtime.rqlited.running import Run
 from runtime.services.local_node import LocalNode
@@ -39,7 +39,7 @@ class Activity(Service):
 
     def __init__(self, node: LocalNode, running: Callable[[], tuple[Run, ...]]) -> None:
         self._state, self._running = node.state, running
-        self._process, self._sequence = secrets.token_hex(8), 0
+        self._process, self._sequence = randomness.name(), 0
         self._changed: dict[str, dict[str, int]] = {}
         """For each followed application, the sequence number of each database's last sign. The
         newest comes last."""

@@ -10,12 +10,12 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 import orjson
-import trio
 
 from protocol.wire.records import Position
 from runtime.history import commands
 from runtime.history.segment import Write
 from runtime.history.service import Histories
+from runtime.machine import threads
 from runtime.sql import lexer
 from runtime.sql.messages import Effect, Reused
 
@@ -75,7 +75,7 @@ async def since(
         writes, reached = await histories.writes_after(incarnation, at, present=present)
         if reached == at:
             return reuse.found
-        await trio.to_thread.run_sync(add, writes)
+        await threads.run(add, writes)
         at = reached
 
 

@@ -12,7 +12,6 @@ from protocol.cluster import quotas
 from protocol.inputs import Archived
 from protocol.state.node import NodeState
 from runtime.history.bucket.catalog import Profile
-from runtime.history.bucket.encryption import Secret
 from runtime.history.bucket.objects import Objects
 from runtime.history.bucket.service import DIRECTORY, Bucket, Schedule
 from runtime.history.bucket.witness import Witness
@@ -56,7 +55,7 @@ def add_history(
     supervisor: Supervisor,
     sizes: SizeMonitor,
     audit: AuditLog,
-    secret: Secret | None,
+    objects: Callable[[], Objects] | None,
     store: str,
     rolled_back: Callable[[str], None],
     profile: Callable[[], Profile],
@@ -66,7 +65,7 @@ def add_history(
     """Add the services to the node.
 
     Args:
-        secret: The key of the bucket, or None if there is no bucket.
+        objects: Returns a new client of the bucket. It is None if there is no bucket.
         store: The id of the node's store at this start, or an empty string if it is new.
         rolled_back: Ends the node, with the evidence that its store has gone back in time.
         profile: Returns the cluster's present credentials and this node's settings, for the bucket.
@@ -99,8 +98,7 @@ def add_history(
     supervisor.archiver = histories.archiver
 
     bucket = None
-    if secret is not None:
-        objects = partial(Objects, history.url, state.config.cluster, secret)
+    if objects is not None:
         bucket = Bucket(
             objects(),
             Schedule(history.lag, history.keep, history.test_every),

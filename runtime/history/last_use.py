@@ -16,7 +16,7 @@ import structlog
 import trio
 
 from protocol.inputs import UnusedBeforeBoot
-from runtime.machine import clock
+from runtime.machine import clock, threads
 from runtime.machine.directories import write_atomic
 from runtime.services.local_node import LocalNode
 from runtime.services.service import Service
@@ -56,7 +56,7 @@ class LastUse(Service):
 
     async def _restore(self) -> None:
         try:
-            saved = await trio.Path(self._path).read_bytes()
+            saved = await threads.run(self._path.read_bytes)
             uses = msgspec.json.decode(saved, type=dict[str, _Use])
         except (OSError, msgspec.MsgspecError):
             uses = {}
@@ -88,6 +88,6 @@ class LastUse(Service):
         }
         try:
             async with self._saving:
-                await trio.to_thread.run_sync(write_atomic, self._path, msgspec.json.encode(uses))
+                await threads.run(write_atomic, self._path, msgspec.json.encode(uses))
         except OSError as error:
             log.warning("times of last use not saved", because=str(error))

@@ -27,7 +27,7 @@ from protocol.report import views
 from runtime.history.errors import HistoryError
 from runtime.history.handlers.dropped import Dropped
 from runtime.history.service import Histories
-from runtime.machine import clock
+from runtime.machine import clock, threads
 from runtime.machine.directories import Aside, Directories
 from runtime.machine.reserve import DiskReserve
 from runtime.rqlited import wal
@@ -124,14 +124,13 @@ class Leftovers(Service):
     async def _sweep(self, *, scan: bool) -> None:
         notes, records = dict(self.dropped.notes), self.node.state.records
         if scan:
-            found = await trio.to_thread.run_sync(self.directories.aside)
+            found = await threads.run(self.directories.aside)
             self._aside = {
-                aside.place: self._aside.get(aside.place)
-                or await trio.to_thread.run_sync(_measure, aside)
+                aside.place: self._aside.get(aside.place) or await threads.run(_measure, aside)
                 for aside in found
             }
         self._files = {
-            key: self._files.get(key) or await trio.to_thread.run_sync(self.histories.usage, key)
+            key: self._files.get(key) or await threads.run(self.histories.usage, key)
             for key, note in notes.items()
             if note.archived
         }
@@ -174,7 +173,7 @@ class Leftovers(Service):
     async def _delete(self, kept: Kept) -> None:
         if kept.aside is not None:
             with suppress(FileNotFoundError):
-                await trio.to_thread.run_sync(shutil.rmtree, kept.aside.place)
+                await threads.run(shutil.rmtree, kept.aside.place)
             del self._aside[kept.aside.place]
             with suppress(OSError):  # Remove the parent directory too, if this was its last entry.
                 kept.aside.place.parent.rmdir()

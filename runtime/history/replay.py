@@ -13,6 +13,7 @@ import subprocess
 import sys
 from collections.abc import Iterable, Iterator
 from contextlib import closing, suppress
+from contextvars import ContextVar
 from itertools import chain
 from pathlib import Path
 from typing import Any, BinaryIO, Final
@@ -42,8 +43,11 @@ def replay(file: Path, writes: Iterable[bytes]) -> None:
     there are none. Raises :class:`ReplayFailed`, OSError, and whatever ``writes`` raises. After an
     error the file is useless."""
     writes = iter(writes)
-    if (first := next(writes, None)) is None:
-        return
+    if (first := next(writes, None)) is not None:
+        SANDBOX.get()(file, chain((first,), writes))
+
+
+def _in_subprocess(file: Path, writes: Iterable[bytes]) -> None:
     with subprocess.Popen(
         [sys.executable, "-m", __name__, str(file)],
         bufsize=0,
@@ -59,7 +63,7 @@ def replay(file: Path, writes: Iterable[bytes]) -> None:
         try:
             priority.lower(process.pid, priority.RQLITED)
             with suppress(BrokenPipeError), open(process.stdin.fileno(), "wb", closefd=False) as to:
-                for command in chain((first,), writes, (b"",)):
+                for command in chain(writes, (b"",)):
                     to.write(len(command).to_bytes(4))
                     to.write(command)
             errors = process.stderr.read().decode(errors="replace").strip()
@@ -69,6 +73,10 @@ def replay(file: Path, writes: Iterable[bytes]) -> None:
     if process.returncode:
         because = errors.rpartition("\n")[2][:300] or f"its process ended with {process.returncode}"
         raise ReplayFailed(f"the writes of history could not be applied: {because}")
+
+
+SANDBOX: Final = ContextVar("replay sandbox", default=_in_subprocess)
+"""Runs :func:`apply` for :func:`replay`, by default in a confined process."""
 
 
 def replay_log(file: Path, writes: Iterable[bytes]) -> None:
@@ -112,8 +120,14 @@ def _received(source: BinaryIO) -> Iterator[bytes]:
 
 def _main(file: Path) -> None:
     limits.confine(limits.Allowance(_MEMORY, directory=file.parent))
+    apply(file, _received(sys.stdin.buffer))
+
+
+def apply(file: Path, writes: Iterable[bytes]) -> None:
+    """Apply these commands in this process, which has to be confined unless it can trust them.
+    Raises ``apsw.Error``, and ValueError if a command is malformed."""
     with closing(_connect(file)) as db:
-        for request in map(commands.request, _received(sys.stdin.buffer)):
+        for request in map(commands.request, writes):
             _apply(db, request)
         # Closing would do this too, but would not report a full disk.
         db.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()

@@ -256,7 +256,7 @@ class Retention(Service):
     async def make_room(self) -> None:
         """Shorten the largest histories while the disk or their application has too little room."""
         replicas, changed, self._changed = self._state.replicas, self._changed, set()
-        for history in map(self._archiver.history, changed):
+        for history in map(self._archiver.history, sorted(changed)):
             self._measured(history.id, await self._archiver.thread(history.usage))
         self._usage = {
             history: size for history, size in self._usage.items() if history in replicas

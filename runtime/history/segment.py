@@ -20,7 +20,6 @@ import hashlib
 import io
 import os
 import re
-import secrets
 import struct
 import zlib
 from bisect import bisect_right
@@ -36,6 +35,7 @@ from attrs import evolve, frozen
 from protocol.wire.records import EMPTY, LogEnd, Origin, Position
 from runtime.encoding.compression import decompress
 from runtime.history.errors import Damaged
+from runtime.machine import randomness
 from runtime.machine.directories import sync_directory
 from runtime.sql import batch
 
@@ -225,7 +225,7 @@ def verify(path: Path, segment: Segment) -> None:
 def draft(directory: Path) -> Generator[Path]:
     """A name for a new file in this directory. It is deleted at the end, unless :func:`publish` has
     renamed it."""
-    path = directory / f"{secrets.token_hex(8)}{DRAFT}"
+    path = directory / f"{randomness.name()}{DRAFT}"
     try:
         yield path
     finally:

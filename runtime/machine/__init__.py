@@ -5,4 +5,5 @@
 - Files: ``state_files`` (small files beside the store), ``file_stat`` (whether a file has changed).
 - Processes: ``processes`` (identify, measure, kill); ``landlock``, ``seccomp`` and
   ``confined_start`` (confinement); ``loading`` (the imports of a new process).
-- CPU, network and time: ``cores``, ``priority``, ``saturation``, ``ports``, ``clock``."""
+- CPU, network and time: ``cores``, ``priority``, ``saturation``, ``ports``, ``clock``.
+- What a simulation replaces beside the clock: ``threads``, ``randomness``."""

@@ -11,6 +11,7 @@ from typing import TypeVar
 import msgspec
 import trio
 
+from runtime.machine import threads
 from runtime.machine.directories import write_atomic
 
 T = TypeVar("T")
@@ -30,7 +31,7 @@ async def write(path: Path, value: object) -> None:
     so that a slow disk does not hold up the node."""
     data = msgspec.json.encode(value)
     with suppress(OSError):
-        await trio.to_thread.run_sync(write_atomic, path, data, abandon_on_cancel=True)
+        await threads.run(write_atomic, path, data, abandon_on_cancel=True)
 
 
 class Durable:
@@ -51,7 +52,7 @@ class Durable:
             write = partial(write_atomic, self.path, data, durable=True)
             try:
                 with trio.CancelScope(shield=True):
-                    await trio.to_thread.run_sync(write)
+                    await threads.run(write)
             except OSError as error:
                 self.changed = True
                 return str(error.strerror)

@@ -16,6 +16,7 @@ import trio
 
 from protocol.inputs import Input
 from protocol.wire.messages import Heartbeat, Message
+from runtime.machine import threads
 from runtime.machine.loading import uncollected
 from runtime.network import bounds
 from runtime.network.addresses import CannotListen, PeerAddress
@@ -135,7 +136,7 @@ class Network:
         :class:`CannotListen` if it never could."""
         # Import libp2p in a thread, because that takes 0.5-0.9 s, and the gateway's workers start
         # meanwhile.
-        session = await trio.to_thread.run_sync(_load_session, abandon_on_cancel=True)
+        session = await threads.run(_load_session, abandon_on_cancel=True)
         listened = False
 
         def up() -> None:

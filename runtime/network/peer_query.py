@@ -57,7 +57,8 @@ class PeerQuery(Generic[T]):
                 answers[peer] = msgspec.msgpack.decode(response, type=self._kind)
 
         async with trio.open_nursery() as nursery:
-            for peer in peers:
+            # This node comes last, so that the others do not wait for its answer.
+            for peer in sorted(peers, key=lambda peer: (peer == self._me, peer)):
                 if peer == self._me:
                     answers[peer] = await self._own(subject)
                 else:

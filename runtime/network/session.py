@@ -22,6 +22,7 @@ from libp2p.tools.anyio_service import background_trio_service
 from multiaddr import Multiaddr
 
 from protocol.wire import codec
+from runtime.machine import threads
 from runtime.network import bounds, direct, rpc
 from runtime.network.addresses import CannotListen, PeerAddress, numeric
 from runtime.network.admission import Slots
@@ -184,7 +185,7 @@ class Session:
             self._dial_missing()
             self._host.tidy()
             gossip.forget_deliveries()
-            await trio.to_thread.run_sync(self._book.save)
+            await threads.run(self._book.save)
             await trio.sleep(bounds.DIAL_INTERVAL)
 
     def _dial_missing(self) -> None:

@@ -50,6 +50,7 @@ from runtime.gateway.node_side.status import GatewayStatus
 from runtime.gateway.node_side.workers import GatewayHost
 from runtime.history.bucket.catalog import Profile
 from runtime.history.bucket.encryption import Secret
+from runtime.history.bucket.objects import Objects
 from runtime.history.bucket.service import Bucket, place
 from runtime.history.feature import add_history
 from runtime.history.replay import replay_log
@@ -362,6 +363,9 @@ async def assemble(
         running_s = (clock.microseconds() - started) / 1e6
         return Profile(rotation.credentials, inherited, max(0.0, clock.earliest() - running_s))
 
+    objects = None
+    if means.history_secret is not None:
+        objects = partial(Objects, settings.history.url, means.cluster, means.history_secret)
     history = add_history(
         node,
         settings,
@@ -370,7 +374,7 @@ async def assemble(
         supervisor=supervisor,
         sizes=monitors.sizes,
         audit=audit,
-        secret=means.history_secret,
+        objects=objects,
         store=_store_id(rows),
         rolled_back=lambda because: halt(RolledBack(because)),
         profile=profile,

@@ -29,6 +29,7 @@ from runtime.gateway.node_side.workers import GatewayHost
 from runtime.history.bucket.service import Bucket
 from runtime.history.errors import HistoryError
 from runtime.history.service import Histories
+from runtime.machine import threads
 from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.machine.ports import Ports, PortsExhausted
 from runtime.machine.quota import AppLimits
@@ -454,7 +455,7 @@ class Executor:
         digest, detail = b"", before.error
         if before.ok:
             try:
-                digest = await trio.to_thread.run_sync(
+                digest = await threads.run(
                     contents.digest, place, limiter=self._readers, abandon_on_cancel=True
                 )
             except (contents.Unreadable, OSError) as error:
@@ -473,7 +474,7 @@ class Executor:
 
     async def _store_seal(self, place: ReplicaFiles, kept: sealed_files.Kept) -> None:
         try:
-            await trio.to_thread.run_sync(sealed_files.store, place, kept, limiter=self._syncs)
+            await threads.run(sealed_files.store, place, kept, limiter=self._syncs)
         except OSError as error:
             # The only consequence is that a read will wake the database after a restart of the
             # node.
@@ -618,7 +619,7 @@ def render(decision: effects.Decision) -> None:
 async def _delete(file: Path) -> None:
     """Delete the file in a thread, since freeing gigabytes takes a while. Errors are ignored."""
     with suppress(OSError):
-        await trio.to_thread.run_sync(file.unlink)
+        await threads.run(file.unlink)
 
 
 def _fields(value: Any) -> dict[str, Any]:

@@ -10,7 +10,7 @@ import trio
 from attrs import frozen
 
 from protocol.inputs import DataFound
-from runtime.machine import uploads
+from runtime.machine import threads, uploads
 from runtime.machine.directories import Directories
 from runtime.services.local_node import LocalNode
 from runtime.services.service import Service
@@ -33,12 +33,8 @@ class Housekeeping(Service):
                 # Name the databases of which this node is a member, because their data no longer
                 # counts as a replica if the Raft log is missing.
                 members = frozenset(self.node.state.replicas)
-                self.node.feed(
-                    DataFound(0, tuple(await trio.to_thread.run_sync(directories.marked, members)))
-                )
-                await trio.to_thread.run_sync(
-                    uploads.sweep, directories.data_dir / uploads.DIRECTORY
-                )
+                self.node.feed(DataFound(0, tuple(await threads.run(directories.marked, members))))
+                await threads.run(uploads.sweep, directories.data_dir / uploads.DIRECTORY)
             # A failure is only logged, because the next scan may succeed and nothing depends on
             # this one.
             except OSError as error:

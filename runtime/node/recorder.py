@@ -34,6 +34,7 @@ from protocol import recording
 from protocol.effects import Effects
 from protocol.inputs import Input
 from protocol.node import Node
+from runtime.machine import threads
 from runtime.machine.clock import wall_ns
 from runtime.node.checkpoints import ForkedCheckpoint
 from runtime.node.driver import monotonic
@@ -205,7 +206,7 @@ class Recorder:
             self._release(WAITING)
             self._give()
             with trio.move_on_after(LAST_FLUSH, shield=True) as scope:
-                await trio.to_thread.run_sync(self._ring.drain, abandon_on_cancel=True)
+                await threads.run(self._ring.drain, abandon_on_cancel=True)
             if scope.cancelled_caught:
                 log.warning(
                     "flight recorder lost its end",
@@ -258,7 +259,7 @@ class Recorder:
                 self._give()
                 await trio.lowlevel.checkpoint()
             self._give()
-            await trio.to_thread.run_sync(self._ring.drain, abandon_on_cancel=True)
+            await threads.run(self._ring.drain, abandon_on_cancel=True)
             await trio.sleep(FLUSH_EVERY)
 
     def _begin(self, *, follows: int) -> None:

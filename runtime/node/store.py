@@ -21,11 +21,10 @@ from pathlib import Path
 from types import TracebackType
 from typing import Final
 
-import trio
-
 from protocol.cluster import upgrade
 from protocol.effects import Write
 from protocol.wire import codec
+from runtime.machine import threads
 from runtime.node import version_file
 
 FILE: Final = "torpor.db"
@@ -193,7 +192,7 @@ class Store:
         Without it a disk that stalls for a second would stop heartbeats and worker leases for that
         second, and a slow disk would look like a dead node. A cancelled caller still waits
         for the whole transaction."""
-        await trio.to_thread.run_sync(self.write, tuple(writes))
+        await threads.run(self.write, tuple(writes))
 
     def close(self) -> None:
         """Fold the WAL into the file and close it."""

@@ -27,13 +27,14 @@ The terms are those of https://sqlite.org/fileformat2.html.
 from __future__ import annotations
 
 import functools
-import secrets
 import struct
 import zlib
 from contextlib import closing
 from typing import Any, Final, NamedTuple
 
 import apsw
+
+from runtime.machine import randomness
 
 PAGE: Final = 4096
 """The page size of both files, in bytes."""
@@ -124,7 +125,7 @@ def checksum(number: int, usable: bytes) -> bytes:
 
 
 def new_head() -> int:
-    return secrets.randbits(62) + 1
+    return randomness.number()
 
 
 def is_valid_edit(at: int, data: bytes) -> bool:

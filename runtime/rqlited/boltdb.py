@@ -229,7 +229,12 @@ def _items(leaf: bytes) -> dict[bytes, bytes]:
 
 def new_file(term: int, index: int) -> bytes:
     """Return a file whose log has only a no-op with this term and index."""
-    return _file({b"logs": _log(term, index, [])})
+    return file_with(_log(term, index, []))
+
+
+def file_with(entries: Mapping[int, bytes]) -> bytes:
+    """Return a file whose log has these encoded entries, by their indexes."""
+    return _file({b"logs": _bucket(entries)})
 
 
 def compacted(path: Path, term: int, index: int) -> bytes | None:
@@ -248,7 +253,7 @@ def compacted(path: Path, term: int, index: int) -> bytes | None:
             if not complete or first is None or (first.term, first.index) != (term, index):
                 return None
             payload = _ERASED if first.write() is not None or first.is_erased() else None
-            buckets = _root(file)[1] | {b"logs": _log(term, index, values[1:], payload)}
+            buckets = _root(file)[1] | {b"logs": _bucket(_log(term, index, values[1:], payload))}
             if any(_BUCKET.unpack_from(bucket)[0] for bucket in buckets.values()):
                 raise Unreadable("a bucket beside the log has pages of its own")
             return _file(buckets)
@@ -256,11 +261,15 @@ def compacted(path: Path, term: int, index: int) -> bytes | None:
             raise Unreadable(str(error)) from None
 
 
-def _log(term: int, index: int, later: list[bytes], payload: str | None = None) -> bytes:
-    """Return an inline bucket with a no-op at ``index``, and then these encoded entries."""
+def _log(term: int, index: int, later: list[bytes], payload: str | None = None) -> dict[int, bytes]:
+    """Return a no-op at ``index``, and then these encoded entries, by their indexes."""
     no_op = {"Index": index, "Term": term, "Type": _NO_OP, "Data": payload, "Extensions": None}
-    values = [msgspec.msgpack.encode(no_op), *later]
-    items = {number.to_bytes(8): value for number, value in enumerate(values, index)}
+    return dict(enumerate([msgspec.msgpack.encode(no_op), *later], index))
+
+
+def _bucket(entries: Mapping[int, bytes]) -> bytes:
+    """Return an inline bucket with these encoded entries."""
+    items = {index.to_bytes(8): value for index, value in entries.items()}
     head = _BUCKET.pack(0, 0) + _HEAD.pack(0, _IS_LEAF, len(items), 0)
     return head + _elements(items, are_buckets=False)
 

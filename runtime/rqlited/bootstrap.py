@@ -23,8 +23,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-import trio
-
+from runtime.machine import threads
 from runtime.machine.directories import Directories, ReplicaFiles, make_durable
 from runtime.pages.layout import empty_file
 from runtime.rqlited import boltdb
@@ -49,13 +48,13 @@ async def write(directories: Directories, spec: StartSpec, materialize: Material
     :class:`OriginMissing` and OSError."""
     files = directories.replica(spec.name, spec.incarnation)
     if directories.intact(files, spec.node_id):
-        await trio.to_thread.run_sync(make_durable, files)
+        await threads.run(make_durable, files)
         return
     database = files.rqlite / "rsnapshots" / f"{_TERM}-{_index(spec)}-0.db"
-    await trio.to_thread.run_sync(_clear, directories, files, database.with_suffix(""))
+    await threads.run(_clear, directories, files, database.with_suffix(""))
     if materialize is not None:
         await materialize(database)
-    await trio.to_thread.run_sync(_finish, directories, spec, database, materialize is None)
+    await threads.run(_finish, directories, spec, database, materialize is None)
 
 
 def delete_unfinished(files: ReplicaFiles) -> None:

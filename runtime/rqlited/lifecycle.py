@@ -25,7 +25,7 @@ import structlog
 import trio
 from attrs import frozen
 
-from runtime.machine import confined_start, priority, processes
+from runtime.machine import confined_start, priority, processes, threads
 from runtime.machine.directories import Directories, ReplicaFiles, make_durable
 from runtime.machine.ports import LOOPBACK
 from runtime.machine.reserve import DiskReserve
@@ -180,7 +180,7 @@ async def _write_directory(
         cause, detail = "origin_missing", str(error)
     except OSError as error:
         cause, detail = "disk", _describe(error)
-        await trio.to_thread.run_sync(bootstrap.delete_unfinished, run.files)
+        await threads.run(bootstrap.delete_unfinished, run.files)
     return Exit(run.spec.run, None, cause, detail[:DETAIL], wal_empty=False)
 
 
@@ -234,7 +234,7 @@ async def _supervise(
         orphans.erase(run.files)
     ended = _exit(run, run.process.returncode)
     if run.abort_reason and ended.cause == "disk" and run.spec.replicated:
-        await trio.to_thread.run_sync(run.files.drop_database)
+        await threads.run(run.files.drop_database)
     return ended
 
 
@@ -292,7 +292,7 @@ async def _repair_snapshot(
         try:
             with run.preparing:
                 if is_unfinished(run.files):
-                    await trio.to_thread.run_sync(verification.finish, run.files)
+                    await threads.run(verification.finish, run.files)
                 await verification.repair(run.files, from_history)
         except outer.Damaged as damage:
             if run.spec.replicated:
@@ -317,7 +317,7 @@ async def _settle(
         nursery.start_soon(_monitor_progress, run, on_progress, partial(_last_change, run, config))
         try:
             settle = partial(verification.settle, run.files, run.settles_through, replay)
-            await trio.to_thread.run_sync(settle)
+            await threads.run(settle)
         except OSError as error:
             log.warning("log not replayed", database=run.files.name, because=str(error))
         nursery.cancel_scope.cancel()
@@ -517,7 +517,7 @@ async def _monitor_progress(
 
 async def _sync_files(run: Run) -> None:
     try:
-        await trio.to_thread.run_sync(make_durable, run.files)
+        await threads.run(make_durable, run.files)
     except OSError as error:
         run.abort("disk", _describe(error))
         # The run never becomes ready, because its process is about to end.

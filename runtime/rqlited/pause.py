@@ -18,6 +18,7 @@ import trio
 
 from protocol import limits
 from protocol.wire.records import LogEnd
+from runtime.machine import threads
 from runtime.rqlited import raft, raft_log
 from runtime.rqlited.http import Paused, RqliteError
 from runtime.rqlited.running import Run
@@ -75,18 +76,14 @@ def _is_busy(run: Run) -> bool:
 
 
 async def _has_write_after(run: Run, index: int) -> bool:
-    return await trio.to_thread.run_sync(
-        raft_log.has_write_after, run.files, index, abandon_on_cancel=True
-    )
+    return await threads.run(raft_log.has_write_after, run.files, index, abandon_on_cancel=True)
 
 
 async def _log_end(run: Run, awaited: LogEnd | None = None) -> LogEnd:
     """Return the end of the log, after a short wait if it is before ``awaited``."""
     until = trio.current_time() + _CATCH_UP_S
     while True:
-        term, index = await trio.to_thread.run_sync(
-            raft_log.end_of, run.files, abandon_on_cancel=True
-        )
+        term, index = await threads.run(raft_log.end_of, run.files, abandon_on_cancel=True)
         end = LogEnd(run.spec.generation, term, index)
         if awaited is None or end >= awaited or trio.current_time() >= until:
             return end

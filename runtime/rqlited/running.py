@@ -17,6 +17,7 @@ import trio
 from attrs import Factory, define, field
 
 from protocol import limits
+from runtime.machine import threads
 from runtime.machine.directories import ReplicaFiles, WalState
 from runtime.pages import outer
 from runtime.rqlited import raft_log, verification
@@ -161,7 +162,7 @@ class Run:
 
         Returns a comparison that has a row. Raises :class:`RqliteError` if the file must not be
         used now. ``within`` is the timeout in seconds of a request to rqlited."""
-        compare = partial(trio.to_thread.run_sync, self.log_check.compare, abandon_on_cancel=True)
+        compare = partial(threads.run, self.log_check.compare, abandon_on_cancel=True)
         try:
             comparison = await compare()
             if comparison.lacks is None:
@@ -209,7 +210,7 @@ class Run:
                     kept = await self.archiver.before_snapshot(self, kept)
             # A snapshot would make a missed entry permanent.
             await self.verify(_left(deadline))
-            await trio.to_thread.run_sync(self.log_check.store)
+            await threads.run(self.log_check.store)
             in_doubt = True
             await self.http.snapshot(kept, _left(deadline))
             if is_unfinished(self.files):
@@ -295,7 +296,7 @@ class Run:
 async def _kept(files: ReplicaFiles) -> int:
     if files.raft_log_bytes <= raft_log.LARGE_BATCH:
         return raft_log.KEPT
-    return await trio.to_thread.run_sync(raft_log.entries_to_keep, files, abandon_on_cancel=True)
+    return await threads.run(raft_log.entries_to_keep, files, abandon_on_cancel=True)
 
 
 def _left(deadline: float) -> float:

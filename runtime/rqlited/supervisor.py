@@ -11,7 +11,7 @@ from typing import Final
 
 import trio
 
-from runtime.machine import processes
+from runtime.machine import processes, threads
 from runtime.machine.directories import Directories
 from runtime.machine.ports import LOOPBACK
 from runtime.machine.processes import Resources
@@ -177,7 +177,7 @@ class Supervisor:
             return
         self._maintained[incarnation] = trio.Event()
         try:
-            await trio.to_thread.run_sync(work)
+            await threads.run(work)
         finally:
             self._maintained.pop(incarnation).set()
 

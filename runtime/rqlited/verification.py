@@ -22,8 +22,8 @@ from contextlib import suppress
 from pathlib import Path
 
 import structlog
-import trio
 
+from runtime.machine import threads
 from runtime.machine.directories import ReplicaFiles, sync_directory, write_atomic
 from runtime.pages import outer
 from runtime.rqlited import boltdb, log_check
@@ -56,8 +56,8 @@ async def verify(files: ReplicaFiles) -> None:
     file, _ = snapshot
     if is_unfinished(files):
         raise outer.Damaged("it was cut off while it was made, and cannot be verified")
-    await trio.to_thread.run_sync(outer.verify, file, abandon_on_cancel=True)
-    await trio.to_thread.run_sync(log_check.verify_snapshot, files, abandon_on_cancel=True)
+    await threads.run(outer.verify, file, abandon_on_cancel=True)
+    await threads.run(log_check.verify_snapshot, files, abandon_on_cancel=True)
     # A snapshot that the leader has sent meanwhile needs the mark for itself.
     if newest_snapshot(files) == snapshot:
         files.suspect.unlink(missing_ok=True)
@@ -74,11 +74,11 @@ async def repair(files: ReplicaFiles, from_history: FromHistory | None) -> None:
         intact = files.temporary / "snapshot.sqlite"
         try:
             await from_history(snapshot_index(files), intact)
-            await trio.to_thread.run_sync(outer.verify, intact, abandon_on_cancel=True)
+            await threads.run(outer.verify, intact, abandon_on_cancel=True)
         except (OriginMissing, outer.Damaged) as error:
             intact.unlink(missing_ok=True)
             raise outer.Damaged(f"{damage}, and history has no intact copy: {error}") from None
-        await trio.to_thread.run_sync(_replace, files, intact)
+        await threads.run(_replace, files, intact)
         log.warning("snapshot replaced", database=files.name, because=str(damage))
 
 

@@ -42,7 +42,7 @@ from runtime.channel.sql_limits import Limits
 from runtime.history.errors import HistoryError
 from runtime.history.handlers import past
 from runtime.history.service import Histories
-from runtime.machine import cores, priority
+from runtime.machine import cores, priority, threads
 from runtime.machine.directories import Directories
 from runtime.machine.file_stat import is_sealed
 from runtime.network import bounds
@@ -482,7 +482,7 @@ class Scanner(Generic[T, F]):
                         progress.leaders[key] = member.peer
                         return
             elif record.seal is not None:
-                kept = await trio.to_thread.run_sync(sealed_files.load, files)
+                kept = await threads.run(sealed_files.load, files)
                 if kept is not None and kept.seal == record.seal:
                     finding = await on(files.database)
                     finding = (
@@ -497,7 +497,7 @@ class Scanner(Generic[T, F]):
                 finding = self._finding(error=f"it could not be read: {error}")
             finally:
                 with trio.CancelScope(shield=True), suppress(OSError):
-                    await trio.to_thread.run_sync(path.unlink)
+                    await threads.run(path.unlink)
         progress.findings[key] = finding
 
 
@@ -505,7 +505,7 @@ async def _on(sandbox: _Sandbox[T, F], database: str, task: T, *paths: Path) -> 
     """Open a database's files, and have the sandbox do its task on them. Raises OSError and
     :class:`SandboxEnded`."""
     with ExitStack() as opened:
-        files = await trio.to_thread.run_sync(_open, paths, opened)
+        files = await threads.run(_open, paths, opened)
         return await sandbox.run(database, files, task.seconds)
 
 

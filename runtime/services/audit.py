@@ -25,7 +25,7 @@ import structlog
 import trio
 
 from runtime.admin.operations import AUDIT, AuditEntry, AuditPage, ReadAudit
-from runtime.machine import clock
+from runtime.machine import clock, threads
 from runtime.network.peer_query import PeerQuery
 from runtime.requests.operations import PAGE, Identity
 from runtime.services.local_node import LocalNode
@@ -120,7 +120,7 @@ class AuditLog(Service):
             try:
                 if batch:
                     with trio.CancelScope(shield=True):
-                        await trio.to_thread.run_sync(self._write, batch)
+                        await threads.run(self._write, batch)
             except (sqlite3.Error, OSError) as error:
                 log.warning("audit log not written", file=str(self._path), because=str(error))
                 self._pending = deque([*batch, *self._pending], PENDING)
@@ -167,7 +167,7 @@ class AuditLog(Service):
         if not await self.store():
             return None
         try:
-            return await trio.to_thread.run_sync(self._read, wanted, abandon_on_cancel=True)
+            return await threads.run(self._read, wanted, abandon_on_cancel=True)
         except (sqlite3.Error, OSError, msgspec.MsgspecError) as error:
             log.warning("audit log not read", file=str(self._path), because=str(error))
             return None

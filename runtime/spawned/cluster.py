@@ -11,6 +11,7 @@ from typing import Any, Final
 import trio
 
 from runtime.admin.rpc import request
+from runtime.machine import threads
 from runtime.network.identity import DIRECTORY, SECRET
 from runtime.spawned.node import (
     NodeDidNotStart,
@@ -107,4 +108,4 @@ def _given_name(described: Mapping[str, Any]) -> str:
 async def node_rpc(node: SpawnedNode, do: str, **arguments: object) -> Any:
     """Send an operator's request to a node's control socket, as the CLI does, and return the
     response."""
-    return await trio.to_thread.run_sync(lambda: request(node.data, do, **arguments))
+    return await threads.run(lambda: request(node.data, do, **arguments))

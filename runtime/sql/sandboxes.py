@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import time
 from collections import deque
 from contextlib import ExitStack
 from typing import Final
@@ -20,6 +19,7 @@ from attrs import define
 from msgspec.structs import replace
 
 from runtime.channel.sql_limits import Limits
+from runtime.machine import clock
 from runtime.requests.calls import Call
 from runtime.requests.problems import ApiError, Retry
 from runtime.sql.messages import Reply, Request, SandboxJob, decode, encode
@@ -202,7 +202,7 @@ def restrict(request: Request, call: Call) -> None:
 
 def seconds_until(deadline: float) -> float:
     """Return how many seconds a statement may take. ``deadline`` is the call's, in loop time."""
-    return deadline - time.monotonic() - _MARGIN_S
+    return deadline - clock.CURRENT.get().monotonic() - _MARGIN_S
 
 
 class Sandboxes:
@@ -234,7 +234,7 @@ class Sandboxes:
         for last in (False, True):
             await self._requests.take(tenant, deadline)
             sandbox = await self._start(self._requests, tenant, source, fresh=last)
-            self._running[sandbox] = time.monotonic()
+            self._running[sandbox] = clock.CURRENT.get().monotonic()
             try:
                 return await sandbox.run(job, deadline, stages)
             # Retry once in a fresh process, because something else may have killed this one.
@@ -258,7 +258,7 @@ class Sandboxes:
 
     def reads_long(self, file: str) -> bool:
         """Whether a request without a session has been running for a while on this database."""
-        before = time.monotonic() - _LONG_S
+        before = clock.CURRENT.get().monotonic() - _LONG_S
         return any(
             file in sandbox.source.paths and began < before
             for sandbox, began in self._running.items()

@@ -24,7 +24,6 @@ See ``specs/design/writes.md``.
 from __future__ import annotations
 
 import asyncio
-import secrets
 import zlib
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
@@ -36,7 +35,7 @@ import msgspec
 from attrs import define, frozen
 
 from runtime.encoding.compression import decompress
-from runtime.machine import clock
+from runtime.machine import clock, randomness
 from runtime.requests.calls import Call
 from runtime.requests.problems import ApiError, Retry
 from runtime.rqlited.log_check import Row
@@ -450,7 +449,7 @@ class Writer:
         try:
             await self._ready(call, permit)
             self._position = None
-            *takeover, position = batch.takeover(secrets.randbits(62) + 1)
+            *takeover, position = batch.takeover(randomness.number())
             expiry = batch.expiry(int(clock.earliest()) - self._services.key_ttl_s)
             self._services.gates.note_write(permit)
             await self._state(permit, [*takeover, *expiry, position], call.deadline)
@@ -635,7 +634,7 @@ class Writer:
         return self._position
 
     async def _take_over(self, call: Call, permit: Permit) -> WriterState:
-        row = await self._state(permit, batch.takeover(secrets.randbits(62) + 1), call.deadline)
+        row = await self._state(permit, batch.takeover(randomness.number()), call.deadline)
         return WriterState(row.fencing_token, row.began)
 
     async def _state(self, permit: Permit, statements: list[Sql], deadline: float) -> Row:

@@ -22,6 +22,7 @@ from protocol.inputs import Boot, DatabaseRequest, Input, Probed, Tick
 from protocol.limits import SECOND
 from protocol.node import Config, Node
 from protocol.wire import codec
+from runtime.machine import threads
 from runtime.network import identity
 from runtime.node.driver import Driver, EngineFailed
 from runtime.node.recorder import LAST_FLUSH, PAUSE, Recorder
@@ -150,7 +151,7 @@ async def test_recorded_steps_reach_the_disk_within_a_second(
     ) -> None:  # the clock that jumps does not wait for a thread
         write()
 
-    monkeypatch.setattr(trio.to_thread, "run_sync", at_once)
+    monkeypatch.setattr(threads, "run", at_once)
     fed = Fed(tmp_path / "recorder")
     async with fed.recorder.running():
         fed.boot()
@@ -336,7 +337,7 @@ async def test_shutdown_does_not_wait_for_a_recording_disk_that_hangs(
         assert abandon_on_cancel
         await trio.sleep_forever()
 
-    monkeypatch.setattr(trio.to_thread, "run_sync", hangs)
+    monkeypatch.setattr(threads, "run", hangs)
     fed = Fed(tmp_path / "recorder")
     began = trio.current_time()
     async with fed.recorder.running():

@@ -18,7 +18,7 @@ import structlog
 import trio
 from cryptography import x509
 
-from runtime.machine import clock
+from runtime.machine import clock, threads
 from runtime.settings import tls_pair
 from runtime.settings.tls_pair import InvalidPair, Pair
 
@@ -64,7 +64,7 @@ class PublicTls:
                     file=str(self._files[0]),
                 )
             await trio.sleep(POLL_S)
-            now = await trio.to_thread.run_sync(self._signature)
+            now = await threads.run(self._signature)
             if (
                 now == before and now != self._seen
             ):  # it has changed, and not again since the last check

@@ -15,7 +15,6 @@ from __future__ import annotations
 
 import asyncio
 import re
-import secrets
 import zlib
 from collections import OrderedDict
 from collections.abc import Awaitable
@@ -27,7 +26,7 @@ from attrs import define, evolve, field, frozen
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.routing.router import Local, Router
 from runtime.gateway.routing.siblings import Siblings
-from runtime.machine import clock
+from runtime.machine import clock, randomness
 from runtime.requests.calls import Call
 from runtime.requests.problems import ApiError, Retry
 from runtime.sql import lexer
@@ -172,7 +171,7 @@ class Sessions:
     ) -> None:
         self._config, self._services = config, services
         self._router, self._siblings = router, siblings
-        self._worker_id = secrets.token_hex(8)
+        self._worker_id = randomness.name()
         self._open: dict[Token, Session] = {}
         self._ended = OrderedDict[Token, Session]()
         self._clock = asyncio.get_running_loop().time
@@ -191,7 +190,7 @@ class Sessions:
         assert request.step is not None
         name = request.database
         sandbox = await self._services.sandboxes.for_session(call.app, name, local.replica.source)
-        unique = f"{_short(permit.incarnation)}{secrets.token_hex(12)}"
+        unique = f"{_short(permit.incarnation)}{randomness.name(12)}"
         id_ = f"{int(clock.now()):x}-{unique}-{call.caller.credential}"
         token = Token(self._config.peer, self._worker_id, id_, name)
         own = self._services.gates.again(permit)

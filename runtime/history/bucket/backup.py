@@ -62,7 +62,7 @@ class Survey(msgspec.Struct):
 def locate(url: str, secret: Secret) -> Address:
     """The cluster at ``url``, which ends with its id unless it is the only one there. Raises
     :class:`BucketError`."""
-    clusters = _backups(url, secret)
+    clusters = _backups(Objects(url, "", secret))
     if not clusters and (named := _WITH_CLUSTER.fullmatch(url)):
         return Address(named[1], named[2], secret.key)
     if len(clusters) == 1:
@@ -81,10 +81,9 @@ def locate(url: str, secret: Secret) -> Address:
     raise BucketError(f"choose one of these clusters: {', '.join(map(shown, clusters))}")
 
 
-def _backups(url: str, secret: Secret) -> list[str]:
-    """The clusters at ``url``. The prefix of a restore that was cut off has no catalog."""
-    clusters = Objects(url, "", secret).clusters()
-    return [cluster for cluster in clusters if Objects(url, cluster, secret).list("catalog")]
+def _backups(bucket: Objects) -> list[str]:
+    """The clusters in a bucket. The prefix of a restore that was cut off has no catalog."""
+    return [cluster for cluster in bucket.clusters() if bucket.of_cluster(cluster).list("catalog")]
 
 
 def mark_restored(new: Objects, old: str) -> None:
@@ -95,7 +94,7 @@ def mark_restored(new: Objects, old: str) -> None:
 def successors(old: Objects) -> list[str]:
     """The clusters in the same bucket that were restored from this one. It reads only names, so
     their secrets may differ. Raises :class:`BucketError`."""
-    others = (Objects(old.url, cluster, old.secret) for cluster in _backups(old.url, old.secret))
+    others = map(old.of_cluster, _backups(old))
     return [new.cluster for new in others if old.cluster in {m.stem for m in new.list(_RESTORED)}]
 
 

@@ -27,7 +27,7 @@ from runtime.history.bucket.witness import Witness
 from runtime.history.errors import Gap, HistoryError
 from runtime.history.service import Histories
 from runtime.history.timeline import Timeline
-from runtime.machine import clock
+from runtime.machine import clock, threads
 
 RETRY_S: Final = 1.0
 _READERS: Final = 4
@@ -156,7 +156,7 @@ class Journal:
         """Give the entry the next count, once that is durable, and return it (P71). If the disk
         fails, the entry is sent without one, because the backup matters most just then."""
         try:
-            count = await trio.to_thread.run_sync(self._witness.advance)
+            count = await threads.run(self._witness.advance)
         except OSError as error:
             log.warning("journal object not counted", because=str(error))
             return self._entry.catalog.counts.get(self._state.store, 0)

@@ -7,7 +7,6 @@ does not reset it. What this process has sent since can only lower it.
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable
 from typing import Final
 
@@ -19,6 +18,7 @@ from protocol.wire.records import Position
 from runtime.history.archiver import Archiver
 from runtime.history.bucket.journal import Journal
 from runtime.history.errors import HistoryError
+from runtime.machine import clock
 
 NOTHING: Final = Position(0, 0)
 _POLL_S: Final = 1.0
@@ -55,7 +55,7 @@ class Lag:
     @property
     def unknown(self) -> str:
         """Why ``oldest`` does not count, or an empty string."""
-        if time.monotonic() > self._measured + _STALE_S or not self._measured:
+        if clock.CURRENT.get().monotonic() > self._measured + _STALE_S or not self._measured:
             return "the logs have not been compared with the bucket"
         return self._unknown
 
@@ -73,7 +73,7 @@ class Lag:
         for known in (self._reached, self._found, self._journal.spans):
             for incarnation in known.keys() - without_receipt:
                 del known[incarnation]
-        for incarnation in without_receipt:
+        for incarnation in sorted(without_receipt):
             replica = state.replicas.get(incarnation)
             if replica is None or replica.membership.lost == "missing":
                 continue
@@ -83,7 +83,7 @@ class Lag:
             except (HistoryError, OSError) as error:
                 unknown = f"the log of {replica.record.creation.label} cannot be read: {error}"
         self.oldest, self._unknown = min(times, default=None), unknown
-        self._measured = time.monotonic()
+        self._measured = clock.CURRENT.get().monotonic()
 
     def _unobserved(self) -> str:
         """Return why the lag is unknown if a majority of some database's members is down, or else

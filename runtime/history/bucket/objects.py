@@ -9,7 +9,6 @@ from __future__ import annotations
 import importlib
 import os
 import re
-import secrets
 import time
 from collections import Counter
 from collections.abc import Generator, Iterable, Iterator, Sequence
@@ -22,7 +21,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from runtime.history import errors
 from runtime.history.bucket.encryption import BLOCK, BucketError, Secret
-from runtime.machine import clock
+from runtime.machine import clock, randomness
 from runtime.machine.directories import sync_directory
 
 if TYPE_CHECKING:
@@ -69,9 +68,18 @@ class Objects:
         cluster: The cluster's id, which is its prefix below ``url``.
         secret: Encrypts and decrypts all objects.
         timeout: Seconds for one request.
+        store: The client of the bucket. By default it is made from ``url`` and the environment.
     """
 
-    def __init__(self, url: str, cluster: str, secret: Secret, timeout: float = TIMEOUT) -> None:
+    def __init__(
+        self,
+        url: str,
+        cluster: str,
+        secret: Secret,
+        timeout: float = TIMEOUT,
+        *,
+        store: S3Store | None = None,
+    ) -> None:
         if not url.startswith(("s3://", "/")):
             raise ValueError(f"{url!r} is neither in S3 nor an absolute path")
         # Load obstore before any thread uses this object. Of two threads that import it at once,
@@ -81,12 +89,17 @@ class Objects:
         self.requests = Counter[str]()
         """Calls so far, by ``put``, ``get``, ``list`` and ``delete``."""
         self._timeout = timedelta(seconds=timeout)
+        self._given_store = store
         self._directory = Path(url) if url.startswith("/") else None
+
+    def of_cluster(self, cluster: str) -> Objects:
+        """Return the objects of another cluster in the same bucket."""
+        return Objects(self.url, cluster, self.secret, store=self._given_store)
 
     def put(self, stem: str, chunks: Iterable[bytes], *, read_back: bool = False) -> str:
         """Store a new object durably, and return its name: ``stem``, ``~`` and a random part.
         With ``read_back``, it is then downloaded and authenticated by :meth:`get`."""
-        name = f"{stem}~{secrets.token_hex(8)}"
+        name = f"{stem}~{randomness.name()}"
         path = self._path(name)
         size = 0
 
@@ -176,6 +189,8 @@ class Objects:
     def _store(self) -> LocalStore | S3Store:
         from obstore.store import LocalStore, S3Store
 
+        if self._given_store is not None:
+            return self._given_store
         if self._directory is not None:
             return LocalStore(self._directory)
         endpoint = os.environ.get("AWS_ENDPOINT_URL") or os.environ.get("AWS_ENDPOINT", "")

@@ -344,5 +344,6 @@ def lacking(
             with suppress(Gap):
                 chosen.update(ours.plan(origin).segments)
     return sorted(
-        chosen - there, key=lambda segment: (segment.kind == "checkpoint", segment.position)
+        chosen - there,
+        key=lambda segment: (segment.kind == "checkpoint", segment.position, segment.name),
     )

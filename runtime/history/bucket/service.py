@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import hashlib
 import math
-import random
 import re
 import shutil
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -40,7 +39,7 @@ from runtime.history.locks import Locks
 from runtime.history.segment import Segment
 from runtime.history.service import Histories
 from runtime.history.timeline import Timeline
-from runtime.machine import clock
+from runtime.machine import clock, randomness
 from runtime.machine.directories import write_atomic
 from runtime.services.local_node import LocalNode
 from runtime.services.service import Erased, Service
@@ -481,7 +480,7 @@ class Bucket(Service):
         found = self._prefix.listing(history)
         theirs = Timeline(history, found)
         plans = (theirs.plan(Origin(history, position)) for position in positions)
-        for segment in {needed for plan in plans for needed in plan.segments}:
+        for segment in dict.fromkeys(needed for plan in plans for needed in plan.segments):
             self._prefix.get(found[segment], None)
 
     async def evict(self, incarnation: str, generation: int) -> bool:
@@ -787,8 +786,8 @@ class Bucket(Service):
                 for results in (self._failed_tests, self._skipped_tests):
                     for history in results.keys() - own:
                         del results[history]
-                sample = random.sample(own, min(1, len(own)))
-                for history in {*self._failed_tests, *self._skipped_tests, *sample}:
+                sample = randomness.CURRENT.get().sample(own, min(1, len(own)))
+                for history in sorted({*self._failed_tests, *self._skipped_tests, *sample}):
                     await self._test_restore(history)
                 due = trio.current_time() + (min(every, JOURNAL_S) if self._failed_tests else every)
             again = trio.current_time() + pause if self._suspected else math.inf

@@ -12,6 +12,7 @@ import trio
 from runtime.history.bucket.objects import Missing
 from runtime.history.bucket.prefix import Listing, Prefix
 from runtime.history.segment import Segment
+from runtime.machine import threads
 
 _LISTINGS: Final = 64
 _THREADS: Final = 16
@@ -27,7 +28,7 @@ async def thread(work: Callable[..., T], *arguments: object) -> T:
         limiter = _limiter.get()
     except LookupError:
         _limiter.set(limiter := trio.CapacityLimiter(_THREADS))
-    return await trio.to_thread.run_sync(work, *arguments, limiter=limiter, abandon_on_cancel=True)
+    return await threads.run(work, *arguments, limiter=limiter, abandon_on_cancel=True)
 
 
 class BucketSource:

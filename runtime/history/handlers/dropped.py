@@ -31,7 +31,7 @@ from runtime.history import operations, segment
 from runtime.history.errors import HistoryError
 from runtime.history.handlers.origins import Contents, Origins, internal_of
 from runtime.history.service import Histories
-from runtime.machine import clock
+from runtime.machine import clock, threads
 from runtime.machine.directories import Directories, ReplicaFiles, write_atomic
 from runtime.network.peer_query import PeerQuery
 from runtime.requests.operations import OfApp, Rejected
@@ -231,7 +231,7 @@ class Dropped(Service):
         files = self._directories.replica(internal, incarnation)
         async with self._lock:
             self._deleted.add(incarnation)
-            await trio.to_thread.run_sync(self._directories.delete, files)
+            await threads.run(self._directories.delete, files)
             await self._histories.delete(incarnation)
             self.notes.pop(incarnation, None)
 

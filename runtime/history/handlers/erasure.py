@@ -7,7 +7,6 @@ that have not confirmed it. A node that was down thus gets it from whichever is 
 
 from __future__ import annotations
 
-import secrets
 from typing import Any, Final
 
 import msgspec
@@ -20,7 +19,7 @@ from runtime.history.errors import HistoryError
 from runtime.history.handlers.dropped import STAGED_FOR, Dropped, latest, origins_of
 from runtime.history.handlers.origins import internal_of
 from runtime.history.service import Histories
-from runtime.machine import clock, state_files, uploads
+from runtime.machine import clock, randomness, state_files, threads, uploads
 from runtime.machine.directories import Directories
 from runtime.network.peer_query import PeerQuery
 from runtime.requests.operations import OneDatabase, Rejected
@@ -76,7 +75,7 @@ class Erasures(Service):
         known = known.union(dropped, *(earlier.incarnations for earlier in pending))
         erased = known & {given.incarnation} if given.incarnation else known
         before = 0.0 if given.incarnation else clock.now()
-        order = Order(secrets.token_hex(8), database, internal, tuple(sorted(erased)), before)
+        order = Order(randomness.name(), database, internal, tuple(sorted(erased)), before)
         stored = await self._keep.send(self._node.live(), msgspec.json.encode(order).decode())
         if because := stored.get(self._state.config.peer):
             raise Rejected(
@@ -173,7 +172,7 @@ class Erasures(Service):
             for incarnation in order.incarnations
         ):
             return "has not dropped it yet"
-        aside = await trio.to_thread.run_sync(directories.aside)
+        aside = await threads.run(directories.aside)
         since: dict[str, float] = {
             directory.files.incarnation: directory.since
             for directory in aside
@@ -193,7 +192,7 @@ class Erasures(Service):
         for file in [*directories.histories.glob(f"staged-*/{STAGED_FOR}")]:
             if file.read_text() == order.internal and file.stat().st_mtime < before:
                 await self._histories.delete(file.parent.name)
-        await trio.to_thread.run_sync(uploads.sweep, directories.data_dir / uploads.DIRECTORY)
+        await threads.run(uploads.sweep, directories.data_dir / uploads.DIRECTORY)
         app, name = order.database.split("/")
         left: list[str] = []
         for incarnation in sorted(erased):

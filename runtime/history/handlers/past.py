@@ -13,11 +13,11 @@ import hashlib
 import heapq
 import math
 import re
-import secrets
 import shutil
 from collections.abc import Callable, Generator, Iterable
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -33,7 +33,8 @@ from runtime.history import errors, operations, search
 from runtime.history.handlers.reconfiguration import restore
 from runtime.history.operations import NOW
 from runtime.history.service import Histories
-from runtime.machine import clock
+from runtime.machine import clock, randomness, threads
+from runtime.machine.directories import matching
 from runtime.network.peer_query import WITHIN, PeerQuery
 from runtime.requests.operations import PAGE, Identity, Named, Rejected
 from runtime.services.audit import AuditLog
@@ -158,7 +159,7 @@ class Past(Service):
     ) -> operations.PastFile:
         record = request.record
         position = await self._position(record, given.at)
-        path = self._directory / "files" / f"{record.incarnation}.{secrets.token_hex(8)}"
+        path = self._directory / "files" / f"{record.incarnation}.{randomness.name()}"
         try:
             with explained():
                 path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -169,8 +170,8 @@ class Past(Service):
 
     async def erase(self, erased: Erased) -> str:
         """Delete the files of a database that no worker has taken. Raises OSError."""
-        for path in await trio.Path(self._directory).glob(f"files/{erased.incarnation}.*"):
-            await path.unlink(missing_ok=True)
+        for path in await threads.run(matching, self._directory, f"files/{erased.incarnation}.*"):
+            await threads.run(partial(path.unlink, missing_ok=True))
         return ""
 
     # Bookmarks.
@@ -261,7 +262,7 @@ class Past(Service):
         if bool(given.at) == bool(given.before) or given.at == NOW:
             raise Rejected("give either at or before, with a point in the past", "bad-request")
         record, incarnation = request.record, request.record.incarnation
-        client = _digest(request.idempotency_key or secrets.token_hex())
+        client = _digest(request.idempotency_key or randomness.name(32))
         key = f"{client}/{_digest(f'{given.at}/{given.before}')}"
         used = {receipt.key for receipt in record.receipts if receipt.key.startswith(client)}
         if used and key not in used:
@@ -278,7 +279,7 @@ class Past(Service):
 
     async def run(self) -> None:
         """Until cancelled, drop expired forks, and delete the files that no worker has taken."""
-        await trio.to_thread.run_sync(shutil.rmtree, self._directory, True)
+        await threads.run(shutil.rmtree, self._directory, True)
         async with trio.open_nursery() as nursery:
             while True:
                 await trio.sleep(_TICK_S)
@@ -288,7 +289,7 @@ class Past(Service):
                 for path in [key for key, at in self._handed.items() if at < trio.current_time()]:
                     del self._handed[path]
                     with suppress(OSError):
-                        await trio.to_thread.run_sync(path.unlink)
+                        await threads.run(path.unlink)
 
     def _note_expiry(self, incarnation: str) -> None:
         record = self._state.records.get(incarnation)

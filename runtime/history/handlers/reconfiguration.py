@@ -5,13 +5,13 @@ the new generation, so a query that follows on this node sees the result."""
 
 from __future__ import annotations
 
-import secrets
 from collections.abc import Sequence
 
 from protocol.effects import Answer
 from protocol.inputs import Recover, Restore
 from protocol.state.node import NodeState
 from protocol.wire.records import Origin, Position, Receipt, Record
+from runtime.machine import randomness
 from runtime.requests.operations import Rejected
 from runtime.services.local_node import LocalNode
 
@@ -70,7 +70,7 @@ async def recover(
 def _new_key() -> str:
     """Return a random idempotency key. Every order needs one, because the engine repeats its own
     requests."""
-    return secrets.token_hex(8)
+    return randomness.name()
 
 
 def _receipt(state: NodeState, incarnation: str, key: str, answer: Answer) -> Receipt:

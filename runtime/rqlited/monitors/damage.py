@@ -18,6 +18,7 @@ from typing import Final
 
 import trio
 
+from runtime.machine import threads
 from runtime.machine.directories import ReplicaFiles, WalState
 from runtime.pages import outer
 from runtime.pages.wal_view import FilesReplaced, ViewLost
@@ -88,7 +89,7 @@ class DamageMonitor:
     async def _check(self, run: Run, state: WalState | None) -> None:
         try:
             await run.verify()
-            await trio.to_thread.run_sync(_read, run.files, abandon_on_cancel=True)
+            await threads.run(_read, run.files, abandon_on_cancel=True)
         except (OSError, FilesReplaced, ViewLost):
             pass  # The next check tries again.
         except RqliteError as error:

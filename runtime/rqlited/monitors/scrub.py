@@ -25,7 +25,7 @@ import trio
 
 from protocol.state.replica import Replica
 from protocol.wire.records import Record
-from runtime.machine import clock
+from runtime.machine import clock, threads
 from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.pages import outer
 from runtime.pages.wal_view import FilesReplaced, ViewLost
@@ -74,7 +74,7 @@ class ScrubMonitor:
     async def check(self) -> None:
         """Scrub each replica that is due, for as long as it hibernates."""
         names = {key: replica.internal for key, replica in self._replicas.items()}
-        for files in await trio.to_thread.run_sync(self._due, names, abandon_on_cancel=True):
+        for files in await threads.run(self._due, names, abandon_on_cancel=True):
             try:
                 await self._scrub(files)
             except (OSError, FilesReplaced, ViewLost) as error:
@@ -94,7 +94,7 @@ class ScrubMonitor:
         return sorted(waiting_since, key=waiting_since.__getitem__)
 
     async def _scrub(self, files: ReplicaFiles) -> None:
-        page: int | None = await trio.to_thread.run_sync(_next_page, files)
+        page: int | None = await threads.run(_next_page, files)
 
         def step() -> None:
             nonlocal page
@@ -129,7 +129,7 @@ class ScrubMonitor:
             await self._wake(record)
         # The scrub ends even if the repair has failed, or it would keep the database awake for
         # ever. The mark stays for the next start, and the next scrub tries again.
-        await trio.to_thread.run_sync(_store_next_page, files, 1)
+        await threads.run(_store_next_page, files, 1)
 
 
 def _verify(files: ReplicaFiles, first: int) -> int | None:

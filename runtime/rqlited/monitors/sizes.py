@@ -15,6 +15,7 @@ import trio
 
 from protocol.state.replica import Replica
 from protocol.wire.records import Record
+from runtime.machine import threads
 from runtime.machine.directories import Directories, ReplicaFiles, WalState
 from runtime.machine.quota import Full, Quota
 from runtime.pages import layout, outer
@@ -137,7 +138,7 @@ class SizeMonitor:
                 continue
             files = self._directories.replica(replica.internal, key)
             try:
-                found = await trio.to_thread.run_sync(self._size_at_rest, replica.record, files)
+                found = await threads.run(self._size_at_rest, replica.record, files)
             except OSError:  # The replica has no data yet, or its process was killed.
                 found = self.sizes.get(key, 0)
             if key in self._replicas:

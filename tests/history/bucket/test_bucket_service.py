@@ -17,7 +17,7 @@ from runtime.history.bucket.objects import Objects
 from runtime.history.bucket.prefix import Entry, Prefix
 from runtime.history.bucket.service import Bucket, Schedule
 from runtime.history.bucket.witness import Witness
-from runtime.machine import clock
+from runtime.machine import clock, threads
 from runtime.trust.credentials import Credentials
 from tests.history.places import Cluster, cluster
 
@@ -37,7 +37,7 @@ def without_threads(monkeypatch: pytest.MonkeyPatch) -> None:
         await trio.lowlevel.checkpoint()
         return work(*arguments)
 
-    monkeypatch.setattr(trio.to_thread, "run_sync", call)
+    monkeypatch.setattr(threads, "run", call)
 
 
 def objects(directory: str) -> Objects:
