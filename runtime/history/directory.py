@@ -526,7 +526,16 @@ class History:
         """Make a checkpoint of ``position`` by replaying its writes. It is a base if the present
         one is older than ``cutoff``. Raises as :meth:`materialize`."""
         origin = Origin(self.id, position)
-        latest = max((segment.time for segment in self.timeline().plan(origin).segments), default=0)
+        needed = self.timeline().plan(origin).segments
+        # A link has the time at which this member learned of its generation, which may be long
+        # after that generation's last write.
+        written = [
+            segment
+            for segment in needed
+            if (segment.history, segment.generation) == (self.id, position.generation)
+            and not segment.empty
+        ]
+        latest = max((segment.time for segment in written or needed), default=0)
         with segments.draft(self.path) as path:
             self.materialize(origin, path, poll)
             return self.store(path, position, latest, cutoff)

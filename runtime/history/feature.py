@@ -119,6 +119,8 @@ def add_history(
 
     origins = Origins(node, sizes.room)
     dropped = Dropped(node, directories, histories, origins)
+    if bucket is not None:
+        bucket.watch_drops(dropped.notes)
     node.add(
         histories,
         histories.retention,

@@ -333,6 +333,7 @@ async def _in_generation(
             known, later = seen[0] or known, seen[1]
             if later:
                 await _check_order(transfer, steps[place:], time)
+                known = _restorable(timeline, step, known, time)
                 break
     if known is None and doubt:
         oldest = timeline.oldest()
@@ -340,6 +341,18 @@ async def _in_generation(
             raise _expired(timeline, time)
         raise Gap(f"history lacks the writes around {_shown(time)}")
     return known, later
+
+
+def _restorable(timeline: Timeline, step: Step, index: int | None, time: int) -> int | None:
+    """Return ``index``, or else that of a checkpoint with the same rows. Members make checkpoints
+    at different places, so the oldest one may lie within the step that passes ``time``."""
+    generation = step.segment.generation
+    if index is None or not timeline.holds(Origin(timeline.history, Position(generation, index))):
+        for checkpoint in timeline.checkpoints():
+            within = max(step.after, index or 0) <= checkpoint.through < step.through
+            if checkpoint.generation == generation and within and checkpoint.time <= time:
+                return checkpoint.through
+    return index
 
 
 async def _check_order(transfer: Readable, steps: list[Step], time: int) -> None:

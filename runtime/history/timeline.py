@@ -250,11 +250,27 @@ class Timeline:
                 break
             assert link is not None
             links.append(link)
+            if (equal := self._with_same_origin(link)) is not None:
+                chain = equal.chain
+                links += equal.links
+                break
             origin = link.origin
         links += [
             self._promoted[_named(segment)] for segment, *_ in steps if self._is_promoted(segment)
         ]
         return Plan(chain, tuple(reversed(steps)), tuple(links))
+
+    def _with_same_origin(self, link: Segment) -> Plan | None:
+        """Return the plan of an earlier generation's start, if that has this link's origin and a
+        checkpoint. An eviction copies the origin of a generation that has never run. If that has
+        slept for longer than the retention, only this checkpoint still has those contents."""
+        for key, earlier in reversed(self._links.items()):
+            same = (earlier.history, earlier.origin) == (link.history, link.origin)
+            if same and earlier.generation < link.generation:
+                for checkpoint in reversed(self._checkpoints.get(key, ())):
+                    if checkpoint.through == earlier.through:
+                        return Plan(self.chain(checkpoint), links=(earlier,))
+        return None
 
     def _explain(self, origin: Origin, missing: Origin) -> Gap:
         position = origin.position

@@ -7,7 +7,7 @@ or a sleep changes nothing here.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Annotated, TypeVar
 
 import msgspec
@@ -164,6 +164,8 @@ class Changes:
     def __init__(self, state: NodeState, known: Catalog) -> None:
         self._state, self.known = state, known
         self.profile: Callable[[], Profile] | None = None
+        self.dropped_here: Collection[str] = ()
+        """The dropped databases of which this node keeps the history."""
         self._records: dict[str, Record] = {}
         self._digest: tuple[dict[int, int], dict[int, int]] | None = None
         self._lost = Catalog()
@@ -186,6 +188,15 @@ class Changes:
     def take(self, now: float) -> Catalog:
         """What has changed since the last call. ``now``: Unix seconds."""
         changed = self._of_directory(now)
+        # A database that was dropped before any catalog named it may have segments in the bucket,
+        # and only this entry makes them expire.
+        unlisted = {
+            key: now
+            for key in self.dropped_here
+            if key not in self.known.dropped and directory.dropped(self._state, key)
+        }
+        if unlisted and not self._state.syncing:
+            changed.merge(self.known.merge(Catalog(dropped=unlisted)))
         if self.profile is not None:
             profile = self.profile()
             own = Catalog(profiles={profile.credentials.ca_cluster: profile})

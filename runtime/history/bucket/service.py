@@ -11,7 +11,7 @@ import hashlib
 import math
 import re
 import shutil
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeVar
@@ -513,8 +513,9 @@ class Bucket(Service):
     # Compaction (H9).
 
     async def _rewrite_histories(self) -> None:
-        """Compact the histories that have grown by many objects, or that keep expired ones. Only a
-        database's coordinator does that, but a second node would only waste requests (H8)."""
+        """Compact the histories that have grown by many objects, or that keep expired ones. The
+        first is left to a database's coordinator, but only this member may know of the second. Two
+        nodes at once would only waste requests (H8)."""
         growth = self._prefix.growth
         pause = _POLL_S
         while True:
@@ -526,7 +527,9 @@ class Bucket(Service):
             for history in sorted({*growth.due(), *self._stale}):
                 replica = self._state.replicas.get(history)
                 try:
-                    if replica is not None and self._node.coordinates(replica.record.peers):
+                    if replica is not None and (
+                        history in self._stale or self._node.coordinates(replica.record.peers)
+                    ):
                         await self._rewrite(history)
                     else:
                         growth.forget(history)
@@ -628,7 +631,9 @@ class Bucket(Service):
         cutoff = self._histories.archiver.cutoff()
         for history in sorted({segment.history for segment in new if segment.time <= cutoff}):
             if history in self._state.records and not self._state.syncing:
-                self._prefix.prune(history, cutoff, self._histories.retention.bookmarks(history))
+                bookmarks = self._histories.retention.bookmarks(history)
+                if compaction.stale_head(self._prefix.prune(history, cutoff, bookmarks), cutoff):
+                    self._stale.add(history)
 
     async def catalog(self, max_age: float) -> Catalog:
         """The catalog with the journal's changes, read at most ``max_age`` seconds ago. The caller
@@ -662,6 +667,11 @@ class Bucket(Service):
             return await thread(find)
 
     # Deleting.
+
+    def watch_drops(self, dropped: Collection[str]) -> None:
+        """Have these dropped databases expire in the bucket. The caller keeps the incarnations in
+        ``dropped`` current."""
+        self._journal.changes.dropped_here = dropped
 
     async def erase(self, erased: Erased) -> str:
         """Delete all of a dropped database. Returns why that is not done yet, or "". Every node
