@@ -17,7 +17,7 @@ from typing import Any, Final
 from runtime.requests.operations import Rejected
 from runtime.requests.registry import OPERATIONS
 
-__all__ = ["SOCKET", "Rejected", "Unreachable", "all_pages", "request", "short"]
+__all__ = ["SOCKET", "Rejected", "Unreachable", "all_pages", "exchange", "request", "short"]
 
 SOCKET: Final = "control.sock"
 
@@ -42,7 +42,7 @@ def request(data_dir: Path, do: str, **arguments: object) -> Any:
         Rejected: The node has rejected the request.
         Unreachable: No node has responded. A command may have been run all the same.
     """
-    return all_pages(partial(_exchange, data_dir, do), arguments)
+    return all_pages(partial(exchange, data_dir, do), arguments)
 
 
 def all_pages(send: Callable[[dict[str, Any]], tuple[Any, str]], given: dict[str, Any]) -> Any:
@@ -56,11 +56,15 @@ def all_pages(send: Callable[[dict[str, Any]], tuple[Any, str]], given: dict[str
     return result
 
 
-def _exchange(data_dir: Path, do: str, arguments: dict[str, object]) -> tuple[Any, str]:
+def exchange(
+    data_dir: Path, do: str, arguments: dict[str, object], *, timeout_s: float | None = None
+) -> tuple[Any, str]:
+    """Send one request, and return its result and the cursor of the next page. ``timeout_s``
+    replaces the operation's own timeout. Raises what :func:`request` raises."""
     received = b""
     try:
         with socket.socket(socket.AF_UNIX) as connection, short(data_dir) as directory:
-            connection.settimeout(OPERATIONS[do].timeout_s)
+            connection.settimeout(timeout_s or OPERATIONS[do].timeout_s)
             connection.connect(f"{directory}/{SOCKET}")
             connection.sendall(
                 json.dumps({"do": do, "sent_at": time.monotonic(), **arguments}).encode() + b"\n"

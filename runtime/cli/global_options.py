@@ -80,6 +80,8 @@ def _store(context: click.Context, parameter: click.Parameter, value: object) ->
         # A shell variable that is not set must not select another cluster or a stronger key.
         raise click.BadParameter("it is empty")
     if value:
+        if (earlier := getattr(options, name)) and earlier != value:
+            raise click.BadParameter("it has another value before the command's name")
         setattr(options, name, value)
     command = context.find_root().invoked_subcommand or ""
     flag = parameter.opts[0]

@@ -35,6 +35,9 @@ DATA_DIR: Final = Path("data")
 than most commands do."""
 STORE: Final = "torpor.db"
 """Each node has this file in its data directory."""
+_PROBE_S: Final = 3.0
+"""Seconds for which a command waits for a local node that the user has not named. That node may be
+suspended, as after Ctrl-Z in ``torpor up``, and must not hold up commands to another cluster."""
 
 
 class Options(msgspec.Struct):
@@ -124,7 +127,7 @@ def _from_environment(key: str) -> Local | Remote | None:
     # `torpor up` has its user export an application's key, with which `torpor status` would be
     # forbidden. So a URL that leads to the local node counts as that node.
     directory = Path(data_dir) if data_dir else _default_data_dir()
-    if _serves(directory, url):
+    if _serves(directory, url, timeout_s=None if data_dir else _PROBE_S):
         return Local(directory.absolute(), key or _environment_key())
     if data_dir:
         raise Unusable(
@@ -186,10 +189,10 @@ def _environment_key() -> str:
     return os.environ.get("TORPOR_KEY", "")
 
 
-def _serves(directory: Path, url: str) -> bool:
+def _serves(directory: Path, url: str, *, timeout_s: float | None = None) -> bool:
     """Return whether a node runs in ``directory`` and reports ``url`` as its gateway's address."""
     try:
-        gateway = rpc.request(directory, "gateway")
+        gateway, _ = rpc.exchange(directory, "gateway", {}, timeout_s=timeout_s)
     except (rpc.Rejected, rpc.Unreachable):
         return False
     url = url.replace("//localhost:", "//127.0.0.1:")

@@ -6,6 +6,7 @@ import json
 import shlex
 import socket
 import threading
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -15,6 +16,7 @@ import msgspec
 import pytest
 from click.testing import CliRunner, Result
 
+from runtime.admin import rpc
 from runtime.cli import profiles, resolver
 from runtime.cli.profiles import Profile, Profiles
 from runtime.cli.torpor import main
@@ -98,6 +100,7 @@ def add_stopped_node() -> None:
         ("TORPOR_KEY=set {command}", set(), set()),
         ("TORPOR_URL={other} TORPOR_KEY=set TORPOR_DATA_DIR=none {command}", set(), set()),
         ("--profile prod {command} --url {other} --key typed", set(), set()),
+        ("--url {other} {command} --url {prod}", set(), set()),
         ("{command} --url ''", set(), set()),
         ("{command} --key ''", set(), set()),
     ],
@@ -121,6 +124,21 @@ def test_a_local_node_comes_after_the_environment_and_before_the_profile(command
         assert "no node serves" in torpor(command, 2).stderr
         torpor(f"TORPOR_URL={url} TORPOR_KEY=set {command}", 1)
     assert {key for _, key in received} == {"set"}
+
+
+def test_a_suspended_local_node_does_not_hold_up_a_command_to_another_cluster(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(resolver, "_PROBE_S", 0.05)
+    add_stopped_node()
+    with socket.socket(socket.AF_UNIX) as suspended, listener() as (url, received):
+        with rpc.short(resolver.DATA_DIR) as directory:
+            suspended.bind(f"{directory}/{rpc.SOCKET}")
+        suspended.listen()
+        began = time.monotonic()
+        torpor(f"TORPOR_URL={url} TORPOR_KEY=set nodes", 1)
+        assert time.monotonic() - began < 20, "it has waited for the operation's whole timeout"
+    assert received == [("GET", "set")]
 
 
 @pytest.mark.parametrize(
