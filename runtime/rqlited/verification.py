@@ -15,6 +15,7 @@ See ``specs/design/rqlite.md#damaged-replicas``.
 
 from __future__ import annotations
 
+import errno
 import json
 import shutil
 from collections.abc import Awaitable, Callable, Iterable
@@ -64,12 +65,12 @@ async def verify(files: ReplicaFiles) -> None:
 
 
 async def repair(files: ReplicaFiles, from_history: FromHistory | None) -> None:
-    """Verify the marked snapshot of a stopped replica, and replace it if it is damaged. Raises
-    OSError, and :class:`outer.Damaged` if it stays damaged."""
+    """Verify the marked snapshot of a stopped replica, and replace it if it is damaged or the disk
+    cannot read it. Raises OSError, and :class:`outer.Damaged` if it stays damaged."""
     try:
         await verify(files)
-    except outer.Damaged as damage:
-        if from_history is None:
+    except (outer.Damaged, OSError) as damage:
+        if from_history is None or (isinstance(damage, OSError) and damage.errno != errno.EIO):
             raise
         intact = files.temporary / "snapshot.sqlite"
         try:
@@ -77,6 +78,9 @@ async def repair(files: ReplicaFiles, from_history: FromHistory | None) -> None:
             await threads.run(outer.verify, intact, abandon_on_cancel=True)
         except (OriginMissing, outer.Damaged) as error:
             intact.unlink(missing_ok=True)
+            if isinstance(damage, OSError):
+                # The read may work next time, so the replica must not be given up as damaged.
+                raise damage from None
             raise outer.Damaged(f"{damage}, and history has no intact copy: {error}") from None
         await threads.run(_replace, files, intact)
         log.warning("snapshot replaced", database=files.name, because=str(damage))

@@ -16,7 +16,8 @@ import trio
 
 from protocol.wire.records import Seal
 from runtime.machine.directories import Directories, ReplicaFiles
-from runtime.rqlited import sealed_files
+from runtime.rqlited import sealed_files, verification
+from runtime.rqlited.bootstrap import OriginMissing
 from runtime.rqlited.monitors import scrub
 from runtime.rqlited.snapshot_files import META, SNAPSHOTS
 from runtime.rqlited.supervisor import Supervisor
@@ -96,6 +97,29 @@ async def test_damage_marks_and_wakes_its_replica_once_in_a_period(
     assert machine.woken == ["damaged", "from-the-future"]
     assert damaged.suspect.exists()
     assert not intact.suspect.exists()
+
+
+async def test_snapshot_that_the_disk_cannot_read_is_replaced_from_history(tmp_path: Path) -> None:
+    machine = Machine(tmp_path)
+    files = machine.add("unreadable")
+    files.temporary.mkdir()
+    snapshot = files.rqlite / SNAPSHOTS / "1-2-3.db"
+    snapshot.unlink()
+    snapshot.symlink_to("/proc/self/mem")  # A read at its beginning fails with EIO.
+    await machine.scrub()
+    assert machine.woken == ["unreadable"]
+
+    async def missing(_index: int, _path: Path) -> None:
+        raise OriginMissing("no member has it")
+
+    async def from_history(_index: int, path: Path) -> None:
+        shutil.copy(files.database, path)
+
+    with pytest.raises(OSError, match="Input/output error"):
+        await verification.repair(files, missing)
+    await verification.repair(files, from_history)
+    assert snapshot.read_bytes() == files.database.read_bytes()
+    assert not files.suspect.exists()
 
 
 async def test_database_file_that_a_crash_has_left_incomplete_is_no_damage(tmp_path: Path) -> None:
