@@ -4,10 +4,11 @@ Below the reserve, this node leaves writes to healthy members. Those still reach
 below half of the reserve the replicas are killed. They catch up when there is space again.
 
 A database without a healthy majority *needs the reserve*
-(:func:`protocol.cluster.health.needs_reserve`). No member lets it grow, so its replicas may use
-most of the reserve, for reads and for the deletes that end the shortage:
+(:func:`protocol.cluster.health.needs_reserve`). It accepts no write but the deletes that end the
+shortage, so its replicas may use most of the reserve, for those and for reads:
 
-    below 1/8 of the reserve     deletes are rejected too
+    below 1/2 of the reserve     deletes that take pages are rejected
+    below 1/8                    all deletes are rejected
     below 1/16                   no replica starts, and sealed ones are still read
     below 1/32                   the replicas are killed
 """

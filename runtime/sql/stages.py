@@ -20,6 +20,9 @@ from runtime.sql.storage import Storage
 _DELETE_PART: Final = 16
 """``keep_free`` is twice the disk reserve, so this part of it is an eighth of the reserve. A delete
 may change that much in the reserve, and has to leave as much (:mod:`runtime.machine.reserve`)."""
+_GROWTH_PART: Final = 4
+"""A delete that takes pages has to leave half of the reserve. Otherwise one tenant's triggers could
+fill the room that the others need for their deletes."""
 
 
 class Stages:
@@ -64,21 +67,27 @@ class Stages:
             detail = f"the transaction cannot be read back: {error.strerror}"
             raise ApiError("storage-low", detail) from None
 
-    async def check_room(self, pages: int, *, deletes: bool = False) -> None:
+    async def check_room(self, pages: int, *, deletes: bool = False, grows: bool = False) -> None:
         """Check that the disk has room to write or free so many pages. Each takes a frame of
         rqlited's write-ahead log however small its edit is, and a committed batch cannot wait.
-        ``deletes`` says that the batch may use the disk reserve."""
+        ``deletes`` says that the batch may use the disk reserve, and ``grows`` that it takes
+        pages."""
         directory, needed = self._limits.scratch, pages * PAGE
         if not directory or (needed <= STEP and self._storage.takes_writes):
             return
         keep_free = self._limits.keep_free
         if deletes and needed <= keep_free // _DELETE_PART:
             # The next snapshot makes a copy of the write-ahead log.
-            keep_free = keep_free // _DELETE_PART + needed
+            keep_free = keep_free // (_GROWTH_PART if grows else _DELETE_PART) + needed
         disk = await asyncio.to_thread(shutil.disk_usage, directory)
         if disk.free - needed < keep_free:
             detail = f"the disk has no room to change {needed >> 20} MiB: change less at a time"
-            if needed <= STEP:
+            if deletes and grows:
+                detail = (
+                    "the disk has no room for what this delete adds through triggers or a "
+                    "full-text index: delete other rows, drop tables or databases, or make room"
+                )
+            elif needed <= STEP:
                 detail = "the disk has no room even for a delete: drop a database, or make room"
             raise ApiError("storage-low", detail)
 

@@ -478,7 +478,8 @@ class Writer:
         nothing, whatever their outcome is."""
         deletes = only_deletes(changes, effects)
         await self._check_disks(call, deletes=deletes)
-        await self.stages.check_room(changes.pages if changes else 0, deletes=deletes)
+        grows = changes is not None and changes.growth > 0
+        await self.stages.check_room(changes.pages if changes else 0, deletes=deletes, grows=grows)
         count = changes.stages if changes else 0
         if count > len(self.stages):
             raise Crashed(late=False)

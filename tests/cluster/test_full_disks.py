@@ -24,6 +24,8 @@ pytestmark = [pytest.mark.real, pytest.mark.tools]
 MIB = 1 << 20
 AUDIT = """CREATE TABLE audit (id);
 CREATE TRIGGER audited AFTER DELETE ON t BEGIN INSERT INTO audit VALUES (old.id); END"""
+GROWING_DELETE = """CREATE VIEW v AS SELECT 1;
+CREATE TRIGGER grows INSTEAD OF DELETE ON v BEGIN INSERT INTO audit VALUES (zeroblob(1e5)); END"""
 SEARCH = "CREATE VIRTUAL TABLE search USING fts5(text); INSERT INTO search VALUES ('a'), ('b')"
 
 
@@ -80,6 +82,7 @@ async def test_P37_all_databases_are_read_and_deleted_from_on_full_disks(disks: 
                 await first.execute(database, "INSERT INTO t(b) VALUES (randomblob(?))", [size])
         await first.execute("awake", AUDIT)
         await first.execute("awake", SEARCH)
+        await first.execute("awake", GROWING_DELETE)
         await hibernate(nodes, "asleep")
         assert (await torpor(first, "fork", "shop/awake", "shop/fork"))[0] == 0
 
@@ -105,6 +108,8 @@ async def test_P37_all_databases_are_read_and_deleted_from_on_full_disks(disks: 
         await first.execute("awake", "DELETE FROM search WHERE rowid = 1")
         update = await first.post("exec", "awake", "UPDATE t SET b = 7")
         assert kind_of(update) == "storage-low", "updates would use up the reserve"
+        leave_free(nodes, 80 * MIB)
+        assert kind_of(await first.post("exec", "awake", "DELETE FROM v")) == "storage-low"
 
         # A large delete gives space back.
         before = shutil.disk_usage(first.data).free
