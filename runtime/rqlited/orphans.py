@@ -118,9 +118,9 @@ async def sweep(directories: Directories, executable: str = "") -> tuple[Orphan,
     when a node starts, before it runs any rqlited itself. ``executable`` is the program that this
     node runs. Returns what was found.
 
-    SIGTERM would make rqlited take a snapshot. But it ran unmonitored, so a statement may have
-    failed on a full disk. After SIGKILL the next start applies its log again, and has everything
-    (P37)."""
+    SIGTERM would save nothing, because rqlited takes no snapshot when it stops, and it may never
+    exit (``specs/design/rqlite.md#stopping``). The next start applies the log again, including any
+    entry that has failed while nobody monitored the process (P37)."""
     places = directories.with_run_record()
     found = [(files, who) for files in places for who in running(files)]
     found += _unrecorded(directories, executable, {who.pid for _place, who in found})
