@@ -78,10 +78,29 @@ SECTIONS: Final = {
 """The commands, by their section in ``torpor --help``. Each has its ``module:function`` in this
 package, and its line of help."""
 _PLACES: Final = {name: place for part in SECTIONS.values() for name, (place, _) in part.items()}
+_REPLACED: Final = {
+    "settings": "set",
+    "dropped": "databases --dropped",
+    "profiles": "profile",
+    "logout": "profile --delete NAME",
+    "ca": "profile --ca, or --ca-hash",
+    "backup status": "status",
+    "secret status": "status",
+}
+"""The commands of 0.3.0 that are gone, each with the command that does its work now."""
 
 
 class _Commands(click.Group):
     """Loads a command when it is named."""
+
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        """Raise UsageError for a command that is gone, and name its replacement."""
+        for typed in (args[0], " ".join(args[:2])):
+            if typed in _REPLACED and not ctx.resilient_parsing:
+                ctx.fail(f"torpor {typed} is no longer a command: use torpor {_REPLACED[typed]}")
+        return super().resolve_command(ctx, args)
 
     def list_commands(self, ctx: click.Context) -> list[str]:  # noqa: ARG002
         return list(_PLACES)

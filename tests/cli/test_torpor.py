@@ -22,6 +22,24 @@ from tests.launcher import APP, Node, cluster, event, single_node
 from tests.waits import until_named
 
 
+@pytest.mark.parametrize(
+    ("line", "replacement"),
+    [
+        ("settings myapp/users", "set"),
+        ("--json dropped", "databases --dropped"),
+        ("profiles", "profile"),
+        ("logout", "profile --delete"),
+        ("ca --hash", "profile --ca"),
+        ("backup status --json", "status"),
+        ("secret status", "status"),
+    ],
+)
+def test_command_that_is_gone_names_its_replacement(line: str, replacement: str) -> None:
+    result = CliRunner().invoke(main, line.split())
+    assert result.exit_code == 2
+    assert f"is no longer a command: use torpor {replacement}" in result.output
+
+
 @pytest.mark.real
 async def test_R60_R61_status_nodes_databases_and_inspect_report_the_state_and_its_reasons(
     tmp_path: Path,
