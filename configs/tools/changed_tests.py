@@ -21,6 +21,10 @@ SMOKE: Final = TESTS / "test_smoke.py"
 TESTED_IN: Final = {
     "protocol": ("protocol", "sim"),
     "sim": ("sim",),
+    "runtime/channel": ("gateway",),
+    "runtime/programs": ("migrations", "sql"),
+    "runtime/scans": ("fleet", "migrations"),
+    "runtime/trust": ("gateway",),
     "configs/corpus": ("sim",),
     "configs/scenarios": ("sim",),
     "configs/console": ("console",),
@@ -34,8 +38,8 @@ TESTED_IN: Final = {
     "tests/explore": ("sim",),
     "tests/scripts": ("sim", "rqlited"),
 }
-"""The folders of ``tests/`` for the places outside ``runtime/``. The first entry that matches a
-file applies. ``tests/sim/`` runs the scenarios and the ablations."""
+"""The folders of ``tests/`` for the places that have none of their own name. The first entry
+that matches a file applies. ``tests/sim/`` runs the scenarios and the ablations."""
 
 
 def changed_files(base: str) -> list[Path]:
