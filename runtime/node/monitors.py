@@ -27,6 +27,7 @@ from runtime.rqlited.monitors.damage import DamageMonitor
 from runtime.rqlited.monitors.deleted import DeletedFilesMonitor
 from runtime.rqlited.monitors.logs import LogMonitor
 from runtime.rqlited.monitors.program import ProgramMonitor
+from runtime.rqlited.monitors.replication import ReplicationMonitor
 from runtime.rqlited.monitors.scrub import ScrubMonitor
 from runtime.rqlited.monitors.sizes import SizeMonitor
 from runtime.rqlited.monitors.stall import StallMonitor
@@ -91,6 +92,7 @@ class Monitors(Service):
         self._others = (
             LogMonitor(supervisor, gateway.snapshots.unpinned),
             DeletedFilesMonitor(supervisor),
+            ReplicationMonitor(supervisor),
             ScrubMonitor(supervisor, directories, replicas, node.wake),
             CpuShareMonitor(
                 supervisor,

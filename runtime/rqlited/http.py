@@ -13,7 +13,7 @@ import json
 import math
 from collections.abc import Callable, Mapping
 from types import TracebackType
-from typing import Any, Final, cast
+from typing import Any, Final, Literal, cast
 from urllib.parse import quote
 
 import httptools
@@ -166,10 +166,15 @@ class RqliteHttp:
 
     async def strong_read(self, within: float) -> int:
         """Read through the Raft log, which succeeds only when a quorum has committed every entry
-        before the read. Returns how many batches the leader had then, or 0 if its file is too
-        damaged to say. That is no error here, because only a member that serves is repaired."""
+        before the read. Returns :meth:`batches`."""
+        return await self.batches("strong", within)
+
+    async def batches(self, level: Literal["none", "weak", "strong"], within: float) -> int:
+        """Return how many batches the leader has, or with the level ``none`` this member. The
+        result is 0 if the file is too damaged to say. That is no error here, because only a member
+        that serves is repaired."""
         milliseconds = max(1, math.ceil(within * 1000))
-        target = f"/db/query?level=strong&db_timeout={milliseconds}ms&q={_BATCHES}"
+        target = f"/db/query?level={level}&db_timeout={milliseconds}ms&q={_BATCHES}"
         reply = (await self.request("GET", target, within)).document()
         match reply.get("results"):
             case [{"values": [[int(batches)]]}]:
@@ -177,7 +182,7 @@ class RqliteHttp:
             case [_]:
                 return 0
             case _:
-                raise RqliteError(f"a strong read gave {str(reply)[:200]}")
+                raise RqliteError(f"a {level} read gave {str(reply)[:200]}")
 
     async def store(self, within: float) -> Store:
         """The store's state. Call it rarely: rqlited walks through its data directory for it, which

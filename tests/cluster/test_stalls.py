@@ -16,7 +16,7 @@ import trio
 
 from runtime.spawned.cluster import node_rpc
 from tests.launcher import POLL_INTERVAL, Node, cluster, event
-from tests.waits import until_asleep, until_leader, until_rows
+from tests.waits import own_rows, until_asleep, until_leader, until_rows
 
 pytestmark = pytest.mark.real
 
@@ -45,9 +45,10 @@ async def read(client: httpx.AsyncClient, consistency: str) -> Counter[int]:
 
 
 @contextmanager
-def hanging_disk(process: psutil.Process) -> Generator[None]:
-    """Make every fsync of the process hang, with the strace that ``make test-tools`` provides."""
-    calls = ["-e", "trace=fdatasync,fsync", "-e", "inject=fdatasync,fsync:delay_enter=600000000"]
+def faulty_disk(process: psutil.Process, fault: str) -> Generator[None]:
+    """Inject a fault into every fsync of the process, with the strace that ``make test-tools``
+    provides."""
+    calls = ["-e", "trace=fdatasync,fsync", "-e", f"inject=fdatasync,fsync:{fault}"]
     command = ["strace", "-f", "-q", "-p", str(process.pid), *calls]
     with subprocess.Popen(command, stderr=subprocess.DEVNULL) as tracer:
         try:
@@ -129,7 +130,7 @@ async def test_followers_elect_a_new_leader_when_the_disk_of_the_leader_hangs(
         follower = next(node for node in nodes if node is not leader)
         (process,) = leader.rqliteds()
         since = len(leader.lines)
-        with hanging_disk(process):
+        with faulty_disk(process, "delay_enter=600s"):
             async with follower.client() as client, trio.open_nursery() as nursery:
 
                 async def writes() -> None:
@@ -142,3 +143,37 @@ async def test_followers_elect_a_new_leader_when_the_disk_of_the_leader_hangs(
                 nursery.cancel_scope.cancel()
         await leader.until(event("rqlited died"), since=since)
         await leader.until(event("instance started"), since=since)
+
+
+@pytest.mark.tools
+async def test_follower_catches_up_after_a_failed_write_has_deadlocked_its_leaders_pipeline(
+    tmp_path: Path,
+) -> None:
+    """The deadlock needs a rejection while two more requests wait, and is then a race. So the fault
+    is repeated until it has happened."""
+    async with cluster(tmp_path) as nodes:
+        await nodes[0].execute("users", "CREATE TABLE t (n INT)")
+        leader = await until_leader(nodes)
+        follower = next(node for node in nodes if node is not leader)
+        (process,) = follower.rqliteds()
+        since = len(follower.lines)
+        numbers = count()
+        async with leader.client() as client:
+
+            async def write_for(seconds: float) -> int:
+                until = trio.current_time() + seconds
+                while True:
+                    n = next(numbers)
+                    assert await write(client, n, key=f"key-{n}")
+                    if trio.current_time() > until:
+                        return n
+
+            for _ in range(20):
+                await write_for(0.2)
+                with faulty_disk(process, "error=EIO:delay_enter=300ms"):
+                    last = await write_for(1)
+                await write_for(2)
+                if last not in await own_rows(follower):
+                    break
+            await follower.until(event("follower stuck"), since=since, within=40)
+            await until_rows(follower, range(await write_for(0) + 1))

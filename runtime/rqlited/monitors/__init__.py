@@ -2,5 +2,6 @@
 
 ``bounds``: memory and disk. ``cpu_share``: CPU fairness. ``deleted``: missing files. ``logs``:
 snapshots. ``sizes``: quotas. ``stall``: frozen processes. ``damage``: missed batches and wrong
-pages. ``scrub``: wrong pages of hibernating replicas. ``program``: whether rqlited starts at all. A
-monitor's ``run`` repeats its check until cancelled."""
+pages. ``scrub``: wrong pages of hibernating replicas. ``replication``: followers that get no
+entries. ``program``: whether rqlited starts at all. A monitor's ``run`` repeats its check until
+cancelled."""

@@ -1,0 +1,98 @@
+"""Starts an election if a leader has stopped replicating to this node's follower.
+
+In hashicorp/raft 1.7, a leader's pipeline to a follower can deadlock after that follower has
+rejected entries, as it does after one failed write to its log (hashicorp/raft#612). The heartbeats
+go on, so Raft starts no election. The database is then a replica short, and takes no writes if the
+other follower fails. Only a new term replaces the pipeline.
+
+A follower is *stuck* if it lacks batches that its leader has, and its files do not change. It
+campaigns once. Its log is too short to win, but it ends the leader's term. If its files do not
+change after that either, the cause is another one, and more elections would only disturb clients.
+"""
+
+from __future__ import annotations
+
+import math
+from contextlib import suppress
+from typing import Final
+
+import structlog
+import trio
+from attrs import define
+
+from runtime.machine import threads
+from runtime.machine.directories import ReplicaFiles
+from runtime.rqlited import raft, raft_log
+from runtime.rqlited.http import RqliteError
+from runtime.rqlited.running import Run
+from runtime.rqlited.snapshot_files import incoming_bytes
+from runtime.rqlited.supervisor import Supervisor
+
+INTERVAL_S: Final = 5.0
+STUCK_AFTER_S: Final = 15.0
+"""A leader waits for at most 10.24 s before it tries a follower again that has failed."""
+REQUEST_TIMEOUT_S: Final = 3.0
+
+log = structlog.stdlib.get_logger("rqlited")
+
+
+@define
+class _Stall:
+    """A time during which a follower's files have not changed."""
+
+    progress: object
+    behind_since: float = math.inf
+    """When the leader was first seen to have more batches, on trio's clock."""
+    has_campaigned: bool = False
+
+
+class ReplicationMonitor:
+    def __init__(self, supervisor: Supervisor) -> None:
+        self._supervisor = supervisor
+        self._stalls: dict[Run, _Stall] = {}
+
+    async def run(self) -> None:
+        while True:
+            await trio.sleep(INTERVAL_S)
+            earlier, self._stalls = self._stalls, {}
+            async with trio.open_nursery() as nursery:
+                for run in filter(_follows, self._supervisor.running()):
+                    nursery.start_soon(self._check, run, earlier.get(run))
+
+    async def _check(self, run: Run, stall: _Stall | None) -> None:
+        with suppress(OSError, RqliteError):
+            progress = await threads.run(_progress, run.files, abandon_on_cancel=True)
+            if stall is None or stall.progress != progress:
+                self._stalls[run] = _Stall(progress)
+                return
+            self._stalls[run] = stall
+            if stall.has_campaigned:
+                return
+            now = trio.current_time()
+            if not await _is_behind(run):
+                stall.behind_since = math.inf
+                return
+            stall.behind_since = min(stall.behind_since, now)
+            # The leader of a large database may need long to begin sending its snapshot.
+            if (seconds := now - stall.behind_since) >= STUCK_AFTER_S + run.snapshot_extra_s:
+                because = f"its leader has sent it no entries for {seconds:.0f} s"
+                log.warning("follower stuck", database=run.files.name, because=because)
+                leader = (run.leader or "").partition(".")[0]
+                deadline = trio.current_time() + REQUEST_TIMEOUT_S
+                stall.has_campaigned = await raft.campaign(run, deadline, leader)
+
+
+def _follows(run: Run) -> bool:
+    is_serving = run.ready and not (run.paused or run.quiet or run.terminated or run.killed)
+    return is_serving and run.leader not in (None, "", run.spec.node_id)
+
+
+def _progress(files: ReplicaFiles) -> object:
+    """Return a value that changes while a follower receives or applies entries or a snapshot."""
+    return raft_log.end_of(files), files.wal_state, incoming_bytes(files), files.restored_bytes
+
+
+async def _is_behind(run: Run) -> bool:
+    """Raises :class:`RqliteError`. A request would resume a follower that has been paused."""
+    leaders = await run.http.batches("weak", REQUEST_TIMEOUT_S) if _follows(run) else 0
+    return _follows(run) and leaders > await run.http.batches("none", REQUEST_TIMEOUT_S)
