@@ -183,6 +183,9 @@ class NodeProcess:
     def _step(self, given: inputs.Input, fields: tuple[Any, ...]) -> Effects:
         machine = self.machine
         if (kind := name_of(given)) in machine.moments.names:
+            if kind == "Used" and machine.remembered is not None:
+                # A worker's reports arrive in order, so an older one must not follow this one.
+                machine.remembered[kind] = (type(given), fields)
             self._stepping = True
             machine.moments.seen(machine.name, kind, machine.database_of(given))
             self._stepping = False
