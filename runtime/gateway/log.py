@@ -17,13 +17,13 @@ from __future__ import annotations
 import functools
 import math
 import os
-import time
 from contextlib import suppress
 from traceback import extract_tb
 from typing import Any, Final
 
 import orjson
 
+from runtime.machine import clock
 from runtime.statistics.normalization import Normalized
 
 _STDERR: Final = 2
@@ -59,8 +59,8 @@ class Log:
         second is a warning, since an overloaded worker has no time to log more."""
         # `not-leading` is no failure, because it is part of the normal search for the leader.
         bad = status >= 500 and problem != "not-leading"
-        if problem == "busy" and (bad := time.monotonic() > self._busy_at + 1):
-            self._busy_at = time.monotonic()
+        if problem == "busy" and (bad := clock.monotonic() > self._busy_at + 1):
+            self._busy_at = clock.monotonic()
         if not self._access and self._level > (LEVELS["warning"] if bad else LEVELS["debug"]):
             return
         fields: dict[str, Any] = {

@@ -16,12 +16,12 @@ import resource
 import signal
 import socket
 import ssl
-import time
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Final, cast
 
 import uvloop
+from attrs import frozen
 
 from protocol.workers import (
     Described,
@@ -97,10 +97,26 @@ from runtime.machine.saturation import CpuSaturation
 from runtime.requests.calls import Call
 from runtime.settings import tls_pair
 from runtime.sql.gates import REPORT_S, Gates
+from runtime.sql.sandbox.processes import Processes
 from runtime.sql.sandboxes import Sandboxes
 from runtime.sql.storage import Storage
 from runtime.sql.upstream.client import Upstream
 from runtime.sql.write_lock import Services
+
+
+@frozen
+class WorkerPlatform:
+    """The parts of a worker that use the operating system without the event loop. A simulation
+    passes its own, and its own event loop."""
+
+    processes: type[Processes] = Processes
+    siblings: type[Siblings] = Siblings
+    listener: type[Listener] = Listener
+    log: type[Log] = Log
+    exit: Callable[[int], object] = os._exit
+
+
+_REAL: Final = WorkerPlatform()
 
 
 class Components:
@@ -113,21 +129,22 @@ class Components:
         log: Log,
         storage: Storage,
         sets: KnownSets,
+        platform: WorkerPlatform = _REAL,
     ) -> None:
         # These components find a database and reach it.
-        self.gates = gates = Gates(config.worker, config.lease_s, send, time.monotonic)
-        routes = Routes(time.monotonic)
+        self.gates = gates = Gates(config.worker, config.lease_s, send, clock.monotonic)
+        routes = Routes(clock.monotonic)
         self.queues = queues = Queues(config, gates, routes, send)
         self.sealed_reader = sealed = SealedReader(config, gates, routes, send)
         self.upstream = Upstream(config.connections, stalled=gates.stalled)
         self.stalls = StallDetector(gates, queues, self.upstream)
         context = tls.client(config.identity, config.authority) if config.identity else None
-        self.forwarding = Forwarding(context, time.monotonic)
-        self.siblings = Siblings(self._forwarded)
+        self.forwarding = Forwarding(context, clock.monotonic)
+        self.siblings = platform.siblings(self._forwarded)
         self.member_port = MemberPort(self._forwarded)
 
         # These components run statements.
-        self.sandboxes = Sandboxes(config.of_sessions)
+        self.sandboxes = Sandboxes(config.of_sessions, platform.processes)
         key_ttl_s = round(config.idempotency_ttl_s)
         services = Services(gates, self.sandboxes, storage, queues.others_take_writes, key_ttl_s)
         self.router = router = Router(
@@ -152,12 +169,12 @@ class Components:
 
         # These components limit and answer clients.
         self.scheduler = scheduler = Scheduler(
-            config.of_one_application, CpuSaturation(time.monotonic).saturated
+            config.of_one_application, CpuSaturation(clock.monotonic).saturated, clock.monotonic
         )
         rate_limits = RateLimits(
             config.requests_per_second,
             config.concurrent_requests,
-            time.monotonic,
+            clock.monotonic,
             lambda app: storage.limits.rates.get(app, 0),
         )
         self.exports = Exports(Slots(config.transfers), router, sealed, past)
@@ -219,7 +236,9 @@ class Worker:
         channel: socket.socket,
         listener: socket.socket,
         internal: socket.socket | None = None,
+        platform: WorkerPlatform = _REAL,
     ) -> None:
+        self._platform = platform
         self._listener = listener
         self._internal = internal
         self._socket = channel
@@ -234,7 +253,7 @@ class Worker:
         self._token_keys: TokenKeys | None = None
         self._sets = KnownSets()
         self._submitted: set[asyncio.Task[Submitted]] = set()
-        self._log = Log("info", 0)
+        self._log = platform.log("info", 0)
         self._ends_at = math.inf
 
     async def run(self) -> None:
@@ -244,11 +263,11 @@ class Worker:
         # A node sends nothing during its first step, which takes 30 s for 100,000 databases.
         async with asyncio.timeout(300):
             config = await self._configured
-        self._log = Log(
+        self._log = self._platform.log(
             config.log_level, config.worker, access=config.access, console=config.log_console
         )
         self._parts = parts = Components(
-            config, self._channel.send, self._log, self._storage, self._sets
+            config, self._channel.send, self._log, self._storage, self._sets, self._platform
         )
         if self._token_keys is not None:
             parts.callers.rotated(self._token_keys.keys)
@@ -282,11 +301,12 @@ class Worker:
             connection.websockets = parts.gateway.sockets.handler
             return connection
 
-        listening = [Listener(self._listener, connect, lambda: self._public, limit, self._log)]
+        listen = self._platform.listener
+        listening = [listen(self._listener, connect, lambda: self._public, limit, self._log)]
         if self._internal is not None:
             context = tls.server(config.identity, config.authority)
             make = partial(MemberConnection, parts.member_port)
-            listening.append(Listener(self._internal, make, lambda: context, limit, self._log))
+            listening.append(listen(self._internal, make, lambda: context, limit, self._log))
         return listening
 
     async def _joined(self, worker: int) -> None:
@@ -453,10 +473,11 @@ class Worker:
             return
         self._ends_at = loop.time() + drain_s
         # End the process even if something hangs. An orphan would keep the listening port.
-        loop.call_later(drain_s + _LEAVE_S, os._exit, 1)
+        loop.call_later(drain_s + _LEAVE_S, self._platform.exit, 1)
         if self._server is None:
-            os._exit(1)
-        self._server.leave(drain_s, idle_s)
+            self._platform.exit(1)
+        else:
+            self._server.leave(drain_s, idle_s)
 
 
 def _import_the_rest() -> None:

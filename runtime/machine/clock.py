@@ -6,11 +6,12 @@
 :func:`latest`         The time from which to count how long something is kept.
 :func:`wall`           This machine's own clock, for programs that are no part of a node.
 :func:`microseconds`   The time since the machine was started, which nobody can set.
+:func:`monotonic`      The time for deadlines, which stands still while the machine is suspended.
 =====================  ===========================================================================
 
 The first three are equal once the node has agreed on the time with the others
-(:mod:`runtime.services.cluster_time`). They then advance with the last one, so they ignore a jump
-of the wall clock. In a process that belongs to no node, they are the wall clock.
+(:mod:`runtime.services.cluster_time`). They then advance with :func:`microseconds`, so they ignore
+a jump of the wall clock. In a process that belongs to no node, they are the wall clock.
 
 See ``specs/design/cluster.md#time``.
 """
@@ -76,6 +77,12 @@ def microseconds() -> int:
     """Return the time since this machine was started, including the time in which it was suspended.
     It is the same in all processes."""
     return CURRENT.get().uptime_ns() // 1_000
+
+
+def monotonic() -> float:
+    """Return the seconds in which timeouts and deadlines are measured. A worker's event loop has
+    the same clock."""
+    return CURRENT.get().monotonic()
 
 
 def wall_ns() -> int:

@@ -13,8 +13,6 @@ See ``specs/design/migrations.md#the-schema-gate``.
 from __future__ import annotations
 
 import hashlib
-import random
-import secrets
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final
@@ -28,6 +26,7 @@ from protocol.ids import DatabaseName
 from protocol.report.advice import Finding
 from runtime.channel.frames import MigrationSets, SetsLoaded
 from runtime.gateway.node_side.workers import GatewayHost
+from runtime.machine import randomness
 from runtime.network.peer_query import PeerQuery
 from runtime.requests.operations import Rejected
 from runtime.requests.problems import ApiError
@@ -80,10 +79,10 @@ class SetStore(Service):
             if self._state.store and self._source != self._incarnation():
                 with suppress(Rejected):
                     await self.load()
-            others = [*self._node.live() - {self._state.config.peer}] if self._source else []
+            others = sorted(self._node.live() - {self._state.config.peer}) if self._source else []
             if others and trio.current_time() >= gossip_at:
                 gossip_at = trio.current_time() + GOSSIP_S
-                await self._compare.send([random.choice(others)], self._digest())
+                await self._compare.send([randomness.CURRENT.get().choice(others)], self._digest())
             await trio.sleep(_POLL_S if self._source is None else GOSSIP_S / 4)
 
     def problems(self) -> list[Finding]:
@@ -167,7 +166,7 @@ class SetStore(Service):
             text = msgspec.json.encode(new)
             if len(text) > LARGEST:
                 raise Rejected(TOO_LARGE, "too-large", limit="body")
-            args = [app, secrets.token_hex(8), text.decode(), self._revisions.get(app, "")]
+            args = [app, randomness.name(), text.decode(), self._revisions.get(app, "")]
             try:
                 done = await self._send(
                     "transaction", queries=[_TABLE, {"sql": _SWAP, "args": args}]

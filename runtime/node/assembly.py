@@ -12,7 +12,8 @@ Nothing runs yet.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
+import socket
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, Final
 
@@ -54,7 +55,7 @@ from runtime.history.bucket.objects import Objects
 from runtime.history.bucket.service import Bucket, place
 from runtime.history.feature import add_history
 from runtime.history.replay import replay_log
-from runtime.machine import clock, cores, uploads
+from runtime.machine import clock, cores, randomness, uploads
 from runtime.machine.directories import Directories
 from runtime.machine.ports import Ports
 from runtime.machine.reserve import DiskReserve
@@ -82,7 +83,7 @@ from runtime.rqlited.binary import Binary
 from runtime.rqlited.confinement import ConfinementStatus
 from runtime.rqlited.relay import Relay
 from runtime.rqlited.supervisor import StartSpec, Supervisor, Timers
-from runtime.scans.scanner import Scanner
+from runtime.scans.scanner import Scanner, ScanSandbox
 from runtime.scans.tasks import F, Program, T
 from runtime.services.audit import AuditLog
 from runtime.services.cluster_time import ClusterTime
@@ -106,6 +107,20 @@ log = structlog.stdlib.get_logger("node")
 
 
 @frozen
+class Platform:
+    """Makes the parts of a node that use sockets, other processes or the bucket. A simulation
+    passes its own (``specs/design/simulator.md#the-simulation-of-the-runtime``)."""
+
+    bind: Callable[[str, str], Awaitable[socket.socket]] = bound
+    network: Callable[..., Network] = Network
+    relay: Callable[..., Relay] = Relay
+    supervisor: Callable[..., Supervisor] = Supervisor
+    gateway: Callable[..., GatewayHost] = GatewayHost
+    objects: Callable[..., Objects] = Objects
+    scan_sandbox: Callable[..., Awaitable[ScanSandbox[Any, Any]]] = ScanSandbox[Any, Any].start
+
+
+@frozen
 class Prerequisites:
     """The resources that a node needs. The caller has already checked, opened and locked them."""
 
@@ -123,6 +138,7 @@ class Prerequisites:
     """None without a bucket."""
     invites: bool = False
     """Whether to print a join token as soon as the node is ready."""
+    platform: Platform = Platform()
 
 
 @frozen
@@ -235,16 +251,17 @@ async def assemble(
             issuer's key cannot be used.
     """
     settings, data_dir = means.settings, means.directories.data_dir
+    platform = means.platform
     certificate = certificates.provide(
         data_dir / DIRECTORY, means.identity.secret, means.identity.peer
     )
-    internal = await bound(str(settings.gateway.internal_listen), "gateway.internal_listen")
+    internal = await platform.bind(str(settings.gateway.internal_listen), "gateway.internal_listen")
     config = engine_config(means)
     config = evolve(
         config, gateway=reached_at(internal, config.host), fingerprint=certificate.fingerprint
     )
     raft_address = str(Address(config.host, config.raft))
-    raft_listener = await bound(raft_address, "node.raft_port")
+    raft_listener = await platform.bind(raft_address, "node.raft_port")
     engine = Node(config)
     rows = means.store.rows()
     keys = credentials(means.identity.keyring)
@@ -276,7 +293,7 @@ async def assemble(
         if run is not None and pause.changes_leader(run, leader):
             gateway.send(None, NewLeader(spec.incarnation))
 
-    network = Network(
+    network = platform.network(
         means.identity,
         means.listen,
         AddressBook(data_dir / FILE, means.identity.peer, settings.discovery.bootstrap_peers),
@@ -291,9 +308,9 @@ async def assemble(
         return record is not None and health.needs_reserve(Turn(engine.state, monotonic()), record)
 
     reserve = DiskReserve(data_dir, settings.node.disk_reserve, needs_reserve)
-    relay = Relay(raft_listener, settings.database.raft_ports)
+    relay = platform.relay(raft_listener, settings.database.raft_ports)
     processes.start_soon(relay.run)
-    supervisor = Supervisor(
+    supervisor = platform.supervisor(
         means.binary,
         means.directories,
         heartbeat_timeout=settings.rqlite.heartbeat_timeout,
@@ -305,7 +322,7 @@ async def assemble(
         relay=relay,
         replay=replay_log,
     )
-    gateway = GatewayHost(
+    gateway = platform.gateway(
         listen=str(settings.gateway.listen),
         workers=settings.gateway.workers,
         config=evolve(
@@ -323,6 +340,7 @@ async def assemble(
         tls=_public_tls(settings.gateway, ca, config.host),
         longest_s=_longest(settings.gateway),
         stderr=logs.descriptor(),
+        bind=platform.bind,
     )
     gateway.lease = lambda: Lease(engine.state.versions.written, overload.strained(engine.state))
 
@@ -365,7 +383,9 @@ async def assemble(
 
     objects = None
     if means.history_secret is not None:
-        objects = partial(Objects, settings.history.url, means.cluster, means.history_secret)
+        objects = partial(
+            platform.objects, settings.history.url, means.cluster, means.history_secret
+        )
     history = add_history(
         node,
         settings,
@@ -393,6 +413,7 @@ async def assemble(
             live=node.live,
             limits=gateway.config.of_sessions,
             tasks=processes,
+            start_sandbox=platform.scan_sandbox,
         )
 
     store = add_migrations(
@@ -453,7 +474,8 @@ async def assemble(
     driver = Driver(engine, means.store, run_effects, record=record)
     # Queue Boot now, because it must reach the engine before any other input.
     first_start = all(key != "identity" for key, _ in rows)
-    driver.feed(Boot(0, os.urandom(32), rows, found=first_start and not means.joined))
+    entropy = randomness.CURRENT.get().randbytes(32)
+    driver.feed(Boot(0, entropy, rows, found=first_start and not means.joined))
     known = len(
         {
             means.identity.peer,

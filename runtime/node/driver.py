@@ -14,7 +14,6 @@ shows it to the flight recorder."""
 from __future__ import annotations
 
 import math
-import time
 from collections import deque
 from collections.abc import Callable
 from typing import Final, Protocol
@@ -25,6 +24,7 @@ import trio
 
 from protocol.effects import Effects, Write
 from protocol.inputs import Input, Tick
+from runtime.machine import clock
 
 QUEUE: Final = 100_000
 """The most inputs that may wait. Workers are bounded by their own requests, so only a bug can reach
@@ -65,7 +65,7 @@ class QueueFull(Exception):
 
 def monotonic() -> int:
     """Microseconds on this machine's monotonic clock."""
-    return time.monotonic_ns() // 1_000
+    return int(clock.monotonic() * 1e6)
 
 
 class Driver:

@@ -16,7 +16,7 @@ from __future__ import annotations
 import os
 import re
 import subprocess
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import ExitStack, nullcontext, suppress
 from functools import partial
 from typing import Final
@@ -89,6 +89,9 @@ of a mostly idle rqlited. Raft's shortest timer is 50 ms."""
 _SNAPSHOT_AT_START: Final = 4
 """A start that leaves a WAL of this multiple of ``long_log`` takes a snapshot at once."""
 
+Spawn = Callable[[Run, "ProcessConfig", ExitStack], Awaitable[trio.abc.ReceiveStream]]
+"""See :func:`spawn`."""
+
 log = structlog.stdlib.get_logger("rqlited")
 
 
@@ -109,6 +112,7 @@ class ProcessConfig:
     on_leader: Callable[[StartSpec, str], None] | None
     relay: Relay | None
     replay: verification.Replay | None
+    spawn: Spawn
 
 
 class _NotStarted(Exception):
@@ -201,7 +205,7 @@ async def _supervise(
         _admit(run, config, stack)
         own_snapshot = snapshot_end(run.files)
         try:
-            stderr = await _spawn(run, config, stack)
+            stderr = await config.spawn(run, config, stack)
         except OSError as error:
             orphans.erase(run.files)
             missing = f"{config.binary.path}: {error.strerror}"
@@ -341,8 +345,9 @@ def _admit(run: Run, config: ProcessConfig, stack: ExitStack) -> None:
         raise _NotStarted("disk", _describe(error)) from error
 
 
-async def _spawn(run: Run, config: ProcessConfig, stack: ExitStack) -> trio.lowlevel.FdStream:
-    """Create the process, which is killed when ``stack`` ends. Returns its stderr."""
+async def spawn(run: Run, config: ProcessConfig, stack: ExitStack) -> trio.abc.ReceiveStream:
+    """Create ``run.process``, which is killed when ``stack`` ends. Returns its stderr. Raises
+    OSError."""
     spec, files, binary = run.spec, run.files, config.binary
     timers = config.timers.yielding() if spec.yields else config.timers
     left = JOIN_WITHIN - (trio.current_time() - run.began)
@@ -401,7 +406,7 @@ def _describe(error: OSError) -> str:
 
 async def _drain(
     run: Run,
-    stderr: trio.lowlevel.FdStream,
+    stderr: trio.abc.ReceiveStream,
     config: ProcessConfig,
     own_snapshot: tuple[int, int],
     drained: trio.Event,

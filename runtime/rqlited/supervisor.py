@@ -53,7 +53,8 @@ class Supervisor:
     - ``on_leader``: gets the node id of each leader that a child reports, or an empty string when
       it has started or is left without one.
     - ``relay``: lets other members reach the processes. Without it, only this machine can.
-    - ``replay``: decides what a log leads to, if two runs in a row have differed from it."""
+    - ``replay``: decides what a log leads to, if two runs in a row have differed from it.
+    - ``spawn`` creates a process, and ``client`` the HTTP client for its host and port."""
 
     def __init__(
         self,
@@ -70,7 +71,10 @@ class Supervisor:
         on_leader: Callable[[StartSpec, str], None] | None = None,
         relay: Relay | None = None,
         replay: Replay | None = None,
+        spawn: lifecycle.Spawn = lifecycle.spawn,
+        client: Callable[[str, int], RqliteHttp] = RqliteHttp,
     ) -> None:
+        self._client = client
         self._reserve = reserve or DiskReserve(directories.data_dir, 0)
         self.long_log: Final = long_log
         self._config = ProcessConfig(
@@ -86,6 +90,7 @@ class Supervisor:
             on_leader=on_leader,
             relay=relay,
             replay=replay,
+            spawn=spawn,
         )
         self._runs: dict[str, Run] = {}
         self._differences: dict[str, list[Difference]] = {}
@@ -126,7 +131,7 @@ class Supervisor:
             return Exit(spec.run, None, "crashed", reason, wal_empty=False)
         run = self._runs[spec.incarnation] = Run(
             spec,
-            RqliteHttp(LOOPBACK, spec.http_port),
+            self._client(LOOPBACK, spec.http_port),
             self._config.directories.replica(spec.name, spec.incarnation),
             self.archiver,
         )

@@ -16,13 +16,11 @@ from __future__ import annotations
 import array
 import hashlib
 import os
-import secrets
 import socket
 import subprocess
 import sys
-import time
 from collections import Counter, defaultdict
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
@@ -42,7 +40,7 @@ from runtime.channel.sql_limits import Limits
 from runtime.history.errors import HistoryError
 from runtime.history.handlers import past
 from runtime.history.service import Histories
-from runtime.machine import cores, priority, threads
+from runtime.machine import clock, cores, priority, randomness, threads
 from runtime.machine.directories import Directories
 from runtime.machine.file_stat import is_sealed
 from runtime.network import bounds
@@ -117,7 +115,7 @@ class SandboxEnded(Exception):
 
 
 @define(eq=False)
-class _Sandbox(Generic[T, F]):
+class ScanSandbox(Generic[T, F]):
     """A process for one application. Nothing that it sends is trusted beyond that application."""
 
     program: Program[T, F]
@@ -125,7 +123,7 @@ class _Sandbox(Generic[T, F]):
     channel: trio.SocketStream
 
     @classmethod
-    async def start(cls, program: Program[T, F], limits: Limits) -> _Sandbox[T, F]:
+    async def start(cls, program: Program[T, F], limits: Limits) -> ScanSandbox[T, F]:
         """Raises OSError."""
         ours, theirs = trio.socket.socketpair()
         with ExitStack() as undo, theirs:
@@ -201,6 +199,7 @@ class Scanner(Generic[T, F]):
         live: The nodes that are live.
         limits: Those of this node's sessions.
         tasks: A nursery that outlives all callers.
+        start_sandbox: See :meth:`ScanSandbox.start`.
     """
 
     def __init__(
@@ -215,21 +214,23 @@ class Scanner(Generic[T, F]):
         live: Callable[[], set[str]],
         limits: Limits,
         tasks: trio.Nursery,
+        start_sandbox: Callable[[Program[T, F], Limits], Awaitable[ScanSandbox[T, F]]],
     ) -> None:
         self._program = program
+        self._start_sandbox = partial(start_sandbox, program, limits)
         self._finding = program.finding
         self._order_type: type[_Order[T]] = cast("Any", _Order)[program.task]
         self._progress_type: type[_Progress[F]] = cast("Any", _Progress)[program.finding]
         self._state, self._directories, self._histories = state, directories, histories
         self._network, self._run_of, self._live = network, run_of, live
-        self._limits, self._tasks = limits, tasks
+        self._tasks = tasks
         self._jobs: dict[tuple[Peer, str], _Job[F]] = {}
         self._slots = defaultdict[tuple[str, bool], trio.CapacityLimiter](
             lambda: trio.CapacityLimiter(SANDBOXES)
         )
         """The slots for sandboxes, by application and by whether the task runs SQL. So a quick task
         does not wait for a slow one."""
-        self._idle: dict[str, _Sandbox[T, F]] = {}
+        self._idle: dict[str, ScanSandbox[T, F]] = {}
         """The idle sandbox that is kept for each application."""
         self._known: dict[str, tuple[tuple[Version, bytes], F]] = {}
         """The finding about each hibernating database, for a version of its record and a task."""
@@ -242,7 +243,7 @@ class Scanner(Generic[T, F]):
 
         A task that runs no SQL costs nothing for a database that has hibernated since the last
         such call."""
-        began = time.monotonic()
+        began = clock.monotonic()
         digest = hashlib.sha256(encode(task)).digest()
         asked = {record.incarnation: record for record in records}
         found: dict[str, F] = {}
@@ -262,7 +263,7 @@ class Scanner(Generic[T, F]):
             if record.phase == "hibernating" and finding.readable and not task.runs:
                 self._known[key] = (record.version, digest), finding
         report.databases.sort(key=lambda database: database.database)
-        report.seconds = time.monotonic() - began
+        report.seconds = clock.monotonic() - began
         return report
 
     async def of_file(self, database: DatabaseName, path: Path, task: T) -> F:
@@ -270,7 +271,7 @@ class Scanner(Generic[T, F]):
         async with self._slots[database.app, task.runs]:
             sandbox = None
             try:
-                sandbox = await _Sandbox[T, F].start(self._program, self._limits)
+                sandbox = await self._start_sandbox()
                 await sandbox.ready()
                 await sandbox.run(task, (), task.seconds)
                 return await _on(sandbox, f"{database.app}/{database.name}", task, path)
@@ -287,7 +288,7 @@ class Scanner(Generic[T, F]):
         next task can then use. Returns its response, of at most ``limit`` bytes. Raises OSError if
         no sandbox starts, and :class:`SandboxEnded`."""
         async with self._slots[app, True]:
-            sandbox = await _Sandbox[T, F].start(self._program, self._limits)
+            sandbox = await self._start_sandbox()
             try:
                 await sandbox.ready()
                 response = await sandbox.request(message, (), seconds, reply, limit)
@@ -347,7 +348,7 @@ class Scanner(Generic[T, F]):
 
     async def _follow(self, peer: Peer, order: _Order[T]) -> AsyncIterator[_Progress[F]]:
         """Start a job, and give its results until it is done."""
-        encoded, job, at = encode(order), secrets.token_hex(8), 0
+        encoded, job, at = encode(order), randomness.name(), 0
         while True:
             poll = encode(_Poll(job, len(encoded), encoded[at : at + _PIECE]))
             at += _PIECE
@@ -416,7 +417,7 @@ class Scanner(Generic[T, F]):
             used = sandbox is not None
             try:
                 if sandbox is None:
-                    sandbox = await _Sandbox[T, F].start(self._program, self._limits)
+                    sandbox = await self._start_sandbox()
                     await sandbox.ready()
                 empty = await sandbox.run(order.task, (), order.task.seconds)
                 progress.on_empty = empty.error
@@ -439,7 +440,7 @@ class Scanner(Generic[T, F]):
                 if sandbox is not None:
                     await sandbox.end()
 
-    def _keep_idle(self, app: str, sandbox: _Sandbox[T, F]) -> _Sandbox[T, F] | None:
+    def _keep_idle(self, app: str, sandbox: ScanSandbox[T, F]) -> ScanSandbox[T, F] | None:
         """Keep a sandbox for the application's next job. If another one is kept already, return
         this one, which the caller must end."""
         if app in self._idle:
@@ -448,7 +449,7 @@ class Scanner(Generic[T, F]):
         self._tasks.start_soon(self._end_if_unused, app, sandbox)
         return None
 
-    async def _end_if_unused(self, app: str, sandbox: _Sandbox[T, F]) -> None:
+    async def _end_if_unused(self, app: str, sandbox: ScanSandbox[T, F]) -> None:
         try:
             await trio.sleep(_UNUSED_S)
         finally:
@@ -457,7 +458,7 @@ class Scanner(Generic[T, F]):
 
     async def _read(
         self,
-        sandbox: _Sandbox[T, F],
+        sandbox: ScanSandbox[T, F],
         key: str,
         version: Version,
         order: _Order[T],
@@ -489,7 +490,7 @@ class Scanner(Generic[T, F]):
                         finding if is_sealed(str(files.database), kept.stamp) else self._finding()
                     )
         if not finding.readable:
-            path = self._directories.data_dir / past.DIRECTORY / f"{key}.{secrets.token_hex(8)}"
+            path = self._directories.data_dir / past.DIRECTORY / f"{key}.{randomness.name()}"
             try:
                 await self._histories.materialize_present(record, path, wake=self._program.wakes)
                 finding = await on(path)
@@ -501,7 +502,7 @@ class Scanner(Generic[T, F]):
         progress.findings[key] = finding
 
 
-async def _on(sandbox: _Sandbox[T, F], database: str, task: T, *paths: Path) -> F:
+async def _on(sandbox: ScanSandbox[T, F], database: str, task: T, *paths: Path) -> F:
     """Open a database's files, and have the sandbox do its task on them. Raises OSError and
     :class:`SandboxEnded`."""
     with ExitStack() as opened:

@@ -202,14 +202,14 @@ def restrict(request: Request, call: Call) -> None:
 
 def seconds_until(deadline: float) -> float:
     """Return how many seconds a statement may take. ``deadline`` is the call's, in loop time."""
-    return deadline - clock.CURRENT.get().monotonic() - _MARGIN_S
+    return deadline - clock.monotonic() - _MARGIN_S
 
 
 class Sandboxes:
-    """All sandboxes of a worker."""
+    """All sandboxes of a worker. ``pool`` makes the pool of their processes."""
 
-    def __init__(self, limits: Limits) -> None:
-        self._processes = Processes(_PROCESS, (msgspec.json.encode(limits).decode(),))
+    def __init__(self, limits: Limits, pool: type[Processes] = Processes) -> None:
+        self._processes = pool(_PROCESS, (msgspec.json.encode(limits).decode(),))
         self.limits = limits
         self._limit = 4 * limits.result_bytes + (16 << 20)
         self._requests, self._sessions = Slots(REQUESTS), Slots(SESSIONS)
@@ -234,7 +234,7 @@ class Sandboxes:
         for last in (False, True):
             await self._requests.take(tenant, deadline)
             sandbox = await self._start(self._requests, tenant, source, fresh=last)
-            self._running[sandbox] = clock.CURRENT.get().monotonic()
+            self._running[sandbox] = clock.monotonic()
             try:
                 return await sandbox.run(job, deadline, stages)
             # Retry once in a fresh process, because something else may have killed this one.
@@ -258,7 +258,7 @@ class Sandboxes:
 
     def reads_long(self, file: str) -> bool:
         """Whether a request without a session has been running for a while on this database."""
-        before = clock.CURRENT.get().monotonic() - _LONG_S
+        before = clock.monotonic() - _LONG_S
         return any(
             file in sandbox.source.paths and began < before
             for sandbox, began in self._running.items()

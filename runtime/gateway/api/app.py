@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import asyncio
 import re
-import time
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Any, Final
 
@@ -43,6 +42,7 @@ from runtime.gateway.edge.exchange import ClientRequest, Exchange, Handler, new_
 from runtime.gateway.log import Log
 from runtime.gateway.routing import schema_gate
 from runtime.gateway.routing.messages import Export, Migrate, Work
+from runtime.machine import clock
 from runtime.requests import operations
 from runtime.requests.calls import NO_APP, Call, Caller, checked, public_path
 from runtime.requests.problems import LOST_NODE, PROBLEM, ApiError
@@ -138,7 +138,7 @@ class Gateway:
         self, request: ClientRequest, identify: Identify[Any], send_error: SendError[Any]
     ) -> None:
         """Find the caller, answer the request, and report any failure."""
-        began, scheduler = time.monotonic(), self._scheduler
+        began, scheduler = clock.monotonic(), self._scheduler
         caller = _ANONYMOUS_CALLER
         problem: ApiError | None = None
         try:
@@ -184,7 +184,7 @@ class Gateway:
             await send_error(request, problem if call is None else call.failure(problem))
         path = self._shown_path(request.path)
         status, problem_type = (200, "") if problem is None else (problem.status, problem.type)
-        took = time.monotonic() - began
+        took = clock.monotonic() - began
         self._log.access(request.id, request.method, path, caller.app, status, took, problem_type)
         if path not in self._open:
             self._metrics.count_response(path, status, problem_type, took, request.sent)
@@ -193,7 +193,7 @@ class Gateway:
 
     async def forwarded(self, call: Call, work: Work) -> object:
         """Answer a call of another gateway or worker. Raises :class:`ApiError`."""
-        began, app, scheduler = time.monotonic(), call.caller.app, self._scheduler
+        began, app, scheduler = clock.monotonic(), call.caller.app, self._scheduler
         status, problem_type = 200, ""
         resumes = isinstance(work, Request) and work.resumes
         call = replace(call, caller=self._callers.checked(call.caller))
@@ -215,7 +215,7 @@ class Gateway:
             status, problem_type = problem.status, problem.type
             raise call.failure(problem) from None
         finally:
-            took, kind = time.monotonic() - began, type(work).__name__
+            took, kind = clock.monotonic() - began, type(work).__name__
             self._log.access(call.request_id, "FORWARDED", kind, app, status, took, problem_type)
 
     async def submitted(self, frame: Submit) -> Submitted:

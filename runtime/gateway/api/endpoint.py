@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import re
-import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from enum import Enum
 from typing import Any, Final, TypeVar, cast
@@ -20,6 +19,7 @@ from starlette.datastructures import QueryParams
 
 from runtime.gateway.callers.scheduler import Slots
 from runtime.gateway.edge.exchange import ClientRequest, Exchange, Headers
+from runtime.machine import clock
 from runtime.requests.calls import IDEMPOTENCY_KEY, ByName, Call, Caller
 from runtime.requests.problems import NODE, RETRY_AFTER, ApiError
 
@@ -196,7 +196,7 @@ def begin_call(
 ) -> Call:
     """Create the call for a request whose body has arrived. Its timeout starts now. Raises
     :class:`ApiError`."""
-    deadline = time.monotonic() + timeout_s  # the event loop has the same clock
+    deadline = clock.monotonic() + timeout_s  # the event loop has the same clock
     call = Call(
         request.caller,
         request.id,

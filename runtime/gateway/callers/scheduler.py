@@ -234,9 +234,9 @@ class Scheduler:
             return
         steps = self._steps.get(app)
         if steps is None:
-            self._steps[app] = _Steps(time.monotonic())
+            self._steps[app] = _Steps(self._clock())
             self._loop.call_soon(self._stepped, app)
-        elif time.monotonic() > steps.began + STEPS_S:
+        elif self._clock() > steps.began + STEPS_S:
             steps.waiting.append(self._loop.create_future())
             await steps.waiting[-1]
 
@@ -244,7 +244,7 @@ class Scheduler:
         """Schedule the application's next large request. If this step was long and other
         applications are active, they first get the loop for as long as the step took, up to
         BURST_S."""
-        took = time.monotonic() - self._steps[app].began
+        took = self._clock() - self._steps[app].began
         pauses = took > STEPS_S and not self._alone(app)
         self._loop.call_later(min(took, BURST_S) if pauses else 0, self._next_step, app)
 
@@ -255,7 +255,7 @@ class Scheduler:
         if not steps.waiting:
             del self._steps[app]
             return
-        steps.began = time.monotonic()
+        steps.began = self._clock()
         steps.waiting.popleft().set_result(None)
         self._loop.call_soon(self._stepped, app)
 

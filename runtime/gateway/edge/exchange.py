@@ -10,14 +10,14 @@
 from __future__ import annotations
 
 import asyncio
-import os
-from collections.abc import Awaitable, Callable, Iterator
-from functools import lru_cache, partial
+from collections.abc import Awaitable, Callable
+from functools import lru_cache
 from http import HTTPStatus
 from typing import Final
 
 from runtime.gateway.callers.scheduler import Scheduler
 from runtime.gateway.edge.parse_budget import InputBuffer
+from runtime.machine import randomness
 from runtime.requests.calls import JSON, ByName, Call, Caller
 from runtime.requests.problems import ApiError
 
@@ -38,14 +38,9 @@ _CONTROLS: Final = bytes(range(9)) + bytes(range(10, 32)) + b"\x7f"
 """The tab is missing here, because a header's value may contain one."""
 
 
-def _ids() -> Iterator[str]:
-    while True:
-        many = os.urandom(4096).hex()  # one system call serves many requests
-        yield from [many[at : at + 16] for at in range(0, len(many), 16)]
-
-
-new_request_id: Final = partial(next, _ids())
-"""Returns 16 random hexadecimal digits."""
+def new_request_id() -> str:
+    """Return 16 random hexadecimal digits."""
+    return randomness.name()
 
 
 @lru_cache(256)

@@ -9,9 +9,10 @@ Nothing is read from a connection while it has unparsed bytes.
 from __future__ import annotations
 
 import asyncio
-import time
 from collections import deque
 from typing import Final, Protocol
+
+from runtime.machine import clock
 
 BUDGET_S: Final = 0.002
 SLICE: Final = 1_024
@@ -49,10 +50,10 @@ class ParseBudget:
     def left(self) -> bool:
         """Whether this iteration has time for one more slice."""
         if not self._until:
-            self._until = time.monotonic() + BUDGET_S
+            self._until = clock.monotonic() + BUDGET_S
             self._loop.call_soon(self._next)
             return True
-        return time.monotonic() < self._until
+        return clock.monotonic() < self._until
 
     def wait(self, buffer: InputBuffer, reader: Reader) -> None:
         self._queues[2 if reader.costly else reader.anonymous].append(buffer)

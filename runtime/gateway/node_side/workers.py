@@ -15,7 +15,7 @@ from __future__ import annotations
 import itertools
 import re
 import socket
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final
@@ -166,6 +166,10 @@ class GatewayHost:
     """Returns the frame that renews a worker's lease."""
     managed: Callable[[Operate | Audited], None] = lambda _: None
     """Is called with each management request, and each change for the audit log."""
+    bind: Callable[[str, str], Awaitable[socket.socket]] = bound
+    """Opens the socket for clients."""
+    start_worker: Callable[..., Awaitable[WorkerProcess]] = start
+    """See :func:`runtime.gateway.node_side.process.start`."""
     url: str = field(default="", init=False)
     """The URL for clients. It is empty until the socket is bound."""
     snapshots: PendingSnapshots = field(init=False)
@@ -210,7 +214,7 @@ class GatewayHost:
         :meth:`stop_accepting` or cancellation. When this returns, no worker is left. Raises
         :class:`GatewayFailed` when the address cannot be bound."""
         try:
-            listener = await bound(self.listen, "gateway.listen")
+            listener = await self.bind(self.listen, "gateway.listen")
         except BaseException:
             self._close()
             raise
@@ -440,7 +444,8 @@ class GatewayHost:
     async def _run_worker(self, slot: Slot) -> int | None:
         """Run one worker until it is reaped. Returns its exit code."""
         self._started += 1
-        worker = slot.worker = await start(self._started, self._sockets(), self.stderr)
+        worker = await self.start_worker(self._started, self._sockets(), self.stderr)
+        slot.worker = worker
         self._running[worker.number] = worker
         worker.send(pack(attrs.evolve(self.config, worker=worker.number)))
         worker.send(b"".join(self._sets[app] for app in sorted(self._sets, reverse=True)))

@@ -12,7 +12,6 @@ request, it arrives there at :meth:`Executor.serve`, and takes the same steps:
 
 from __future__ import annotations
 
-import time
 from collections.abc import Awaitable, Callable
 from functools import partial
 
@@ -26,6 +25,7 @@ from runtime.gateway.routing.router import Local, Router
 from runtime.gateway.routing.schema_gate import SchemaGate
 from runtime.gateway.routing.sealed import SealedReader
 from runtime.gateway.routing.sessions import Sessions
+from runtime.machine import clock
 from runtime.requests.calls import Call
 from runtime.requests.problems import ApiError, Retry
 from runtime.sql.gates import Permit
@@ -54,7 +54,7 @@ class Executor:
         been checked. An error of a statement is in the outcome, and is not raised.
 
         ``files``: read these instead, which are no replica but, for example, a past state."""
-        began, error = time.monotonic(), "internal-error"
+        began, error = clock.monotonic(), "internal-error"
         try:
             call.caller.check()
             if files is not None:
@@ -77,7 +77,9 @@ class Executor:
             error = problem.type
             raise
         finally:
-            self.record(call, request.database, request.statements, time.monotonic() - began, error)
+            self.record(
+                call, request.database, request.statements, clock.monotonic() - began, error
+            )
 
     async def serve(
         self, call: Call, work: Request | SetForeignKeys | Ping | ExpireKeys | Migrate

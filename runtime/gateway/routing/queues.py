@@ -9,7 +9,6 @@ so only a member with a replica can relay it.
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Callable
 from itertools import product
 from typing import Any, Final
@@ -28,6 +27,7 @@ from runtime.channel.frames import (
 )
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.routing.routes import Routes
+from runtime.machine import clock
 from runtime.requests.calls import Call
 from runtime.requests.operations import Operation
 from runtime.requests.problems import LOST_NODE, ApiError
@@ -57,7 +57,8 @@ class _Queue:
     """The loop time to which the queries' wait was extended, because the wake has made progress."""
     full: str = ""
     """Why the request waits for a slot of ``max_databases``, if it does or did."""
-    waiters: set[asyncio.Future[None]] = field(factory=set[asyncio.Future[None]])
+    waiters: dict[asyncio.Future[None], None] = field(factory=dict[asyncio.Future[None], None])
+    """The keys are in the order of arrival, in which their queries also go on."""
 
 
 class Queues:
@@ -163,7 +164,7 @@ class Queues:
             self._send(DatabaseRequest(0, queue.pending, app, name, forwarded, elsewhere, creates))
         loop = asyncio.get_running_loop()
         waiter, began = loop.create_future(), loop.time()
-        queue.waiters.add(waiter)
+        queue.waiters[waiter] = None
         self._waiting += 1
         try:
             while True:
@@ -188,7 +189,7 @@ class Queues:
         finally:
             waiter.cancel()
             self._waiting -= 1
-            queue.waiters.discard(waiter)
+            del queue.waiters[waiter]
             self._drop_if_over(key, queue)
 
     def progressed(self, app: str, name: str, full: str) -> None:
@@ -223,7 +224,7 @@ class Queues:
         :class:`ApiError`."""
         call.caller.check()
         what = (operation.name, arguments, call.caller.who, call.request_id)
-        order = Operate(self._config.worker, self._next(), *what, time.monotonic())
+        order = Operate(self._config.worker, self._next(), *what, clock.monotonic())
         try:
             return (await self._answer(order, call.deadline)).body
         except ApiError as problem:

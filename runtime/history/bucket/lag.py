@@ -55,7 +55,7 @@ class Lag:
     @property
     def unknown(self) -> str:
         """Why ``oldest`` does not count, or an empty string."""
-        if clock.CURRENT.get().monotonic() > self._measured + _STALE_S or not self._measured:
+        if clock.monotonic() > self._measured + _STALE_S or not self._measured:
             return "the logs have not been compared with the bucket"
         return self._unknown
 
@@ -83,7 +83,7 @@ class Lag:
             except (HistoryError, OSError) as error:
                 unknown = f"the log of {replica.record.creation.label} cannot be read: {error}"
         self.oldest, self._unknown = min(times, default=None), unknown
-        self._measured = clock.CURRENT.get().monotonic()
+        self._measured = clock.monotonic()
 
     def _unobserved(self) -> str:
         """Return why the lag is unknown if a majority of some database's members is down, or else

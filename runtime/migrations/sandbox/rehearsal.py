@@ -98,7 +98,7 @@ class Rehearsal:
                 )
 
 
-def _parse(folder: Folder) -> bytes:
+def parse(folder: Folder) -> bytes:
     """Parse a folder, and return an encoded :class:`Parsed` of at most :data:`LARGEST` bytes."""
     try:
         reply = encode(Parsed(folders.parse(folder.files)))
@@ -115,7 +115,7 @@ def main(bounds: Limits) -> None:
     while (message := receive(channel)) is not None:
         given = msgspec.msgpack.decode(message, type=Folder | Task | str)
         if isinstance(given, Folder):
-            send(channel, _parse(given))
+            send(channel, parse(given))
         elif isinstance(given, Task):
             rehearsal = Rehearsal(given, bounds)
             send(channel, encode(rehearsal.run("", [])))

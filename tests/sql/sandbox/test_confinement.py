@@ -75,7 +75,7 @@ def run_sql(node: Path, database: Path) -> None:
 
 
 async def scan(node: Path, database: Path, program: Program[T, F], task: T) -> F:
-    sandbox = await scanner._Sandbox.start(program, default_limits(node))
+    sandbox = await scanner.ScanSandbox.start(program, default_limits(node))
     try:
         await sandbox.ready()
         await sandbox.run(task, (), task.seconds)

@@ -14,7 +14,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import secrets
-import time
 from collections.abc import Iterator
 from typing import Final
 
@@ -29,6 +28,7 @@ from runtime.gateway.api.hrana.runs import Runs
 from runtime.gateway.api.routes import ROWS, SQL
 from runtime.gateway.api.statements import PER_TEXT, error_of, is_longer
 from runtime.gateway.routing.sessions import GONE
+from runtime.machine import clock
 from runtime.requests.calls import Call
 from runtime.requests.problems import ApiError, shortened
 from runtime.sql import lexer
@@ -212,7 +212,7 @@ class Stream:
             # Use the read scope, so that a lost session is not fenced. Fencing it would need a
             # write.
             caller = replace(self._call.caller.unchecked(), scope="read", charge=None)
-            call = replace(self._call, caller=caller, deadline=time.monotonic() + _CLOSE_S)
+            call = replace(self._call, caller=caller, deadline=clock.monotonic() + _CLOSE_S)
             step = SessionStep(saved.session, saved.number + 1, close=True)
             request = Request([], _FORM, saved.state, database=self._database, step=step)
             with contextlib.suppress(ApiError):
@@ -466,13 +466,13 @@ class Stream:
             )
             request.step = SessionStep(saved.session or "", saved.number, nonce)
         timeout_s = self._config.query_timeout_s
-        if len(statements) == 1 and time.monotonic() + timeout_s < call.deadline:
-            call = replace(call, timeout_s=timeout_s, deadline=time.monotonic() + timeout_s)
+        if len(statements) == 1 and clock.monotonic() + timeout_s < call.deadline:
+            call = replace(call, timeout_s=timeout_s, deadline=clock.monotonic() + timeout_s)
         if self.result_bytes > self._config.result_bytes:
             return ApiError(
                 "too-large", "the results of this message are too large", limit="result"
             )
-        if time.monotonic() >= call.deadline:
+        if clock.monotonic() >= call.deadline:
             return ApiError("query-timeout", call.too_late)
         try:
             commits = _commits(statements, saved.in_transaction, in_session)
