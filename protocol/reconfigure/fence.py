@@ -134,6 +134,7 @@ def _resume(turn: Turn, replica: Replica) -> None:
     join.begin_anew(turn, replica)
     because = f"it begins at {record.generation.origin.position}"
     turn.decide("generation begun", replica, because, "H5", generation=record.generation.number)
+    archive.restart_clock(turn, replica.incarnation)
     if replica.fence.holds or record.generation.evicted or not bootstrap.pending(replica):
         archive.begin(turn, replica)
     else:

@@ -84,7 +84,9 @@ def begin(turn: Turn, replica: Replica) -> None:
     uploaded now."""
     generation = replica.record.generation
     turn.act(BeginGeneration(replica.internal, replica.incarnation, generation))
-    restart_clock(turn, replica.incarnation)
+    # A generation that has never run is linked again at each boot, which is no use of it.
+    if replica.incarnation not in turn.state.evict_at:
+        restart_clock(turn, replica.incarnation)
     if generation.origin.history:
         upload_origin(turn, replica)
 
