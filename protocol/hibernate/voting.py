@@ -71,8 +71,13 @@ def on_idle_sample(turn: Turn, replica: Replica, sample: Probed) -> None:
     elif replica.state == "idle":
         # A timeout of 0 means that the database never hibernates by itself. Such a database is idle
         # only because an operator has requested a sleep (R4).
-        timeout = replica.sleeps_after(turn.state.config)
-        turn.after("idle", replica.incarnation, gates.idle_interval(timeout) or limits.PROBE_RETRY)
+        interval = gates.idle_interval(replica.sleeps_after(turn.state.config))
+        # An update can be lost, and so can the epoch that the coordinator then requests. Nobody
+        # repeats an operator's request, so the update is repeated while that is valid.
+        ordered = turn.now < replica.sleep.requested_until and replica.sleep.idle_after == 0
+        turn.after(
+            "idle", replica.incarnation, limits.PROBE_RETRY if ordered or not interval else interval
+        )
         if replica.sleep.round is None:
             _send_idle(turn, replica, True)
 

@@ -202,6 +202,16 @@ def test_R4_operator_can_put_one_database_or_all_awake_ones_to_sleep() -> None:
     assert crowd(gets(ip.PutToSleep, -9)).first(ms.SleepRequest).idle == 0
 
 
+def test_R4_operators_request_is_carried_out_although_the_first_idle_updates_are_lost() -> None:
+    world = stories.Recorded(HOUR)
+    (incarnation,) = world.state("p1").records
+    world.lose = lambda _sender, _receiver, message: isinstance(message, ms.IdleUpdate)
+    world.command("p1", ip.PutToSleep, incarnation=incarnation)
+    assert world.after(2).state("p1").records[incarnation].phase == "active"
+    world.lose = lambda _sender, _receiver, _message: False
+    assert world.after(3).state("p1").records[incarnation].phase == "hibernating"
+
+
 def test_R9_new_preference_is_broadcast_with_a_higher_version() -> None:
     order = instead(ip.SetPreference, request=-9, sleep_after=HOUR, replicas=5)
     trial = active(order, recorded(preference=Preference(4)))
