@@ -8,6 +8,7 @@ LOCK := configs/lock
 ARGS ?=
 BASE ?= main
 SEEDS ?= 2000
+LIVES ?= 200
 FIRST ?= 1
 SEED ?= 1
 JOBS ?= 2
@@ -40,7 +41,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help install dev rqlited test-tools django-tests run test check test-slow test-real long lint types format pages client docs console-libraries screenshot fuzz fuzz-parsers mutants seeds chaos storm soak bench lock dist clean distclean
+.PHONY: help install dev rqlited test-tools django-tests run test check test-slow test-real long lint types format pages client docs console-libraries screenshot fuzz fuzz-parsers mutants seeds lives chaos storm soak bench lock dist clean distclean
 
 help: ## This list
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1\t/p' $(firstword $(MAKEFILE_LIST)) | expand -t 18
@@ -125,6 +126,9 @@ mutants: $(VENV)/.mutants ## Put random mistakes into a copy of the runtime, and
 
 seeds: $(VENV)/.run ## Generated scenarios of all kinds in turn (SEEDS=2000 FIRST=1 JOBS=2; failures/ gets what breaks, shrunk)
 	$(PY) -m sim fuzz --profile all --seeds $(SEEDS) --first $(FIRST) --jobs $(JOBS) $(ARGS)
+
+lives: dev ## Generated lives of tenants on the runtime, in virtual time (LIVES=200 FIRST=1 JOBS=2; failures/ gets what breaks, shrunk)
+	$(PY) -m tests.simulation search --lives $(LIVES) --first $(FIRST) --jobs $(JOBS) $(ARGS)
 
 chaos: dev ## Real nodes, 20 ms apart, whose machines fail as a seed says; porcupine checks what clients saw (MINUTES=4 SEED=1)
 	$(PY) -m tests.harness --minutes $(MINUTES) --seed $(SEED) $(ARGS)

@@ -34,7 +34,7 @@ TESTED_IN: Final = {
     "configs/tools": ("tools",),
     "specs/examples": ("examples",),
     "specs": ("docs",),
-    "tests/ablations": ("sim",),
+    "tests/ablations": ("sim", "simulation"),
     "tests/explore": ("sim",),
     "tests/scripts": ("sim", "rqlited"),
 }

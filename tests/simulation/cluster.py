@@ -1,0 +1,586 @@
+"""Three machines, on which :func:`runtime.node.assembly.assemble` builds real nodes."""
+
+from __future__ import annotations
+
+import contextvars
+import hashlib
+import itertools
+import json
+import math
+import os
+import random
+import ssl
+from collections import Counter, defaultdict
+from collections.abc import Callable
+from contextlib import nullcontext, suppress
+from functools import lru_cache, partial
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, NamedTuple
+from urllib.parse import urlencode
+
+import attrs
+import structlog
+import trio
+import trio.testing
+
+from protocol.inputs import PeerConnected, Received
+from runtime.admin.monitor import Monitor
+from runtime.admin.rotation import Rotation
+from runtime.channel.frames import pack
+from runtime.gateway.edge.listener import Listener
+from runtime.gateway.log import Log
+from runtime.gateway.main import Worker, WorkerPlatform
+from runtime.gateway.node_side.process import WorkerProcess
+from runtime.gateway.node_side.workers import GatewayHost
+from runtime.gateway.routing.siblings import Siblings
+from runtime.history.bucket.encryption import Secret
+from runtime.history.bucket.objects import Objects
+from runtime.history.handlers.rebuild import Placement, Successors
+from runtime.machine import clock, randomness, threads
+from runtime.machine.directories import Directories
+from runtime.network import identity
+from runtime.network.addresses import parse
+from runtime.network.keyring import Keyring
+from runtime.network.rpc import PeerRejected, PeerUnreachable
+from runtime.node import life
+from runtime.node.assembly import Parts, Platform, Prerequisites, assemble
+from runtime.node.execute import Halted
+from runtime.node.monitors import Monitors
+from runtime.node.store import Store
+from runtime.rqlited.binary import Binary
+from runtime.rqlited.confinement import ConfinementStatus
+from runtime.rqlited.http import Reply, RqliteError, RqliteHttp
+from runtime.rqlited.monitors.logs import LogMonitor
+from runtime.rqlited.raft import Removal
+from runtime.rqlited.supervisor import Supervisor
+from runtime.settings.load import Settings, load
+from tests.simulation import bucket
+from tests.simulation.rqlited import Group, Rqlited
+from tests.simulation.sandboxes import RehearsalSandbox, SqlSandbox, SqlSandboxes
+from tests.simulation.scheduling import Endpoint, EventLoop, Process, Threads
+
+APP = "shop"
+EPOCH = 1_000_000_000
+"""The Unix time at which each run begins. The kernel's dates of new files are decades later, so
+they count as new until :meth:`Machine.date_files` has given them a virtual date."""
+SECRET = bytes(32)
+CLUSTER = identity.cluster_id(SECRET)
+_KEY = "torpor_00000000_" + 22 * "a"
+_CLIENT_PORT, _MEMBER_PORT = 8080, 8443
+_NOT_RUN = (Monitor, Rotation, Placement, Successors)
+"""These services poll often, and have no part in a tenant's life."""
+MACHINE = contextvars.ContextVar[str]("machine", default="")
+
+
+@lru_cache
+def _settings(*changes: str) -> Settings:
+    key = {"application": APP, "sha256": hashlib.sha256(_KEY.encode()).hexdigest()}
+    fixed = [
+        f"security.api_keys=[{json.dumps(key)}]",
+        "history.url=s3://bucket",
+        "history.secret_file=unused",
+        f"gateway.listen=127.0.0.1:{_CLIENT_PORT}",
+        f"gateway.internal_listen=127.0.0.1:{_MEMBER_PORT}",
+        "node.disk_reserve=0B",
+        "recorder.enabled=false",
+    ]
+    return load(None, [*fixed, *changes])
+
+
+def objects(client: bucket.Client) -> Objects:
+    return Objects("s3://bucket", CLUSTER, Secret(SECRET), store=client)
+
+
+class Response(NamedTuple):
+    """The outcome of a request. ``problem`` is its problem's type, or empty."""
+
+    body: dict[str, Any]
+    problem: str = ""
+
+    @property
+    def in_doubt(self) -> bool:
+        return bool(self.body.get("may_have_committed"))
+
+
+class Cluster:
+    """``settings`` are strings ``section.key=value``, and ``trace`` gets all that happens."""
+
+    def __init__(
+        self,
+        directory: Path,
+        seed: int,
+        settings: list[str],
+        long_log: int,
+        tasks: trio.Nursery,
+        trace: Callable[..., None],
+    ) -> None:
+        self.directory = directory
+        self.chance = random.Random(seed)
+        self.settings = settings
+        self.long_log = long_log
+        self.tasks = tasks
+        self.trace = trace
+        self.clock: trio.testing.MockClock = trio.lowlevel.current_clock()
+        self.bucket = bucket.Bucket(self.now, self.chance, trace)
+        self.groups = defaultdict[tuple[str, int], Group](Group)
+        self.errors: list[BaseException] = []
+        """The unexpected exceptions of all nodes."""
+        self.armed: dict[tuple[str, Machine | None], int] = {}
+        """For each fault that waits, how many occasions it still lets pass."""
+        self.counts = Counter[str]()
+        self._machines = 0
+        self._jumped_at = self.now()
+        self.machines = [self.new_machine() for _ in range(3)]
+
+    def new_machine(self) -> Machine:
+        self._machines += 1
+        return Machine(self, self._machines)
+
+    def now(self) -> float:
+        """Return the true time, in Unix seconds."""
+        return EPOCH + self.clock.current_time()
+
+    def jump(self, seconds: float) -> None:
+        """Advance all clocks, as if nothing had been due meanwhile."""
+        for machine in self.machines:
+            machine.date_files(self._jumped_at)
+        # Heartbeats would have gone on. Without them, all timers would find the other nodes down.
+        for machine, other in itertools.permutations(self.running(), 2):
+            if (view := machine.parts.node.state.peers.get(other.peer)) is not None:
+                view.last_seen += int(seconds * 1e6)
+        self.clock.jump(seconds)
+        self._jumped_at = self.now()
+
+    def running(self) -> list[Machine]:
+        return [machine for machine in self.machines if machine.parts is not None]
+
+    def strikes(self, fault: str, machine: Machine | None = None) -> bool:
+        """Return whether an armed fault happens at this occasion."""
+        if (passes := self.armed.pop((fault, machine), None)) is None:
+            return False
+        if passes:
+            self.armed[fault, machine] = passes - 1
+            return False
+        self.trace("fault", fault)
+        self.counts[fault] += 1
+        return True
+
+
+class Machine:
+    """A disk, a clock, and the processes of one node."""
+
+    def __init__(self, cluster: Cluster, number: int) -> None:
+        self.cluster = cluster
+        self.name = f"node{number}"
+        self.host = f"10.0.0.{number}"
+        self.peer = identity.peer_id(cluster.chance.randbytes(32))
+        self.directories = Directories(cluster.directory / self.name)
+        self.clock_offset = 0.0
+        self.lags = False
+        self.parts: Parts | None = None
+        """The parts of the node, while it serves."""
+        self.halted: Halted | None = None
+        self.rqliteds: dict[int, Rqlited] = {}
+        self.listeners: dict[int, Callable[[Endpoint], None]] = {}
+        self.worker: Process | None = None
+        self._founds = number == 1
+        self._scope = trio.CancelScope()
+        self._ended = trio.Event()
+        self._ended.set()
+        self._starting = trio.Lock()
+
+    def __repr__(self) -> str:
+        return self.name
+
+    def wall_ns(self) -> int:
+        return round((EPOCH + self.clock_offset) * 1e9) + self._uptime_ns()
+
+    def _uptime_ns(self) -> int:
+        return round(self.cluster.clock.current_time() * 1e9)
+
+    def date_files(self, time: float) -> None:
+        """Give this date to the new files whose age the runtime reads."""
+        data_dir = self.directories.data_dir
+        for pattern in ("*/*/marker", "*/*/compacted", "*/*/rqlite/raft.db", ".history/*"):
+            for path in data_dir.glob(pattern):
+                if path.stat().st_mtime > self.cluster.now() + 366 * 86400:
+                    os.utime(path, (0, time + self.clock_offset))
+
+    # The node's process.
+
+    async def start(self) -> None:
+        """Start the node, unless it runs. Returns when it serves, or has halted."""
+        async with self._starting:
+            if self.parts is None:
+                await self._ended.wait()
+                self._scope = trio.CancelScope()
+                self._ended = trio.Event()
+                self.halted = None
+                await self.cluster.tasks.start(self._run)
+
+    def kill(self) -> None:
+        """End all processes of the machine at once."""
+        self.parts = None
+        self._scope.cancel()
+
+    async def stop(self) -> None:
+        self.kill()
+        await self._ended.wait()
+
+    def call(self, function: Callable[..., Any], *arguments: object) -> Any:
+        """Call a function as a part of the node, and so with its clocks."""
+        return self.context.copy().run(function, *arguments)
+
+    def _enter_process(self) -> None:
+        MACHINE.set(self.name)
+        monotonic = self.cluster.clock.current_time
+        clock.CURRENT.set(clock.Clock(self.wall_ns, self._uptime_ns, monotonic))
+        randomness.CURRENT.set(random.Random(self.cluster.chance.random()))
+
+    async def _run(self, task_status: trio.TaskStatus[None]) -> None:
+        self._enter_process()
+        self.directories.prepare()
+        (self.directories.data_dir / identity.DIRECTORY).mkdir(exist_ok=True)
+        try:
+            with Store(self.directories.data_dir, create=True) as store, self._scope:
+                async with trio.open_nursery() as self.tasks:
+                    await self._serve(store, task_status)
+        finally:
+            self.parts = None
+            self._ended.set()
+
+    async def _serve(self, store: Store, task_status: trio.TaskStatus[None]) -> None:
+        """Do what :func:`runtime.node.life.live` does, without signals and an orderly end."""
+        tasks = self.tasks
+        own_threads = Threads(tasks, self.cluster.chance)
+        threads.CURRENT.set(threads.Threads(own_threads.run, lambda: None))
+        self.context = contextvars.copy_context()
+        parts = await assemble(self._prerequisites(store), tasks, self._halt)
+        pem = Path(parts.gateway.config.identity).read_text()  # noqa: ASYNC240 (it is in memory)
+        self.certificate = ssl.PEM_cert_to_DER_cert(pem[pem.index(ssl.PEM_HEADER) :])
+        with trio.move_on_after(life.WITNESS):
+            await parts.bucket.check_store()
+        if self.halted is not None:
+            task_status.started()
+            return
+        await tasks.start(parts.gateway.run)
+        tasks.start_soon(self._drive, parts)
+        await tasks.start(parts.control.run)
+        for service in parts.node.services:
+            if isinstance(service, Monitors):
+                # The other monitors read the kernel's view of processes and of the disk.
+                tasks.start_soon(service.damage.run)
+                tasks.start_soon(LogMonitor(parts.supervisor, parts.gateway.snapshots.unpinned).run)
+            elif not isinstance(service, _NOT_RUN):
+                tasks.start_soon(service.run)
+        others = self.cluster.running()
+        self.parts = parts
+        for other in others:
+            other.parts.node.network.offer(PeerConnected(0, self.peer))
+            parts.node.network.offer(PeerConnected(0, other.peer))
+        task_status.started()
+
+    async def _drive(self, parts: Parts) -> None:
+        try:
+            await parts.driver.run()
+        except Halted as halted:
+            self._halt(halted)
+
+    def _halt(self, halted: Halted) -> None:
+        self.halted = halted
+        self.kill()
+
+    def _prerequisites(self, store: Store) -> Prerequisites:
+        cluster = self.cluster
+        client = bucket.Client(cluster.bucket)
+        platform = Platform(
+            bind=self._bind,
+            network=partial(Network, self),
+            relay=lambda *_: SimpleNamespace(
+                run=trio.sleep_forever, route=lambda *_: nullcontext()
+            ),
+            supervisor=partial(RaftSupervisor, self),
+            gateway=self._gateway,
+            objects=lambda *_: objects(client),
+            scan_sandbox=RehearsalSandbox.start,
+        )
+        return Prerequisites(
+            _settings(f"node.advertise_host={self.host}", *cluster.settings),
+            identity.Identity(self.peer, bytes(32), Keyring(SECRET)),
+            CLUSTER,
+            joined=not self._founds,
+            listen=(parse(f"/ip4/{self.host}/tcp/4001"),),
+            store=store,
+            binary=Binary(Path("rqlited"), "8", frozenset()),
+            directories=self.directories,
+            walls=ConfinementStatus(confine=False, description=""),
+            history_secret=Secret(SECRET),
+            platform=platform,
+        )
+
+    async def _bind(self, listen: str, _setting: str) -> SimpleNamespace:
+        port = int(listen.rpartition(":")[2])
+        return SimpleNamespace(port=port, getsockname=lambda: (self.host, port), close=lambda: None)
+
+    # The gateway's worker.
+
+    def _gateway(self, *, config: Any, **options: Any) -> GatewayHost:
+        # A jump of the clocks would end any lease, and so restart each worker.
+        config = attrs.evolve(config, lease_s=math.inf)
+        return GatewayHost(config=config, start_worker=self._start_worker, **options)
+
+    async def _start_worker(self, number: int, sockets: dict[str, Any], _: None) -> WorkerProcess:
+        ours, theirs = Endpoint.pair()
+        self.worker = process = Process()
+        self.cluster.tasks.start_soon(self._work, process, theirs, sockets)
+        outgoing, pending = trio.open_memory_channel[bytes](math.inf)
+        return _Leased(number, process, ours, outgoing, pending, 0.0)
+
+    async def _work(self, process: Process, channel: Endpoint, sockets: dict[str, Any]) -> None:
+        self._enter_process()
+        errors = self.cluster.errors
+        loop = EventLoop(self._connect, errors.append)
+        sandboxes: list[SqlSandbox] = []
+        pool = partial(SqlSandboxes, sandboxes)
+        listener = partial(_Listener, self)
+        platform = WorkerPlatform(pool, _OnlyWorker, listener, partial(_Log, errors), process.exit)
+
+        async def main() -> None:
+            try:
+                await Worker(channel, sockets["listen"], sockets["internal"], platform).run()
+            except Exception as error:  # noqa: BLE001 (the next check raises it)
+                errors.append(error)
+
+        task = loop.create_task(main())
+        try:
+            with process.scope:
+                await loop.run()
+        finally:
+            del task
+            self.listeners.clear()
+            channel.close()
+            for sandbox in sandboxes:
+                sandbox.kill()
+            process.exited.set()
+
+    def _connect(self, host: str, port: int) -> Endpoint:
+        """Connect to an rqlited of this machine, or to the gateway at ``host``."""
+        cluster = self.cluster
+        if host == "127.0.0.1" and port in self.rqliteds:
+            ours, theirs = Endpoint.pair()
+            self.rqliteds[port].accept(theirs)
+            return ours
+        for other in cluster.running():
+            if other.host == host and port in other.listeners:
+                ours, theirs = Endpoint.pair(cluster.chance.random() / 1000)
+                if port == _MEMBER_PORT:
+                    ours.certificate, theirs.certificate = self.certificate, other.certificate
+                other.listeners[port](theirs)
+                return ours
+        raise ConnectionRefusedError
+
+    # Clients.
+
+    async def request(
+        self, method: str, path: str, fields: dict[str, Any], key: str = ""
+    ) -> Response:
+        """Send an HTTP request to this machine's gateway. ``key`` is an idempotency key."""
+        try:
+            connection = self._connect(self.host, _CLIENT_PORT)
+        except ConnectionRefusedError:
+            return Response({}, "unreachable")
+        body = json.dumps(fields) if method == "POST" else ""
+        query = "" if body else f"?{urlencode(fields)}"
+        bearer = self.parts.gateway.local_access()["key"] if "admin/node" in path else _KEY
+        headers = f"Host: {self.host}\r\nAuthorization: Bearer {bearer}\r\n"
+        headers += f"Idempotency-Key: {key}\r\n" if key else ""
+        headers += f"Content-Length: {len(body)}\r\n"
+        connection.write(f"{method} /v1/{path}{query} HTTP/1.1\r\n{headers}\r\n{body}".encode())
+        received = await connection.receive_some()
+        connection.close()
+        if not received:
+            return Response({"may_have_committed": True}, "disconnected")
+        head, _, content = received.partition(b"\r\n\r\n")
+        document = json.loads(content)
+        failed = head.split()[1] != b"200"
+        return Response(document, document["type"].rpartition(":")[2] if failed else "")
+
+
+class _Leased(WorkerProcess):
+    async def lease(self, _lease_s: float, frame: Callable[[], Any]) -> None:
+        while not self.joined:  # noqa: ASYNC110
+            await trio.sleep(0.01)
+        self.send(pack(frame()))
+
+
+class _Listener(Listener):
+    def __init__(self, machine: Machine, *arguments: Any) -> None:
+        super().__init__(*arguments)
+        self._machine = machine
+
+    def start(self) -> None:
+        loop = self._loop
+
+        def attach(endpoint: Endpoint) -> None:
+            endpoint.attach(loop, self._protocol())
+
+        def accept(endpoint: Endpoint) -> None:
+            loop.endpoints[endpoint] = None
+            loop.call_soon(attach, endpoint, context=loop.context)
+
+        self._accepting = True
+        self._machine.listeners[self._listener.port] = accept
+
+    def _pause(self) -> None:
+        self._machine.listeners.pop(self._listener.port, None)
+
+
+class _OnlyWorker(Siblings):
+    def claim(self, name: str) -> bool:
+        return True
+
+
+class _Log(Log):
+    _logger = structlog.get_logger("gateway")
+
+    def __init__(self, errors: list[BaseException], *arguments: Any, **options: Any) -> None:
+        super().__init__(*arguments, **options)
+        self._errors = errors
+
+    def failed(self, request_id: str, error: Exception) -> None:
+        self._errors.append(error)
+
+
+class Network:
+    """Stands for libp2p. It loses only what a node that is killed has not received yet."""
+
+    def __init__(self, machine: Machine, *_: object, offer: Callable[..., bool], **__: object):
+        self.offer = offer
+        self.counters = Counter[str]()
+        self._machine = machine
+        self._cluster = machine.cluster
+        self._handlers: dict[str, Any] = {}
+        self._inbox, self._messages = trio.open_memory_channel[Any](math.inf)
+        machine.tasks.start_soon(self._receive)
+
+    def _others(self) -> dict[str, Network]:
+        machines = self._cluster.running()
+        networks = {machine.peer: machine.parts.node.network for machine in machines}
+        return networks if networks.pop(self._machine.peer, None) is self else {}
+
+    def connected(self) -> frozenset[str]:
+        return frozenset(self._others())
+
+    def _latency(self) -> float:
+        return self._cluster.chance.random() * (0.3 if self._machine.lags else 0.001)
+
+    def send(self, to: str, message: Any) -> None:
+        if (other := self._others().get(to)) is not None:
+            arrival = trio.current_time() + self._latency()
+            other._inbox.send_nowait((arrival, Received(0, self._machine.peer, message)))
+
+    def broadcast(self, message: Any) -> None:
+        for peer in self._others():
+            self.send(peer, message)
+
+    async def _receive(self) -> None:
+        async for arrival, message in self._messages:
+            await trio.sleep_until(arrival)
+            self.offer(message)
+
+    def serve(self, kind: str, handler: Any) -> None:
+        self._handlers[kind] = handler
+
+    async def request(self, peer: str, kind: str, payload: bytes, within: float) -> bytes:
+        await trio.sleep(self._latency())
+        if (other := self._others().get(peer)) is None:
+            raise PeerUnreachable(f"{peer} is down")
+        result: bytes | Exception = PeerUnreachable(f"{peer} did not answer {kind}")
+        answered = trio.Event()
+
+        async def serve() -> None:
+            nonlocal result
+            try:
+                await trio.lowlevel.checkpoint_if_cancelled()
+                result = await other._handlers[kind](self._machine.peer, payload)
+            except PeerRejected as rejection:
+                result = rejection
+            finally:
+                answered.set()
+
+        other._machine.call(other._machine.tasks.start_soon, serve)
+        with trio.move_on_after(within):
+            await answered.wait()
+        if isinstance(result, Exception):
+            raise result
+        return result
+
+
+class _Client(RqliteHttp):
+    def __init__(self, machine: Machine, host: str, port: int) -> None:
+        super().__init__(host, port)
+        self._machine = machine
+
+    async def request(self, method: str, target: str, within: float, body: bytes = b"") -> Reply:
+        with trio.move_on_after(within):
+            await trio.lowlevel.checkpoint()
+            if (process := self._machine.rqliteds.get(self._port)) is not None:
+                status, content, _ = await process.respond(target, body)
+                if not process.exited.is_set():
+                    return Reply(status, content)
+        raise RqliteError(f"no answer to {method} {target}")
+
+
+class RaftSupervisor(Supervisor):
+    """The real supervisor, except for the three methods that open connections to Raft's port."""
+
+    def __init__(self, machine: Machine, *arguments: Any, **options: Any) -> None:
+        client = partial(_Client, machine)
+        long_log = machine.cluster.long_log
+        super().__init__(*arguments, **options, spawn=self._spawn, client=client, long_log=long_log)
+        self._machine = machine
+
+    async def _spawn(self, run: Any, *_: object) -> Endpoint:
+        machine = self._machine
+        group = machine.cluster.groups[run.spec.incarnation, run.spec.generation]
+        run.process = Rqlited(machine, run, group)
+        machine.tasks.start_soon(run.process.run)
+        return run.process.stderr
+
+    def _process(self, incarnation: str) -> Rqlited | None:
+        run = self.run_of(incarnation)
+        running = run is not None and run.process in self._machine.rqliteds.values()
+        return run.process if running else None
+
+    async def campaign(self, incarnation: str, run: int, within: float, leader: str) -> bool:
+        await trio.sleep(0.002)
+        if (process := self._process(incarnation)) is None or process.spec.run != run:
+            return False
+        if process.leader is None or process.leader.machine.peer == leader:
+            process.campaign()
+        return True
+
+    async def reaches(self, incarnation: str, address: str) -> bool:
+        process = self._process(incarnation)
+        members = process.group.members.values() if process else ()
+        if process is None or any(member.spec.raft_address == address for member in members):
+            return True
+        await trio.sleep(0.4)
+        return False
+
+    async def remove_voters(
+        self, incarnation: str, node_ids: tuple[str, ...], within: float
+    ) -> Removal:
+        if (process := self._process(incarnation)) is None or process.leader is not process:
+            return Removal(ok=False, error="another member leads")
+        http = self.run_of(incarnation).http
+        owners = {node_id.rpartition(".")[0] for node_id in node_ids}
+        with suppress(RqliteError):
+            for server in process.servers:
+                copies = server["Suffrage"] and server["ID"].rpartition(".")[0] in owners
+                if copies or server["ID"] in node_ids:
+                    await http.remove(server["ID"], within)
+            await http.strong_read(within)
+            return Removal(ok=True, applied_index=process.applied)
+        return Removal(ok=False, error="the leader has changed")

@@ -1,0 +1,124 @@
+"""Sandboxes without processes. They run the product's sessions, so SQL and pages are real."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections import deque
+from collections.abc import Sequence
+from typing import Any
+
+import msgspec
+import trio
+
+from runtime.channel.sql_limits import Limits
+from runtime.migrations.sandbox import rehearsal
+from runtime.migrations.sandbox.connection import MigratingConnection
+from runtime.migrations.tasks import Folder, Task
+from runtime.pages.wal_view import FilesReplaced
+from runtime.scans.scanner import ScanSandbox
+from runtime.sql.messages import Reply, SandboxJob, decode, encode
+from runtime.sql.sandbox.child import Ended
+from runtime.sql.sandbox.processes import Processes
+from runtime.sql.session.runner import Runner
+
+
+class SqlSandbox:
+    """Stands for :mod:`runtime.sql.session.process`, and for the channel to it."""
+
+    def __init__(self, limits: Limits) -> None:
+        self.channel = self
+        self.has_ended = False
+        self.source = ""
+        self.idle_timer = None
+        self._limits = limits
+        self._runner: Runner | None = None
+        self._job: SandboxJob | None = None
+        self._replies = deque[Reply]()
+
+    def send(self, message: bytes) -> None:
+        if not message:
+            if self._runner is not None:
+                self._runner.reset()
+        elif (job := decode(message, SandboxJob)).requests:
+            # A statement takes no virtual time, so the real clocks must not interrupt it.
+            self._job = msgspec.structs.replace(job, quick=False)
+            for request in job.requests:
+                request.unpack()
+                request.seconds = 3600 if request.seconds > 0 else 0
+        else:
+            self._close()
+
+    def give(self, files: Sequence[int]) -> None:
+        connection = MigratingConnection([*map(os.dup, files)], self._limits)
+        self._runner = Runner(connection, self._limits, self._stage)
+
+    async def answer(self, _limit: int, _within: float) -> bytes:
+        await asyncio.sleep(0.0002)
+        while not self._replies:
+            assert self._job is not None
+            if self._runner is None:
+                if self._job.session == "resume":
+                    raise Ended
+                return encode(Reply("files"))
+            try:
+                self._replies.append(self._runner.run(self._job))
+            except FilesReplaced:
+                self._close()
+            else:
+                if self._runner.broken:
+                    self._close()
+        return encode(self._replies.popleft())
+
+    def _stage(self, edits: object) -> None:
+        self._replies.append(Reply("stage", stage=encode(edits)))
+
+    def _close(self) -> None:
+        runner, self._runner = self._runner, None
+        if runner is not None:
+            runner.close()
+
+    def kill(self) -> None:
+        self.has_ended = True
+        self._close()
+
+
+class SqlSandboxes(Processes):
+    """A worker's pool. It adds each sandbox to ``made``, so that they can end with the worker."""
+
+    def __init__(self, made: list[SqlSandbox], module: str, arguments: tuple[str, ...]) -> None:
+        super().__init__(module, arguments)
+        self._all = made
+
+    async def _made(self, again: bool = True) -> Any:
+        self._all[:] = [sandbox for sandbox in self._all if not sandbox.has_ended]
+        self._all.append(SqlSandbox(msgspec.json.decode(self.arguments[0], type=Limits)))
+        return self._all[-1]
+
+
+class RehearsalSandbox(ScanSandbox[Any, Any]):
+    """Stands for the process of :mod:`runtime.migrations.sandbox.rehearsal`."""
+
+    @classmethod
+    async def start(cls, program: Any, limits: Limits) -> RehearsalSandbox:
+        sandbox = cls(program, None, None)
+        sandbox._limits = limits
+        return sandbox
+
+    async def request(
+        self, message: Any, files: Sequence[int], seconds: float, reply: type, limit: int
+    ) -> Any:
+        await trio.sleep(0.001)
+        if isinstance(message, Folder):
+            return decode(rehearsal.parse(message), reply)
+        if isinstance(message, Task):
+            self._rehearsal = rehearsal.Rehearsal(message, self._limits)
+            message = ""
+        finding = self._rehearsal.run(message, [*map(os.dup, files)])
+        return msgspec.structs.replace(finding, seconds=0.0)
+
+    async def ready(self) -> None:
+        pass
+
+    async def end(self) -> None:
+        pass

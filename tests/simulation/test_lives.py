@@ -1,0 +1,52 @@
+"""The runtime in virtual time (``specs/design/simulator.md#the-simulation-of-the-runtime``)."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from tests.ablations.runtime import BUGS
+from tests.simulation import story
+from tests.simulation.search import Results, search
+
+pytestmark = pytest.mark.slow
+
+STORIES = Path(__file__).with_name("stories")
+
+
+def play(path: Path) -> None:
+    options, steps = story.load(path)
+    with closing(story.Story(options)) as played:
+        for name, arguments in steps:
+            played.play(name, **arguments)
+
+
+@pytest.mark.parametrize("path", sorted(STORIES.iterdir()), ids=lambda path: path.stem)
+def test_stored_life_holds(path: Path) -> None:
+    play(path)
+
+
+@pytest.mark.parametrize("bug", BUGS)
+def test_stored_life_fails_if_its_bug_is_put_back(bug: str) -> None:
+    with BUGS[bug](), pytest.raises(AssertionError):
+        play(STORIES / f"{bug}.jsonl")
+
+
+@pytest.mark.parametrize("seed", [1, 2])
+def test_generated_lives_hold(seed: int) -> None:
+    search(seed, 9, results := Results(), failures=Path("failures"), shrink=False)
+    assert results.years >= 25
+
+
+def test_life_is_the_same_in_processes_with_other_hash_seeds() -> None:
+    path = STORIES / "every_step.jsonl"
+    command = [sys.executable, "-m", "tests.simulation", "replay", "--quiet", str(path)]
+    verdicts = {
+        subprocess.check_output(command, env=os.environ | {"PYTHONHASHSEED": seed}) for seed in "12"
+    }
+    assert len(verdicts) == 1
