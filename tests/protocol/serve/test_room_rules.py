@@ -202,7 +202,7 @@ def test_R4_operator_can_put_one_database_or_all_awake_ones_to_sleep() -> None:
     assert crowd(gets(ip.PutToSleep, -9)).first(ms.SleepRequest).idle == 0
 
 
-def test_R4_operators_request_is_carried_out_although_the_first_idle_updates_are_lost() -> None:
+def test_R4_operators_request_takes_effect_although_the_first_idle_updates_are_lost() -> None:
     world = stories.Recorded(HOUR)
     (incarnation,) = world.state("p1").records
     world.lose = lambda _sender, _receiver, message: isinstance(message, ms.IdleUpdate)
