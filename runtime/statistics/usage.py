@@ -7,6 +7,7 @@ again begins at zero. The same holds for the statistics of statements, which are
 
 from __future__ import annotations
 
+import time
 from collections import Counter
 from collections.abc import Callable
 from typing import Any, Final
@@ -18,7 +19,6 @@ from protocol.cluster import directory
 from protocol.effects import Decision
 from protocol.node import Node
 from runtime.channel.frames import Served
-from runtime.machine import clock
 from runtime.observability.histogram import Histogram
 from runtime.statistics.store import Store
 
@@ -102,7 +102,7 @@ class Usage:
     def erase(self, app: str, name: str) -> None:
         """Forget the statements of this name, also those that a worker has not reported yet."""
         self.statements.remove(app, name)
-        self._erased[app, name] = clock.monotonic()
+        self._erased[app, name] = time.monotonic()
 
     def decided(self, decision: Decision) -> None:
         """Count a decision of the engine."""
@@ -138,7 +138,7 @@ class Usage:
             del self.databases[incarnation]
         self.statements.keep(state.records)
         self._erased = {
-            name: at for name, at in self._erased.items() if at > clock.monotonic() - HOUR
+            name: at for name, at in self._erased.items() if at > time.monotonic() - HOUR
         }
         for internal in [name for name in self._falling if name not in state.by_name]:
             del self._falling[internal]

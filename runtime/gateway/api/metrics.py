@@ -6,6 +6,7 @@ all workers, and no count is lost when a worker is replaced.
 
 from __future__ import annotations
 
+import time
 from collections import Counter, defaultdict
 from collections.abc import Callable
 from typing import Final
@@ -14,7 +15,6 @@ from runtime.channel.frames import Served
 from runtime.channel.tally import NO_STATEMENT, DatabaseTallies, Tally
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.log import Log
-from runtime.machine import clock
 from runtime.observability.histogram import Histogram
 from runtime.requests.calls import Call
 from runtime.requests.rates import Rates
@@ -52,7 +52,7 @@ class RequestMetrics:
         self._received = self._sent = 0
         self._statements = defaultdict[tuple[str, str], dict[str, Tally]](dict)
         self._tallies = 0
-        self._since = clock.monotonic()
+        self._since = time.monotonic()
 
     def count_response(
         self, path: str, status: int, problem: str, seconds: float, sent: int
@@ -77,10 +77,10 @@ class RequestMetrics:
         if one has failed or was skipped, even if the response reports that with the status 200:
         the words of a text that SQLite has not accepted may be values.
         """
-        app, began, form = call.caller.app, clock.monotonic(), UNKNOWN
+        app, began, form = call.caller.app, time.monotonic(), UNKNOWN
         if began >= self._spent_until.get(app, 0.0):
             form = normalized(statements)
-            if (took := clock.monotonic() - began) > _CACHED_S:
+            if (took := time.monotonic() - began) > _CACHED_S:
                 self._spent_until[app] = began + self._budgets.owed(app, began, took)
         if seconds >= self._slow_s:
             self._log.slow_query(call.request_id, f"{app}/{database}", form, seconds, error)
@@ -115,6 +115,6 @@ class RequestMetrics:
                 self._since,
             )
             self._send(served)
-        now = clock.monotonic()
+        now = time.monotonic()
         self._spent_until = {app: until for app, until in self._spent_until.items() if until > now}
         self._clear()
