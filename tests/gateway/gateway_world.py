@@ -371,6 +371,8 @@ class World:
     keys: dict[str, str]
     internal: str = ""
     certificate: Certificate | None = None
+    others: tuple[psutil.Process, ...] = ()
+    """The workers of the gateways that ran before this one, such as one that tests share."""
 
     @property
     def hop(self) -> Hop:
@@ -395,7 +397,7 @@ class World:
         return found
 
     def workers(self) -> list[psutil.Process]:
-        return _workers()
+        return [worker for worker in _workers() if worker not in self.others]
 
 
 def _workers() -> list[psutil.Process]:
@@ -415,7 +417,7 @@ async def gateway(
     """A running gateway; ``config``: fields of WorkerConfig. With a ``certificate`` it takes
     queries of other gateways, and sends some; clients are shown the ``public`` one. Nothing of it
     is left at the end."""
-    alone = not _workers()
+    others = tuple(_workers())
     keys = {app: new_key() for app in ("one", "two")}
     engine = FakeEngine(dict(urls or {}))
     scratch = tempfile.TemporaryDirectory(prefix="torpor-scratch-")
@@ -442,14 +444,14 @@ async def gateway(
         async with trio.open_nursery() as nursery:
             await nursery.start(host.run)
             given = {app: key for app, (key, _digest) in keys.items()}
-            world = World(host, engine, host.url, given, internal, certificate)
+            world = World(host, engine, host.url, given, internal, certificate, others)
             await engine.until(lambda: len(engine.of(WorkerJoined)) == workers)
             with trio.fail_after(within):
                 if config.keys() & {"query_timeout_s", "transaction_timeout_s"}:
                     await _sandboxes_ready(world)
                 yield world
             nursery.cancel_scope.cancel()
-    assert not alone or not _workers()
+    assert others or not _workers()
 
 
 async def _sandboxes_ready(world: World) -> None:
