@@ -175,9 +175,9 @@ async def test_R36_no_endpoint_or_header_reads_or_changes_the_data_of_another_ap
     }
     assert asked <= {("one", "users"), ("two", "users"), ("two", "")}
     given = [json.loads(frame.arguments) for frame in world.engine.of(Operate)]
-    assert {(arguments["app"], arguments["incarnation"]) for arguments in given} == {
-        ("two", "two-users")
-    }
+    # A drop without an id names its database, and the node looks that up within the application.
+    targets = {(it["app"], it.get("incarnation") or it["name"]) for it in given}
+    assert targets == {("two", "two-users"), ("two", "users")}
     await untouched(world)
 
 
