@@ -215,14 +215,14 @@ async def test_old_workers_keep_serving_if_a_new_worker_fails_to_start(
         world.client() as client,
     ):
         before = world.workers()
-        really = host_module.start
+        really = world.host.start_worker
 
         async def dies_at_start(*given: Any) -> WorkerProcess:
             worker = await really(*given)
             worker.process.kill()
             return worker
 
-        monkeypatch.setattr(host_module, "start", dies_at_start)
+        monkeypatch.setattr(world.host, "start_worker", dies_at_start)
         with pytest.raises(NotRestarted, match="did not start"):
             await world.host.restart()
         monkeypatch.undo()
