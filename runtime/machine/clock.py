@@ -79,10 +79,10 @@ def microseconds() -> int:
     return CURRENT.get().uptime_ns() // 1_000
 
 
-def monotonic() -> float:
-    """Return the seconds in which timeouts and deadlines are measured. A worker's event loop has
-    the same clock."""
-    return CURRENT.get().monotonic()
+monotonic: Callable[[], float] = time.monotonic
+"""Returns the seconds in which timeouts and deadlines are measured. A worker's event loop has the
+same clock. A request reads it many times, so it does not go through :data:`CURRENT`. It is the same
+for all nodes of a process, and a simulation replaces it for all of them."""
 
 
 def wall_ns() -> int:

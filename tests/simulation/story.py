@@ -14,6 +14,7 @@ from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import attrs
 import structlog
@@ -21,6 +22,7 @@ import trio
 import trio.testing
 
 from runtime.history import replay
+from runtime.machine import clock
 from runtime.rqlited.supervisor import LONG_LOG
 from tests.simulation.checks import DAY
 from tests.simulation.cluster import MACHINE, Cluster
@@ -107,7 +109,8 @@ class Story:
         thresholds = gc.get_threshold()
         gc.set_threshold(50_000, 20, 50)
         try:
-            trio.run(self._live, clock=self._clock)
+            with patch.object(clock, "monotonic", self._clock.current_time):
+                trio.run(self._live, clock=self._clock)
         except BaseException as error:  # noqa: BLE001 (play raises it)
             self._outcomes.put(error)
         finally:

@@ -38,9 +38,8 @@ _CONTROLS: Final = bytes(range(9)) + bytes(range(10, 32)) + b"\x7f"
 """The tab is missing here, because a header's value may contain one."""
 
 
-def new_request_id() -> str:
-    """Return 16 random hexadecimal digits."""
-    return randomness.name()
+new_request_id: Final = randomness.name
+"""Returns 16 random hexadecimal digits."""
 
 
 @lru_cache(256)
