@@ -42,18 +42,15 @@ def _uptime_ns() -> int:
 
 
 class Clock:
-    """The clocks of one machine. ``wall_ns`` and ``uptime_ns`` return nanoseconds. ``monotonic``
-    returns the seconds in which the deadlines of requests are given."""
+    """The clocks of one machine. ``wall_ns`` and ``uptime_ns`` return nanoseconds."""
 
     def __init__(
         self,
         wall_ns: Callable[[], int] = time.time_ns,
         uptime_ns: Callable[[], int] = _uptime_ns,
-        monotonic: Callable[[], float] = time.monotonic,
     ) -> None:
         self.wall_ns: Final = wall_ns
         self.uptime_ns: Final = uptime_ns
-        self.monotonic: Final = monotonic
         self.estimate = Estimate()
 
     def now_ns(self) -> int:

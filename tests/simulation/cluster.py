@@ -234,8 +234,7 @@ class Machine:
 
     def _enter_process(self) -> None:
         MACHINE.set(self.name)
-        monotonic = self.cluster.clock.current_time
-        clock.CURRENT.set(clock.Clock(self.wall_ns, self._uptime_ns, monotonic))
+        clock.CURRENT.set(clock.Clock(self.wall_ns, self._uptime_ns))
         randomness.CURRENT.set(random.Random(self.cluster.chance.random()))
 
     async def _run(self, task_status: trio.TaskStatus[None]) -> None:

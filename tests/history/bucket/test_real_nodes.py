@@ -183,7 +183,8 @@ async def test_cluster_restored_twice_from_its_bucket_keeps_rows_keys_and_tokens
         # With this lag, the crash comes before the journal has sent anything.
         first, _ = await site.machine("a", f"{init} --set history.keep=30d --set history.lag=1h")
         nodes, ca = await site.join(first), (await node_rpc(first, "status"))["ca"]
-        assert (await torpor(first, *status.split()[1:]))[1].count(url) == 3
+        # The status names the bucket once as a setting of this node, and once for each node.
+        assert (await torpor(first, *status.split()[1:]))[1].count(url) == 4
         for name in ("asleep", "dropped"):
             await fill(first, name, 1)
         await node_rpc(first, "bookmark", app=APP, database="asleep", name="one")
