@@ -134,7 +134,7 @@ async def send_all(
             answer = await client.post("/v1/database/sql", content=body)
         kind = "200" if answer.status_code == 200 else kind_of(answer)
         counted[kind] += 1
-        assert kind == "200" or kind in TYPES, (sql, answer.text)
+        assert kind == "200" or kind.partition(" ")[0] in TYPES, (sql, answer.text)
         assert answer.status_code < 500 or kind == "query-timeout", (sql, answer.text)
         assert private not in answer.text, (sql, answer.text)
         assert "application two" not in answer.text, (sql, answer.text)
