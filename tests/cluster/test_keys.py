@@ -131,6 +131,8 @@ async def test_R36_R61_mistakes_in_key_commands_give_one_line_errors(three: list
         (("key", "revoke", "12345678"), "Error: no key '12345678' is known here"),
     ):
         code, text = await torpor(node, *command)
+        # A command that destroys something first names its cluster.
+        text = text.removeprefix(f"On the cluster of the node in {node.data}:\n")
         assert (code, text.startswith(why), text.count("\n")) == (1, True, 1), text
     for command, why in (
         (("key", "create"), "Missing option '--app'"),
