@@ -75,9 +75,9 @@ def on_idle_sample(turn: Turn, replica: Replica, sample: Probed) -> None:
         # An update can be lost, and so can the epoch that the coordinator then requests. Nobody
         # repeats an operator's request, so the update is repeated while that is valid.
         ordered = turn.now < replica.sleep.requested_until and replica.sleep.idle_after == 0
-        turn.after(
-            "idle", replica.incarnation, limits.PROBE_RETRY if ordered or not interval else interval
-        )
+        if ordered or not interval:
+            interval = limits.PROBE_RETRY
+        turn.after("idle", replica.incarnation, interval)
         if replica.sleep.round is None:
             _send_idle(turn, replica, True)
 

@@ -404,7 +404,7 @@ def test_a_declared_proxy_beside_a_certificate_is_refused() -> None:
 
 
 @pytest.mark.parametrize("key", REMOVED)
-def test_R81_a_removed_setting_is_an_error_that_says_what_to_do(tmp_path: Path, key: str) -> None:
+def test_R81_loading_a_removed_setting_fails_with_advice(tmp_path: Path, key: str) -> None:
     path = tmp_path / "node.yaml"
     path.write_text("node: {}\n" + key.replace(".", ":\n  ") + ": 4001\n")
     for source, arguments in ((f"{path}:3", (path, [])), ("--set", (None, [f"{key}=4001"]))):
