@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Awaitable, Callable, Iterable
-from contextlib import suppress
 from typing import Final, Generic, TypeVar, cast
 
 import msgspec
+import structlog
 import trio
 
 from runtime.network.network import Network, PeerRejected, PeerUnreachable
@@ -19,6 +19,8 @@ from runtime.network.network import Network, PeerRejected, PeerUnreachable
 WITHIN: Final = 2.0
 
 T = TypeVar("T")
+
+log = structlog.stdlib.get_logger("transport")
 
 
 class PeerQuery(Generic[T]):
@@ -52,9 +54,11 @@ class PeerQuery(Generic[T]):
         answers: dict[str, T] = {}
 
         async def query_peer(peer: str) -> None:
-            with suppress(PeerUnreachable, PeerRejected, msgspec.MsgspecError, UnicodeDecodeError):
+            try:
                 response = await self._network.request(peer, self._name, subject.encode(), WITHIN)
                 answers[peer] = msgspec.msgpack.decode(response, type=self._kind)
+            except (PeerUnreachable, PeerRejected, msgspec.MsgspecError, UnicodeError) as error:
+                log.debug("peer left out", query=self._name, peer=peer, because=str(error))
 
         async with trio.open_nursery() as nursery:
             # This node comes last, so that the others do not wait for its answer.

@@ -151,7 +151,9 @@ class AuditLog(Service):
         """A page of the entries of all nodes, newest first."""
         limit = min(wanted.limit, PAGE)
         subject = msgspec.json.encode(msgspec.structs.replace(wanted, limit=limit + 1)).decode()
-        answers = await self._query.send(self._node.live() | {self._me}, subject)
+        # A node that has just restarted is connected a moment before its heartbeat makes it live.
+        connected = self._node.network.connected() & set(self._node.state.known)
+        answers = await self._query.send(self._node.live() | connected | {self._me}, subject)
         found = [(at, peer, entry) for peer, rows in answers.items() for at, entry in rows or ()]
         found.sort(key=lambda row: row[:2], reverse=True)
         cursor = "{}-{}".format(*found[limit - 1]) if len(found) > limit else None
