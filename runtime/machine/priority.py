@@ -38,8 +38,9 @@ def lower(pid: int, steps: int) -> None:
 
 
 def lower_each(pid: int, steps: int) -> None:
-    """Like :func:`lower`, for a session whose processes work for many databases. With autogroups,
-    they would otherwise together get only as much CPU time as one idle rqlited may take."""
+    """Like :func:`lower`, but leave the session's own priority alone. That suits a session whose
+    processes work for many databases: with autogroups, they would otherwise together get only as
+    much CPU time as one idle rqlited may take."""
     _set_threads(pid, _nice(steps))
 
 

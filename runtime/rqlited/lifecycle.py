@@ -469,6 +469,9 @@ async def _await_ready(run: Run, config: ProcessConfig, on_ready: Callable[[Read
             if run.leader_logged.is_set():
                 run.leader_logged, eager = trio.Event(), _EAGER
     store, batches = state
+    # The kernel does not change the priority of a thread that is just being created, and Go creates
+    # several in the moment after the spawn.
+    priority.lower_each(run.process.pid, priority.RQLITED)
     if store.leader_id and not run.leader:
         # rqlited does not log a leader that it learns of in the very moment in which Raft starts.
         _note_leader(run, config, store.leader_id)

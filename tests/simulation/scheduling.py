@@ -256,7 +256,8 @@ class Endpoint(asyncio.Transport):
 class Process:
     """What a node needs of a :class:`trio.Process`. Its program runs within ``scope``."""
 
-    pid = 0
+    pid = 2**22 + 1
+    """No real process has this id, because it is beyond the limit of Linux."""
 
     def __init__(self) -> None:
         self.scope = trio.CancelScope()
