@@ -3,7 +3,8 @@
 Later writes displace both kinds of copies, but an idle database would keep them for ever.
 
 - The Raft log keeps some entries that its snapshot includes, and its free pages have older ones.
-  Each member rewrites the log of a hibernating replica, at most once in ``history.keep``.
+  Each member rewrites the log of a hibernating replica, at most once in ``history.keep``. A replica
+  that was killed has writes that no snapshot includes, so its database is woken once to take one.
 - The outcome of an idempotency key has the rows that its request returned. It is replicated, so one
   member has the writer delete it. That wakes the database once.
 
@@ -23,7 +24,7 @@ import trio
 
 from protocol.inputs import PutToSleep
 from protocol.state.replica import Replica
-from protocol.wire.records import Version
+from protocol.wire.records import Record, Version
 from runtime.history.archiver import Archiver
 from runtime.history.errors import HistoryError
 from runtime.machine import clock
@@ -55,6 +56,10 @@ _UNREADABLE: Final = (OSError, FilesReplaced, ViewLost, outer.Damaged, boltdb.Un
 log = structlog.stdlib.get_logger("history")
 
 
+class _NeedsSnapshot(Exception):
+    """A stopped replica's log has writes that follow its snapshot."""
+
+
 class Remnants(Service):
     """Sweeps this node's replicas. ``keep_s`` is the retention of history, and ``key_ttl_s`` that
     of idempotency keys."""
@@ -80,6 +85,8 @@ class Remnants(Service):
         self._postponed: set[str] = set()
         """The replicas that were awake at the last sweep, or were still being archived. Waiting for
         the next sweep would not do, because an hourly job may have them awake each time."""
+        self._woken: dict[str, float] = {}
+        """When each database was last woken for a snapshot, by trio's clock."""
         self._oldest: dict[str, tuple[Version, float]] = {}
         """The last result of :func:`_oldest_rows` for each database, with its record's version."""
 
@@ -99,6 +106,8 @@ class Remnants(Service):
             await self._sweep(self._expire_keys, state.replicas)
             for incarnation in self._oldest.keys() - state.replicas.keys():
                 del self._oldest[incarnation]
+            recent = trio.current_time() - self._keep_s
+            self._woken = {key: time for key, time in self._woken.items() if time > recent}
             due = trio.current_time() + min(_SWEEP_S, self._keep_s / 10)
 
     async def _sweep(
@@ -122,8 +131,15 @@ class Remnants(Service):
             self._postponed.add(files.incarnation)
         elif replica.state == "hibernating":
             compact = partial(self._rewrite, files, replica.record.generation.number)
-            async with self._archiver.log_lock(files.incarnation):
-                await self._supervisor.while_stopped(files.incarnation, compact)
+            try:
+                async with self._archiver.log_lock(files.incarnation):
+                    await self._supervisor.while_stopped(files.incarnation, compact)
+            except _NeedsSnapshot:
+                # While a member is down, a hibernation may take no snapshot. Do not try each hour.
+                if files.incarnation not in self._woken:
+                    await self._wake_once(replica.record)
+                    self._woken[files.incarnation] = trio.current_time()
+                    log.info("woken for a snapshot", incarnation=files.incarnation)
 
     def _rewrite(self, files: ReplicaFiles, generation: int) -> None:
         if self._directories.generation(files) != generation:
@@ -135,6 +151,8 @@ class Remnants(Service):
         if snapshot_file(files) is None or files.suspect.exists():
             return
         term, index = snapshot_end(files)
+        if any(entry.write() for entry in boltdb.between(files.raft_log, index + 1, 1 << 62)):
+            raise _NeedsSnapshot
         history = self._archiver.history(files.incarnation)
         if history.timeline().archived(generation) < index:
             self._postponed.add(files.incarnation)
@@ -159,11 +177,18 @@ class Remnants(Service):
         # Wait for a second period, in which a database that is in use deletes the key by itself.
         if oldest + 2 * self._key_ttl_s > clock.earliest():
             return
+        await (self._wake_once(record) if hibernates else self._submit_expiry(record))
+        log.info("idempotency keys expired", incarnation=record.incarnation)
+
+    async def _submit_expiry(self, record: Record) -> None:
         work = msgspec.json.encode(ExpireKeys(record.creation.name))
         await self._submit(record.creation.app, EXPIRE_KEYS, work, _EXPIRY_S)
-        log.info("idempotency keys expired", incarnation=record.incarnation)
-        if hibernates:  # Otherwise a sweep would keep many databases awake at once.
-            await self._node.operate(lambda number: PutToSleep(0, number, record.incarnation))
+
+    async def _wake_once(self, record: Record) -> None:
+        """Wake a database to delete its expired keys, and have it hibernate again at once.
+        Otherwise a sweep would keep many databases awake together."""
+        await self._submit_expiry(record)
+        await self._node.operate(lambda number: PutToSleep(0, number, record.incarnation))
 
 
 def _oldest_rows(files: ReplicaFiles) -> float:
