@@ -6,7 +6,7 @@ import argparse
 import sys
 import time
 from concurrent.futures import ProcessPoolExecutor
-from contextlib import closing, nullcontext
+from contextlib import nullcontext
 from functools import partial
 from pathlib import Path
 
@@ -22,10 +22,10 @@ class _OutOfTime(BaseException):
     """Ends a search. Hypothesis would take an Exception for a failure of the life."""
 
 
-def _of_seed(seed: int, *, shrink: bool) -> tuple[Results, str]:
+def _of_seed(seed: int, **how: bool) -> tuple[Results, str]:
     results = Results()
     try:
-        search(seed, _LIVES_OF_A_SEED, results, failures=Path("failures"), shrink=shrink)
+        search(seed, _LIVES_OF_A_SEED, results, failures=Path("failures"), **how)
     except Exception as error:  # noqa: BLE001 (it is reported)
         return results.without_failure(), f"{error!r:.500}\n  {error.__notes__[-1]}"
     return results, ""
@@ -36,11 +36,11 @@ def _search(options: argparse.Namespace) -> int:
     total = Results()
     failures = 0
     with ProcessPoolExecutor(options.jobs) as pool:
-        outcomes = pool.map(partial(_of_seed, shrink=options.shrink), seeds)
+        outcomes = pool.map(partial(_of_seed, shrink=options.shrink, short=options.short), seeds)
         for seed, (results, failure) in zip(seeds, outcomes, strict=True):
             total.add(results)
             failures += bool(failure)
-            print(f"seed {seed}: {failure or 'holds'}", flush=True)
+            print(f"seed {seed}: {results.lives} lives, {failure or 'all hold'}", flush=True)
     print(f"{failures} failures in {total}")
     return int(bool(failures))
 
@@ -50,12 +50,9 @@ def _replay(options: argparse.Namespace) -> int:
         if options.verbose or kind in _SHOWN:
             print(line if options.verbose else line[:200])
 
-    begun, steps = story.load(options.file)
-    bug = BUGS[options.bug]() if options.bug else nullcontext()
-    with bug, closing(story.Story(begun, show if not options.quiet else None)) as played:
-        for name, arguments in steps:
-            played.play(name, **arguments)
-    print(f"this life holds, and its digest is {played.digest}")
+    with BUGS[options.bug]() if options.bug else nullcontext():
+        digest = story.play(options.file, None if options.quiet else show)
+    print(f"this life holds, and its digest is {digest}")
     return 0
 
 
@@ -69,14 +66,17 @@ def _bugs(options: argparse.Namespace) -> int:
                 raise _OutOfTime
 
         results = Results(on_life=check_time)
+        failures = Path("failures", name)
         try:
             with BUGS[name]():
-                search(options.seed, 10_000, results, failures=Path("failures", name), shrink=False)
+                search(options.seed, 10_000, results, failures=failures, shrink=False)
         except _OutOfTime:
             missed += 1
             print(f"{name}: not found in {results.lives} lives", flush=True)
         except Exception as error:  # noqa: BLE001 (it is reported)
             seconds = time.process_time() - began
+            # The failure counts only if the bug has caused it. Otherwise this raises.
+            story.play(failures / f"life-{options.seed}.jsonl")
             print(f"{name}: found after {seconds:.0f} s: {error!r:.150}", flush=True)
     return int(bool(missed))
 
@@ -90,6 +90,7 @@ def main() -> int:
     command.add_argument("--first", type=int, default=1, help="the first seed")
     command.add_argument("--jobs", type=int, default=2)
     command.add_argument("--shrink", action=argparse.BooleanOptionalAction, default=True)
+    command.add_argument("--short", action="store_true", help="without the audit and its years")
     command.set_defaults(run=_search)
 
     command = commands.add_parser("replay", help="play a stored life, and print its story")

@@ -70,6 +70,8 @@ _KEY = "torpor_00000000_" + 22 * "a"
 _CLIENT_PORT, _MEMBER_PORT = 8080, 8443
 _NOT_RUN = (Monitor, Rotation, Placement, Successors)
 """These services poll often, and have no part in a tenant's life."""
+_UNDATED_S = 600
+"""New files are dated only before a longer jump. The runtime compares their ages with days."""
 MACHINE = contextvars.ContextVar[str]("machine", default="")
 
 
@@ -143,14 +145,15 @@ class Cluster:
 
     def jump(self, seconds: float) -> None:
         """Advance all clocks, as if nothing had been due meanwhile."""
-        for machine in self.machines:
-            machine.date_files(self._jumped_at)
+        if seconds > _UNDATED_S:
+            for machine in self.machines:
+                machine.date_files(self._jumped_at)
+            self._jumped_at = self.now() + seconds
         # Heartbeats would have gone on. Without them, all timers would find the other nodes down.
         for machine, other in itertools.permutations(self.running(), 2):
             if (view := machine.parts.node.state.peers.get(other.peer)) is not None:
                 view.last_seen += int(seconds * 1e6)
         self.clock.jump(seconds)
-        self._jumped_at = self.now()
 
     def running(self) -> list[Machine]:
         return [machine for machine in self.machines if machine.parts is not None]

@@ -591,15 +591,20 @@ class Life:
         await self._pass(0)
         checks.backup(self.cluster, self.tenants, state)
 
-    async def audit(self) -> None:
-        """Check everything, as the last step of each life. Then each tenant has to survive three
-        years without use."""
+    async def recover(self) -> None:
+        """End all faults. The replicas, the backup and the mirrors must then catch up."""
         await self._settle()
         await self.check_backup(0)
+        for number in range(len(self.tenants)):
+            await self.follow(number, number)
+
+    async def audit(self) -> None:
+        """Check everything, as the last step of a whole life. Then each tenant has to survive three
+        years without use."""
+        await self.recover()
         for number, tenant in enumerate(self.tenants):
             for state in range(sum(state.seen is not None for state in tenant.states)):
                 await self.read_past(number, state, state)
-            await self.follow(number, number)
         await self.wait(days=3 * 365)
         for number in range(len(self.tenants)):
             await self.follow(number, number + 1)

@@ -18,7 +18,10 @@ from tests.simulation.life import Options, Victim, Write
 from tests.simulation.story import Step, Story
 
 STEPS = 8
-"""The most rules that are chosen for one life, between its beginning and its audit."""
+"""The most rules that are chosen for a whole life, between its beginning and its audit."""
+SHORT_STEPS = 4
+"""The same for a short life. That has no long operation and no audit, and ends as soon as the
+cluster has recovered. It takes a third of the time, and so tries more interleavings of faults."""
 
 _ONE_OF_THREE = st.integers(0, 2)
 _MOSTLY = st.sampled_from([True, True, False])
@@ -74,7 +77,7 @@ def _one_of(steps: dict[str, dict[str, Any]]) -> st.SearchStrategy[tuple[str, di
 
 
 _LAST = _one_of(_LONG_OPERATIONS) | _one_of({"age": _LONG_OPERATIONS["age"]})
-"""A long operation takes as much CPU time as ten other steps, so each life ends with exactly one."""
+"""A long operation takes as much CPU time as ten other steps, so a whole life ends with exactly one."""
 
 
 @define
@@ -105,8 +108,9 @@ class Results:
 class TenantLife(RuleBasedStateMachine):
     """Each rule plays a few steps of :class:`tests.simulation.life.Life`."""
 
-    def __init__(self, results: Results) -> None:
+    def __init__(self, results: Results, *, short: bool) -> None:
         super().__init__()
+        self._short = short
         self._results = results
         self._story: Story | None = None
         self._last: Step | None = None
@@ -145,7 +149,9 @@ class TenantLife(RuleBasedStateMachine):
         if (story := self._story) is None:
             return
         try:
-            if not story.failed:
+            if not story.failed and self._short:
+                story.play("recover")
+            elif not story.failed:
                 self.operate(self._last)
                 story.play("audit")
         finally:
@@ -159,12 +165,20 @@ class TenantLife(RuleBasedStateMachine):
                 self._results.on_life()
 
 
-def search(seed: int, lives: int, results: Results, *, failures: Path, shrink: bool = True) -> None:
+def search(
+    seed: int,
+    lives: int,
+    results: Results,
+    *,
+    failures: Path,
+    shrink: bool = True,
+    short: bool = False,
+) -> None:
     """Play this many lives, and add them to ``results``. If one fails, it is shrunk and stored in
     the directory ``failures``, and its error is raised with a note that says how to replay it."""
     settings = hypothesis.settings(
         max_examples=lives,
-        stateful_step_count=STEPS,
+        stateful_step_count=SHORT_STEPS if short else STEPS,
         phases=[Phase.generate, Phase.shrink] if shrink else [Phase.generate],
         database=None,
         derandomize=False,
@@ -174,7 +188,7 @@ def search(seed: int, lives: int, results: Results, *, failures: Path, shrink: b
         suppress_health_check=list(HealthCheck),
     )
     try:
-        machine = hypothesis.seed(seed)(lambda: TenantLife(results))
+        machine = hypothesis.seed(seed)(lambda: TenantLife(results, short=short))
         run_state_machine_as_test(machine, settings=settings)
     except Exception as error:
         if results.failure is not None:

@@ -12,6 +12,7 @@ import tempfile
 import threading
 from collections import Counter
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -136,6 +137,10 @@ class Story:
             tasks.cancel_scope.cancel()
 
 
-def load(path: Path) -> tuple[Options, list[Step]]:
+def play(path: Path, show: Callable[[str, str], None] | None = None) -> str:
+    """Play a stored life, and return its digest. Raises what its failing step raises."""
     options, *steps = map(json.loads, path.read_text().splitlines())
-    return Options(**options), steps
+    with closing(Story(Options(**options), show)) as story:
+        for name, arguments in steps:
+            story.play(name, **arguments)
+    return story.digest

@@ -5,25 +5,17 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from tests.ablations.runtime import BUGS
-from tests.simulation import story
 from tests.simulation.search import Results, search
+from tests.simulation.story import play
 
 pytestmark = pytest.mark.slow
 
 STORIES = Path(__file__).with_name("stories")
-
-
-def play(path: Path) -> None:
-    options, steps = story.load(path)
-    with closing(story.Story(options)) as played:
-        for name, arguments in steps:
-            played.play(name, **arguments)
 
 
 @pytest.mark.parametrize("path", sorted(STORIES.iterdir()), ids=lambda path: path.stem)
@@ -41,6 +33,10 @@ def test_stored_life_fails_if_its_bug_is_put_back(bug: str) -> None:
 def test_generated_lives_hold(seed: int) -> None:
     search(seed, 9, results := Results(), failures=Path("failures"), shrink=False)
     assert results.years >= 25
+
+
+def test_generated_short_lives_hold() -> None:
+    search(3, 9, Results(), failures=Path("failures"), shrink=False, short=True)
 
 
 def test_life_is_the_same_in_processes_with_other_hash_seeds() -> None:
