@@ -14,7 +14,7 @@ from tests.ablations.runtime import BUGS
 from tests.simulation import story
 from tests.simulation.search import Results, search
 
-_LIVES_OF_A_SEED = 25
+_LIVES_OF_A_SEED = 50
 _SHOWN = ("step", "fault", "response")
 
 
@@ -40,7 +40,7 @@ def _search(options: argparse.Namespace) -> int:
         for seed, (results, failure) in zip(seeds, outcomes, strict=True):
             total.add(results)
             failures += bool(failure)
-            print(f"seed {seed}: {results.lives} lives, {failure or 'all hold'}", flush=True)
+            print(f"seed {seed}: {results.lives} lives, {failure or 'no failure'}", flush=True)
     print(f"{failures} failures in {total}")
     return int(bool(failures))
 

@@ -84,7 +84,8 @@ _LAST = _one_of(_LONG_OPERATIONS) | _one_of({"age": _LONG_OPERATIONS["age"]})
 class Results:
     """What a search has covered."""
 
-    lives: int = 0
+    digests: set[str] = Factory(set[str])
+    """Identifies the lives that have held. Hypothesis repeats some, and those count once."""
     years: float = 0.0
     counts: Counter[str] = Factory(Counter[str])
     failure: Story | None = None
@@ -92,13 +93,17 @@ class Results:
     on_life: Callable[[], object] = int
     """Is called after each life, until one fails."""
 
+    @property
+    def lives(self) -> int:
+        return len(self.digests)
+
     def add(self, other: Results) -> None:
-        self.lives += other.lives
+        self.digests |= other.digests
         self.years += other.years
         self.counts += other.counts
 
     def without_failure(self) -> Results:
-        return Results(self.lives, self.years, self.counts)
+        return Results(self.digests, self.years, self.counts)
 
     def __str__(self) -> str:
         counts = ", ".join(f"{name}: {count}" for name, count in sorted(self.counts.items()))
@@ -156,12 +161,12 @@ class TenantLife(RuleBasedStateMachine):
                 story.play("audit")
         finally:
             story.close()
-            self._results.lives += 1
             self._results.years += story.years
             self._results.counts += story.counts
             if story.failed:
                 self._results.failure = story
-            if not story.failed and self._results.failure is None:
+            elif self._results.failure is None:
+                self._results.digests.add(story.digest)
                 self._results.on_life()
 
 

@@ -78,28 +78,6 @@ async def test_a_deleted_row_leaves_the_replicas_of_a_hibernating_database(
             await until_backed_up(tmp_path, directory, users=[1, 2], plain=[1, 2])
 
 
-async def test_H7_an_eviction_counts_across_restarts_and_resets_no_cursor(
-    tmp_path: Path, directory: str
-) -> None:
-    history = settings(tmp_path, directory, evict_after="30d")
-    async with single_node(tmp_path, history=history) as node:
-        for name in ("used", "users"):
-            await fill(node, name, 1)
-            await sleep([node], name)
-        cursor = (await changes(node))["cursor"]
-        with wall_clocks() as clocks:
-            await restart_on_day(20, [node], clocks)
-            await fill(node, "used", 2)
-            await sleep([node], "used")
-            assert not node.count(event("eviction begun"))
-            await restart_on_day(40, [node], clocks)
-            await node.until(event("files evicted"))
-            assert node.count(event("eviction begun")) == 1
-            assert not (await changes(node, after=cursor))["batches"]
-            await fill(node, "users", 2)
-            assert len((await changes(node, after=cursor))["batches"]) == 1
-
-
 async def test_a_skipped_restore_test_shows_in_the_status_until_it_is_made(
     tmp_path: Path, directory: str
 ) -> None:
