@@ -48,9 +48,10 @@ from torpor import AsyncAdmin, AsyncClient, Change, SQLError, TorporError
 NODES: Final = 3
 TENANTS: Final = [f"t-{number:03}" for number in range(200)]
 PATTERN: Final = "t-*"
-RATE: Final = 4.0
-"""Requests a second. Tenants get them by a Zipf distribution."""
-WRITES: Final = 0.3
+RATE: Final = 1.2
+"""Requests a second. Tenants get them by a Zipf distribution, so many requests wake a database. At
+four a second, the three nodes overload two cores, which is the subject of ``make storm``."""
+WRITES: Final = 0.5
 """The fraction of the requests that write."""
 FOLLOWERS: Final = 2
 FAULT_INTERVAL: Final = (120.0, 240.0)
