@@ -49,8 +49,8 @@ NODES: Final = 3
 TENANTS: Final = [f"t-{number:03}" for number in range(200)]
 PATTERN: Final = "t-*"
 RATE: Final = 1.2
-"""Requests a second. Tenants get them by a Zipf distribution, so many requests wake a database. At
-four a second, the three nodes overload two cores, which is the subject of ``make storm``."""
+"""Requests a second. Tenants get them by a Zipf distribution, so many requests wake a database. The
+three nodes share two cores, and must not be overloaded: that is the subject of ``make storm``."""
 WRITES: Final = 0.5
 """The fraction of the requests that write."""
 FOLLOWERS: Final = 2

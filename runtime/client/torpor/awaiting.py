@@ -940,13 +940,16 @@ class AsyncClient:
         """
         known = {name: at for name, at in (cursors or {}).items() if fnmatchcase(name, match)}
         due, token = set[str](), ""
+        # Only the node that has issued a token knows it, and any other lists all databases. So the
+        # failover of some other request must not move this one.
+        gateways = self._gateways.copy()
         while forever or due or not token:
             rests = False
             try:
                 if forever or not token:
                     wait = 0.0 if due else changes.WAIT_S
                     call = changes.changed(self.app, match, token, wait)
-                    changed = await self.request(call, wait + self.timeout)
+                    changed = await self._send(call, gateways, wait + self.timeout)
                     due.update(changed.databases, known if changed.all else ())
                     # Behind a load balancer, each request may reach a node that lists all.
                     rests, token = changed.all and bool(token), changed.token
@@ -990,11 +993,14 @@ class AsyncClient:
         Returns:
             The decoded response.
         """
+        return await self._send(call, self._gateways, self.timeout if timeout is None else timeout)
+
+    async def _send(self, call: Call[T], gateways: Gateways, timeout: float) -> T:
         exchange = conversation(
             call,
-            self._gateways,
+            gateways,
             now=time.monotonic(),
-            timeout=self.timeout if timeout is None else timeout,
+            timeout=timeout,
             retry_timeout=self._retry_timeout,
             chance=random.random(),
         )

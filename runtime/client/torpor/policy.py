@@ -127,6 +127,11 @@ class Gateways:
         turned = self._peers[at:] + self._peers[:at]
         return sorted(turned, key=lambda peer: self._failed.get(peer, now) > now)
 
+    def copy(self) -> Gateways:
+        """Return the same gateways in the present order, which then changes independently."""
+        at = self._peers.index(self._first)
+        return Gateways(self._peers[at:] + self._peers[:at])
+
     def answered(self, peer: str) -> None:
         self._first = peer
         self._failed.pop(peer, None)
