@@ -15,6 +15,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from typing import Any
 
+import httpx
 import pytest
 
 from runtime.cli.change_commands import SECRET, signature
@@ -239,6 +240,40 @@ def test_requests_that_share_a_batch_are_reverted_one_by_one(clients: list[Clien
     assert {*range(64)} - {row[0] for row in database.query("SELECT id FROM t")} == {
         *(change.key or {}).values()
     }
+
+
+def test_follower_stays_with_the_node_of_its_token_when_another_request_fails_over(
+    nodes: list[Node], clients: list[Client]
+) -> None:
+    """Another node would not know the token, and so have the follower read all databases again."""
+    paths: list[str] = []
+
+    class Proxy(BaseHTTPRequestHandler):
+        """Stands before the first node, and closes the connection of any POST."""
+
+        def do_GET(self) -> None:
+            paths.append(self.path.partition("?")[0])
+            key = {"authorization": self.headers["authorization"]}
+            reply = httpx.get(f"{nodes[0].gateway}{self.path}", headers=key, timeout=60)
+            self.send_response(reply.status_code)
+            self.end_headers()
+            self.wfile.write(reply.content)
+
+        def do_POST(self) -> None:
+            pass
+
+    created(clients[0], "stays")
+    with HTTPServer(("127.0.0.1", 0), Proxy) as proxy:
+        threading.Thread(target=proxy.serve_forever, daemon=True).start()
+        gateways = [f"http://127.0.0.1:{proxy.server_port}", nodes[1].gateway]
+        with Client(APP, gateways, nodes[0].key) as client:
+            follower = client.follow("stays")
+            next(follower)
+            client.database("stays").execute("INSERT INTO t VALUES (1, 1)", idempotency_key=True)
+            paths.clear()
+            next(follower)
+        proxy.shutdown()
+    assert set(paths) == {"/v1/admin/database/changed"}
 
 
 def test_command_posts_signed_webhooks_for_many_databases_until_they_are_accepted(
