@@ -10,8 +10,14 @@ from runtime.services.local_node import LocalNode
 from tests.protocol.solo import Solo
 
 
+class _NoPeers(Rpc):
+    def connected(self) -> frozenset[str]:
+        return frozenset()
+
+
 def lone_node(data_dir: Path) -> LocalNode:
     """Return a node with the name ``one``, whose engine has booted and gets no further input."""
-    node = LocalNode(Solo().node.state, lambda: 0, lambda _: None, cast("Any", Rpc()), data_dir)
+    network = cast("Any", _NoPeers())
+    node = LocalNode(Solo().node.state, lambda: 0, lambda _: None, network, data_dir)
     node.names.given[node.peer] = "one"
     return node

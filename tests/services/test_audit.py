@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from runtime.admin.operations import ReadAudit
@@ -41,3 +42,19 @@ async def test_R70_entries_that_cannot_be_written_are_reported_and_written_later
     (tmp_path / audit.FILE).rmdir()
     page = await log.read(ReadAudit())
     assert ([entry.operation for entry in page.entries], page.missing) == (["retire"], [])
+
+
+async def test_R70_node_that_has_reconnected_is_queried_before_its_first_heartbeat(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def respond(*_: object) -> bytes:
+        return msgspec.msgpack.encode([])
+
+    node = lone_node(tmp_path)
+    node.state.known = (node.peer, "restarted")
+    node.names.given["restarted"] = "two"
+    log = audit.AuditLog(node)
+    monkeypatch.setattr(node.network, "request", respond)
+    assert (await log.read(ReadAudit())).missing == ["two"]
+    monkeypatch.setattr(node.network, "connected", lambda: frozenset({"restarted"}))
+    assert (await log.read(ReadAudit())).missing == []
