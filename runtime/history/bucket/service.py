@@ -104,6 +104,8 @@ class _Due:
     through: Position | None
     checkpoints: bool
     since: float
+    again: bool = False
+    """It was requested again after the running attempt began, which may lack newer segments."""
 
 
 def place(url: str, cluster: str) -> str:
@@ -361,6 +363,7 @@ class Bucket(Service):
         if (due := self._due.get(history)) is not None:
             due.through = due.through and through and max(due.through, through)
             due.checkpoints |= checkpoints
+            due.again = True
         elif through is None or self._uploaded_through(history) < through:
             self._due[history] = _Due(through, checkpoints, clock.now())
             self._tasks.start_soon(self._insist, history)
@@ -368,14 +371,14 @@ class Bucket(Service):
     async def _insist(self, history: str) -> None:
         due, backoff = self._due[history], _POLL_S / 2
         while history in self._state.replicas:
-            wanted = due.through, due.checkpoints
+            due.again = False
             try:
                 await self._upload(history, due.through, checkpoints=due.checkpoints)
             except (HistoryError, OSError) as error:
                 self._fail(history, error)
                 await trio.sleep(backoff := min(2 * backoff, _BACKOFF_MAX_S))
                 continue
-            if wanted == (due.through, due.checkpoints):
+            if not due.again:
                 break
         del self._due[history]
         self._errors.pop(history, None)
