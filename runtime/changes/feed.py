@@ -139,8 +139,14 @@ class Feed(Service):
         :class:`Rejected`."""
         if (record := self._state.records.get(read.incarnation)) is None:
             raise Rejected("the database was dropped", "no-such-database")
-        me, live, error = self._node.peer, self._node.live(), "none of them is live"
-        for peer in sorted(live.intersection(record.peers), key=lambda peer: (peer != me, peer)):
+        me, connected = self._node.peer, self._node.network.connected()
+        # A node that was just killed is still live, but has no connection, so it comes last.
+        members = sorted(
+            self._node.live().intersection(record.peers),
+            key=lambda peer: (peer != me, peer not in connected, peer),
+        )
+        error = "none of them is live"
+        for peer in members:
             try:
                 response = await (
                     self._read_here(read) if peer == me else self._read_at(peer, read)

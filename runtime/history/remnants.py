@@ -135,8 +135,10 @@ class Remnants(Service):
                 async with self._archiver.log_lock(files.incarnation):
                     await self._supervisor.while_stopped(files.incarnation, compact)
             except _NeedsSnapshot:
-                # While a member is down, a hibernation may take no snapshot. Do not try each hour.
-                if files.incarnation not in self._woken:
+                # While a member is down, a hibernation takes no snapshot, so a wake is of no use.
+                # A wake that has not helped for another reason is not repeated in each sweep.
+                complete = self._node.live().issuperset(replica.record.peers)
+                if complete and files.incarnation not in self._woken:
                     await self._wake_once(replica.record)
                     self._woken[files.incarnation] = trio.current_time()
                     log.info("woken for a snapshot", incarnation=files.incarnation)

@@ -57,7 +57,12 @@ class PeerQuery(Generic[T]):
             try:
                 response = await self._network.request(peer, self._name, subject.encode(), WITHIN)
                 answers[peer] = msgspec.msgpack.decode(response, type=self._kind)
-            except (PeerUnreachable, PeerRejected, msgspec.MsgspecError, UnicodeError) as error:
+            except (
+                PeerUnreachable,
+                PeerRejected,
+                msgspec.MsgspecError,
+                UnicodeDecodeError,
+            ) as error:
                 log.debug("peer left out", query=self._name, peer=peer, because=str(error))
 
         async with trio.open_nursery() as nursery:

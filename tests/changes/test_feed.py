@@ -22,9 +22,10 @@ from runtime.cli.change_commands import SECRET, signature
 from runtime.spawned.cluster import node_rpc
 from tests.changes.mirror import Mirror
 from tests.cli.command import answer, torpor
+from tests.cluster.actions import die
 from tests.fork_server import run_command
 from tests.launcher import APP, Node, blocking, blocking_cluster
-from tests.waits import inspected, until_asleep
+from tests.waits import inspected, until_asleep, until_leader
 from torpor import (
     Change,
     Client,
@@ -315,3 +316,17 @@ def test_command_posts_signed_webhooks_for_many_databases_until_they_are_accepte
             assert run() == []
         finally:
             server.shutdown()
+
+
+def test_mirror_goes_on_when_the_leaders_machine_dies(
+    nodes: list[Node], clients: list[Client]
+) -> None:
+    """This test comes last, because it leaves a node down."""
+    created(clients[0], "failover")
+    leader = blocking(until_leader, nodes, "failover")
+    others = [client for node, client in zip(nodes, clients, strict=True) if node is not leader]
+    follower, database = Follower(others, "failover"), others[0].database("failover")
+    database.execute("INSERT INTO t VALUES (1, 1)")
+    blocking(die, leader)
+    database.execute("INSERT INTO t VALUES (2, 2)", idempotency_key=True)
+    follower.catch_up()

@@ -20,10 +20,12 @@ from protocol.wire.records import (
     Bookmark,
     Generation,
     LogEnd,
+    Member,
     Origin,
     Position,
 )
 from runtime.history import segment as segments
+from runtime.history.archiver import Progress
 from runtime.history.directory import History
 from runtime.history.errors import Expired, Gap, NotYet, Unavailable
 from runtime.history.segment import Segment
@@ -369,3 +371,23 @@ async def test_listing_of_a_linked_history_does_not_wait_for_the_archiver(
     async with archiver.log_lock(ID):
         with trio.fail_after(10):
             assert await unarchived.segments(ID) == listed != []
+
+
+async def test_present_is_found_without_waiting_for_a_member_that_has_just_died(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, autojump_clock: object
+) -> None:
+    """The node ``c`` is still live but does not respond, and the others commit a moment later."""
+    cluster.publish(members=tuple(Member(peer, "localhost", 1) for peer in PEERS))
+    began = trio.current_time()
+
+    async def progress(peer: str, history: str, *, archive: bool) -> Progress:
+        if peer == "c":
+            await trio.sleep(5)
+            raise Unavailable("c did not answer")
+        committed = 8 if trio.current_time() < began + 0.2 else 9
+        return Progress(1, committed, last_write=9, running=True)
+
+    histories = cluster.places["a"].histories
+    monkeypatch.setattr(histories, "_progress", progress)
+    assert await histories.resolve(ID) == Position(1, 9)
+    assert trio.current_time() < began + 1

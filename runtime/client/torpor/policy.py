@@ -123,14 +123,15 @@ class Gateways:
         self._failed: dict[str, float] = {}
 
     def order(self, now: float) -> list[str]:
-        at = self._peers.index(self._first)
-        turned = self._peers[at:] + self._peers[:at]
-        return sorted(turned, key=lambda peer: self._failed.get(peer, now) > now)
+        return sorted(self._rotated(), key=lambda peer: self._failed.get(peer, now) > now)
 
     def copy(self) -> Gateways:
         """Return the same gateways in the present order, which then changes independently."""
+        return Gateways(self._rotated())
+
+    def _rotated(self) -> list[str]:
         at = self._peers.index(self._first)
-        return Gateways(self._peers[at:] + self._peers[:at])
+        return [*self._peers[at:], *self._peers[:at]]
 
     def answered(self, peer: str) -> None:
         self._first = peer
