@@ -39,6 +39,7 @@ class Reuse:
         doubtful = {
             name for name in later.reload if name in later.tables and later.tables[name].deleted
         }
+        doubtful.update(later.dropped)
         # VACUUM and the rebuild of a table give new row ids to a table without a primary key.
         doubtful |= self._by_rowid if later.schema else set[str]()
         for change in _changes(later):

@@ -341,6 +341,8 @@ class Effect(Struct, omit_defaults=True):
     """The full-text indexes of other tables that have changed."""
     rows: Annotated[str, Meta(max_length=EFFECT_BYTES)] = ""
     """A JSON array of :class:`runtime.changes.operations.Change`, or empty."""
+    dropped: _Tables = []
+    """The tables that were dropped. Their rows are not counted, and their names may be reused."""
 
 
 class Reused(Struct):

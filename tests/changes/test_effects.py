@@ -268,6 +268,19 @@ def test_revert_does_not_take_a_new_row_for_the_one_that_had_its_id(
     assert named in error if named else not error
 
 
+def test_revert_does_not_give_rows_the_parents_of_a_table_that_was_created_anew(
+    sandbox: Sandbox,
+) -> None:
+    write(sandbox, ";".join(SCHEMA))
+    scripts = (
+        "UPDATE posts SET user = 1 WHERE id = 3",
+        "DROP TABLE users",
+        f"{SCHEMA[0]}; INSERT INTO users VALUES (1, 'a', 1), (2, 'eve', 0)",
+    )
+    effects = [write(sandbox, script) for script in scripts]
+    assert "the parent of posts" in error_of(revert(sandbox, *effects))
+
+
 def test_revert_rejects_row_ids_that_a_vacuum_may_have_changed(sandbox: Sandbox) -> None:
     write(sandbox, "CREATE TABLE t (v); INSERT INTO t VALUES (1), (2), (0)")
     scripts = "UPDATE t SET v = 0 WHERE v = 2", "DELETE FROM t WHERE v = 1", "VACUUM"

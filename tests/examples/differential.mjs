@@ -55,7 +55,7 @@ const cases = {
     "SELECT * FROM child",
     "INSERT INTO child VALUES (99)",
     "PRAGMA foreign_keys = ON",
-    () => client.executeMultiple("DROP TABLE parent"),
+    () => client.executeMultiple("DELETE FROM parent; DROP TABLE parent"),
     "SELECT * FROM child",
   ],
   errors: [

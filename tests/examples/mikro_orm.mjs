@@ -32,8 +32,7 @@ await orm.schema.update();
 await check();
 
 // For NOT NULL, MikroORM rebuilds the parent table. Its driver sends the pragma that switches foreign
-// keys off on a connection of its own, so the books would be deleted. The guide has the remedy.
+// keys off on a connection of its own, which has no effect on the DROP TABLE.
 [orm, Author, Book] = await connect({ name: { type: "text" }, year });
-await assert.rejects(orm.schema.update(), /foreign_keys = off would be forgotten/);
-await orm.em.getConnection().executeDump(await orm.schema.getUpdateSchemaSQL());
+await orm.schema.update();
 await check();

@@ -12,7 +12,6 @@ const rebuild = [
   "DROP TABLE users",
   "ALTER TABLE _knex_temp_alter123 RENAME TO users",
 ];
-const losesRows = /deletes or changes rows of posts/;
 
 await client.executeMultiple(`
   CREATE TABLE users (id INTEGER PRIMARY KEY, name);
@@ -20,22 +19,15 @@ await client.executeMultiple(`
   INSERT INTO users VALUES (1, 'Ada'); INSERT INTO posts VALUES (1), (1)`);
 
 await assert.rejects(client.execute("SELECT last_insert_rowid()"), /earlier requests/);
-await assert.rejects(client.execute("PRAGMA foreign_keys = OFF"), /would be forgotten/);
-await assert.rejects(client.executeMultiple("PRAGMA foreign_keys = OFF"), /would be forgotten/);
-await assert.rejects(client.batch(rebuild, "write"), losesRows);
+await assert.rejects(client.execute("PRAGMA recursive_triggers = ON"), /would be forgotten/);
+await client.batch(rebuild, "write");
 
 // This is what Knex's dropColumn sends within a migration.
 const transaction = await client.transaction("write");
-await assert.rejects(async () => {
-  for (const sql of ["SAVEPOINT trx2", ...rebuild]) await transaction.execute(sql);
-}, losesRows);
-await transaction.rollback();
+for (const sql of ["SAVEPOINT trx2", ...rebuild]) await transaction.execute(sql);
+await transaction.commit();
 
-await assert.rejects(async () => {
-  for (const sql of rebuild) await client.execute(sql);
-}, losesRows);
-await client.execute("DROP TABLE _knex_temp_alter123");
-
+for (const sql of ["PRAGMA foreign_keys = OFF", ...rebuild]) await client.execute(sql);
 await client.migrate(rebuild);
 await client.executeMultiple(["PRAGMA foreign_keys = OFF", ...rebuild].join(";"));
 assert.equal((await client.execute("SELECT * FROM posts")).rows.length, 2);

@@ -310,10 +310,9 @@ class Workload(Generator):
         return [self.one(insert, self.change())]
 
     def small_definition(self) -> list[str]:
-        """Dropping a parent table may be rejected; ``test_rebuilds.py`` has that."""
         t, n = self.one(*_TABLES), next(self.numbers)
         steps = [*map(str, self.definition(t, n))]
-        if steps[0].startswith(("DROP TABLE", "PRAGMA foreign_keys")):
+        if steps[0].startswith("PRAGMA foreign_keys"):
             return [self.trigger(t, n)]
         return steps
 

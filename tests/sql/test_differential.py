@@ -52,6 +52,10 @@ def by_sqlite(connection: Any, step: Step) -> dict[str, Any]:
     sql, args = (step, ()) if isinstance(step, str) else step
     cursor, described = connection.cursor(), []
     cursor.exec_trace = lambda traced, *_: described.extend(traced.get_description()) or True
+    enforces_keys = connection.config(apsw.SQLITE_DBCONFIG_ENABLE_FKEY, -1)
+    # This is the one deliberate difference from SQLite (specs/reference/sql.md).
+    if suspends_keys := enforces_keys and sql.startswith("DROP TABLE"):
+        connection.config(apsw.SQLITE_DBCONFIG_ENABLE_FKEY, 0)
     try:
         rows = cursor.execute(sql, args).fetchall()
     except apsw.BindingsError:
@@ -59,6 +63,9 @@ def by_sqlite(connection: Any, step: Step) -> dict[str, Any]:
     except apsw.Error as error:
         codes = apsw.mapping_result_codes | apsw.mapping_extended_result_codes
         return {"code": codes[error.extendedresult], "error": str(error)}
+    finally:
+        if suspends_keys:
+            connection.config(apsw.SQLITE_DBCONFIG_ENABLE_FKEY, 1)
     found = {
         "columns": [name for name, _ in described],
         "types": [(declared or "").lower() for _, declared in described],
@@ -69,26 +76,14 @@ def by_sqlite(connection: Any, step: Step) -> dict[str, Any]:
     return found
 
 
-def may_be_a_rebuild(connection: Any, step: Step) -> bool:
-    """Whether a transaction drops a parent with foreign keys on. See ``test_rebuilds.py``."""
-    dropped = query(step)["sql"].removeprefix("DROP TABLE ")
-    children = """SELECT 1 FROM sqlite_schema, pragma_foreign_key_list(name), pragma_foreign_keys
-        WHERE foreign_keys AND "table" = ? AND name <> "table" """
-    return connection.in_transaction and bool(connection.execute(children, [dropped]).fetchall())
-
-
 def compare(connection: Any, script: list[Step], run: Callable[[Step], dict[str, Any]]) -> int:
     """Returns how many statements have succeeded."""
     succeeded = 0
     for n, step in enumerate(script):
-        if may_be_a_rebuild(connection, step):
-            continue
         try:
             result = run(step)
             got = {"columns": [], "types": []} | result | {"rows": repr(rows_of(result))}
         except Problem as problem:
-            if "looks like a copy" in problem.detail:
-                continue  # the DROP TABLE was rejected, and nothing has happened
             got = {"code": problem.code, "error": problem.detail}
         last_id = connection.last_insert_rowid()
         wanted = by_sqlite(connection, step)

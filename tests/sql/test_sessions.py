@@ -175,7 +175,6 @@ FORGOTTEN = [
     "SAVEPOINT a; DELETE FROM c",
     "SELECT last_insert_rowid()",
     "SELECT changes()",
-    "BEGIN; PRAGMA foreign_keys = OFF; DROP TABLE p; COMMIT",
 ]
 
 

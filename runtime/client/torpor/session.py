@@ -187,8 +187,7 @@ class Session:
         return sum(result.rows_affected for result in results if isinstance(result, Written))
 
     def set_foreign_keys(self, enabled: bool) -> Exchange[None]:
-        """Switch foreign keys on or off from the next statement on. Unlike the pragma, this also
-        works inside a transaction."""
+        """Switch foreign keys on or off from the next statement on."""
         yield from self.drain()
         self._setup.append(f"PRAGMA foreign_keys = {int(enabled)}")
 

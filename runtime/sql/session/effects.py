@@ -202,13 +202,16 @@ class Effects:
         self._events = defaultdict[str, list[_Event]](list)
         self._lost: set[str] = set()
         """The tables of which some event is missing."""
+        self._dropped: set[str] = set()
         self._noted = self._held = 0
         self._redefined = self._large = False
 
-    def redefining(self) -> None:
-        """Note that a table is altered or dropped. Even if that is rolled back, some events may
-        then be of another definition."""
+    def redefining(self, *, dropped: str | None) -> None:
+        """Note that a table is altered, or that the table ``dropped`` is dropped. Even if that is
+        rolled back, some events may then be of another definition."""
         self._redefined = True
+        if dropped is not None:
+            self._dropped.add(dropped)
 
     def note(self, change: Any) -> None:
         """Take one call of the preupdate hook, for the main schema."""
@@ -241,13 +244,16 @@ class Effects:
         if age != self._age:
             self._known, self._age = {}, age
         names = [name for name in self._counts if not name.lower().startswith("sqlite_")]
-        if len(names) > EFFECT_TABLES or any(len(name) > EFFECT_NAME for name in names):
+        dropped = sorted(self._dropped) if schema_changed else []
+        listed = {*names, *dropped}
+        if len(listed) > EFFECT_TABLES or any(len(name) > EFFECT_NAME for name in listed):
             self.clear()
             return Effect(schema=True)
         if schema_changed or self._redefined:
             self._lost.update(names)
         self._large = written_bytes > _FEW_BYTES
-        effect, changes, left = Effect(schema=schema_changed), list[Row](), EFFECT_BYTES
+        effect = Effect(schema=schema_changed, dropped=dropped)
+        changes, left = list[Row](), EFFECT_BYTES
         for name in names:
             of_table = self._add_table(effect, name)
             if not of_table:

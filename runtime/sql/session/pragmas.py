@@ -60,9 +60,12 @@ def is_on(value: str) -> bool:
 
 def forgotten(request: Request, foreign_keys: bool) -> Failure | None:
     """Return an error if a connection's last request ends with a pragma or a temporary object that
-    is meant for later requests. After a lost ``PRAGMA foreign_keys = OFF``, DROP TABLE would delete
+    is meant for later requests. After a lost ``PRAGMA foreign_keys = OFF``, a DELETE would delete
     child rows. ``foreign_keys`` is the database's default."""
     waiting = set(SEMANTIC)
+    if request.form.hrana:
+        # libSQL's server accepts this pragma on a stream that closes, and ORMs depend on that.
+        waiting.remove("foreign_keys")
     last = True
     for statement in reversed(request.statements):
         if statement.verb == "pragma":

@@ -18,7 +18,6 @@ from sqlalchemy import exc
 from sqlalchemy.dialects.sqlite.base import SQLiteDialect
 from sqlalchemy.engine import URL, Connection
 from sqlalchemy.engine.interfaces import DBAPIModule
-from sqlalchemy.schema import DropTable
 
 from torpor import dbapi
 from torpor.dsn import where
@@ -26,12 +25,6 @@ from torpor.session import TEMPORARY_LOST
 
 AUTOCOMMIT: Final = "AUTOCOMMIT"
 SERIALIZABLE: Final = "SERIALIZABLE"
-
-_BEING_REBUILT: Final = """
-    SELECT 1 FROM sqlite_schema, pragma_foreign_keys
-    WHERE foreign_keys AND name = substr('_alembic_tmp_' || ?, 1, 50)
-"""
-"""Whether foreign keys are on, and Alembic has made the copy that will replace this table."""
 
 
 class TorporDialect(SQLiteDialect):
@@ -73,21 +66,6 @@ class TorporDialect(SQLiteDialect):
             "foreign_keys": found.foreign_keys,
         }
         return [], given
-
-    def do_execute(self, cursor: Any, statement: str, parameters: Any, context: Any = None) -> None:
-        """Alembic's batch mode copies a table, drops it and renames the copy. It expects foreign
-        keys to be off, as they are for a SQLite file. Otherwise the drop deletes child rows."""
-        element = context.compiled.statement if context is not None and context.isddl else None
-        table = cast("Any", element).element.name if isinstance(element, DropTable) else None
-        if table is None or not cursor.execute(_BEING_REBUILT, [table]).fetchall():
-            cursor.execute(statement, parameters)
-            return
-        connection = cursor.connection
-        connection.drive(connection.session.set_foreign_keys(False))
-        try:
-            cursor.execute(statement, parameters)
-        finally:
-            connection.drive(connection.session.set_foreign_keys(True))
 
     # Transactions.
 
