@@ -17,6 +17,14 @@ MODULES: Final = (
     *("rtree", "rtree_i32", "geopoly", "vec0"),
 )
 """The modules of the virtual tables that a database may have."""
+QUERYABLE_MODULES: Final = (
+    *MODULES,
+    *("json_each", "json_tree", "jsonb_each", "jsonb_tree", "vec_each"),
+    index.SEARCH,
+)
+"""The modules that a tenant's statements may use: :data:`MODULES`, and table-valued functions."""
+FORBIDDEN_FUNCTIONS: Final = ("load_extension", "fts3_tokenizer")
+"""The functions of SQLite that reach outside a database."""
 _POSIX_CLASS: Final = re.compile(r"\[:\^?[a-z]{4,6}:\]")
 
 

@@ -50,7 +50,7 @@ def made(place: Path, script: str) -> Path:
 
 def bring(where: Target, file: Path, **options: Any) -> str | None:
     with where.client() as client:
-        return client.database(where.database).import_file(file, **options)
+        return client.database(where.database).import_file(file, **options).undo
 
 
 def values(where: Target, sql: str = "SELECT a FROM t") -> list[Any]:
@@ -118,7 +118,12 @@ def a_file_is_larger_than_a_request_and_than_the_memory(where: Target, place: Pa
 def the_command_prints_an_undo_that_works(where: Target, place: Path) -> None:
     given = ("import", made(place, "CREATE TABLE t AS SELECT 1 AS a"), f"{APP}/users")
     listed = "would drop table t\nwould create table t, rows: 1\n"
-    assert command(where, *given, "--dry-run", "--replace") == (0, listed)
+    code, said = command(where, *given, "--dry-run", "--replace")
+    assert (code, said.startswith(listed), said.endswith(": would be replaced\n")) == (
+        0,
+        True,
+        True,
+    )
     code, said = command(where, *given)
     assert (code, said.count("\n"), "--replace" in said) == (1, 1, True), said
     code, said = command(where, *given, "--replace")
@@ -255,6 +260,34 @@ def test_import_of_a_folder_resumes_and_keeps_a_database_that_differs(
     assert (code, "t-b: not-empty: its contents differ" in said, values(b)) == (1, True, [2, 4])
     code, said = command(a, *given, "--replace")
     assert (code, said.count("to undo it"), values(b)) == (0, 1, [2, 3]), said
+
+
+def test_import_reports_a_database_that_does_not_work(three: list[Node], tmp_path: Path) -> None:
+    where = Target(three[0].app, "broken-a", Gateways((three[0].gateway,), three[0].key))
+    script = """CREATE TABLE t (id DEFAULT (uuid4()), a CHECK (a > 0));
+        CREATE VIRTUAL TABLE f USING fts5(a, content=t);
+        PRAGMA ignore_check_constraints = ON; INSERT INTO t VALUES (1, 0)"""
+    file = made(tmp_path, script).rename(tmp_path / "a.db")
+    one = ("import", file, f"{where.app}/broken-a")
+    folder = ("import", tmp_path, f"{where.app}/broken-*")
+    for words, exit_code, action in (
+        ((*one, "--dry-run"), 1, "would be imported"),
+        ((*folder, "--dry-run"), 1, "would be imported"),
+        (one, 0, "imported"),
+        (folder, 0, "already imported"),
+    ):
+        code, said = command(where, *words)
+        assert code == exit_code, said
+        assert f"broken-a: {action}, but parts of it do not work" in said
+        assert "checked the full-text index f against its content" in said
+        assert "warning: writes to table t fail (INSERT): unknown function: uuid4()" in said
+        assert "warning: the full-text index f does not match" in said
+        assert "table t violates a CHECK constraint, rows: 1" in said
+
+    export(where, tmp_path / "export")
+    with where.client() as client:
+        imported = client.database("broken-b").import_file(tmp_path / "export")
+    assert (len(imported.warnings), len(imported.notes), imported.undo) == (2, 1, None)
 
 
 def test_upload_of_a_libsql_file_is_translated_in_the_sandbox(

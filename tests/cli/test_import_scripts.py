@@ -57,11 +57,11 @@ needs_shell = pytest.mark.tools
 
 
 def imported(origin: Path | Remote, into: Path) -> list[str]:
-    """Build the database that an import would create, and return the notes about it."""
+    """Build the database that an import would create, and return its warnings and notes."""
     with opened(origin) as source:
         notes = report(source, "app/name", foreign_keys=True).notes
-        copy(source.file, into, 0, foreign_keys=True, admin=True)
-    return notes
+        findings = copy(source.file, into, 0, foreign_keys=True, admin=True)
+    return findings.warnings + findings.notes + notes
 
 
 def load(place: Path, script: bytes) -> list[str]:
@@ -90,6 +90,7 @@ SCRIPTS = {
     "trigger": TABLE + b"CREATE TRIGGER g AFTER DELETE ON t BEGIN\nSELECT 1;\nEND;\n",
     "series": b"CREATE TABLE t (a);\nINSERT INTO t SELECT value FROM generate_series(1, 5);\n",
     "scratch": b"ATTACH ':memory:' AS m;\nCREATE TABLE m.u (a);\n" + TABLE,
+    "skipped by a check": b"CREATE TABLE t (a CHECK (a));\nINSERT OR IGNORE INTO t VALUES (0), (1);",
     "quote in a name": DUMP.replace(b"COMMIT", b'CREATE TABLE "it\'s" (a);\nCOMMIT'),
     "reset sequence": D1
     + b"DELETE FROM sqlite_sequence;\nINSERT INTO d1_migrations(name) SELECT 2;",
@@ -178,10 +179,14 @@ def test_violated_and_mismatched_foreign_keys_are_reported(tmp_path: Path) -> No
         CREATE TABLE orphans (p REFERENCES p); INSERT INTO orphans VALUES (1), (2), (3);
         CREATE TABLE by_rowid (p REFERENCES p (rowid));
         CREATE TABLE lost (p REFERENCES dropped);"""
-    orphans, mismatch, missing, enforced = load(tmp_path, script)
-    assert orphans == "table orphans violates its foreign key to p, rows without a parent: 2"
-    assert mismatch.startswith('foreign key mismatch - "by_rowid" referencing "p"')
-    assert missing.startswith("table lost refers to the missing table dropped")
+    *findings, enforced = load(tmp_path, script)
+    for expected in (
+        "table orphans violates its foreign key to p, rows without a parent: 2",
+        "writes to table by_rowid fail (INSERT, UPDATE, DELETE): foreign key mismatch",
+        "writes to table lost fail (INSERT, UPDATE, DELETE): no such table: main.dropped; correct",
+    ):
+        assert any(finding.startswith(expected) for finding in findings), findings
+    assert not any("table fine" in finding for finding in findings)
     assert enforced.startswith("foreign keys (4) are enforced")
     assert enforced.endswith("torpor set app/name --foreign-keys off")
 
@@ -239,13 +244,42 @@ def test_libsql_column_with_a_changed_type_is_converted_and_reported(tmp_path: P
     ]
 
 
-@pytest.mark.parametrize("constraint", ["NOT NULL", "CHECK (a IS 1)"])
-def test_libsql_rows_that_violate_a_new_constraint_are_not_called_damaged(
-    constraint: str, tmp_path: Path
-) -> None:
+def test_values_that_a_dump_converts_are_reported(tmp_path: Path) -> None:
+    script = b"""CREATE TABLE t (zip INTEGER, "a b" TEXT, same REAL, untyped, word INT);
+        INSERT INTO t VALUES('01234','1',2,'3','4 or 5');
+        INSERT INTO "t"(rowid,"a b",word) VALUES(7,replace('1,',',',2),5),(8,-1.5e+3,6);"""
+    notes = load(tmp_path, script)
+    assert [note.partition(" to ")[0] for note in notes] == [
+        "converted values in t.a b",
+        "converted values in t.zip",
+    ]
+
+
+@pytest.mark.parametrize("options", ["", "WITHOUT ROWID"])
+def test_libsql_stored_values_that_change_are_reported(options: str, tmp_path: Path) -> None:
+    script = f"""CREATE TABLE t (price REAL PRIMARY KEY, label TEXT AS (price * 3) STORED,
+        same AS (price * 3) STORED) {options}; INSERT INTO t VALUES (2), (1.1)"""
+    (note,) = imported(libsql_file(tmp_path, script), tmp_path / "got")
+    assert "t.label" in note
+    assert note.endswith("1, such as '3.3000000000000003' in place of '3.3'")
+
+
+def test_libsql_rows_that_violate_a_new_not_null_are_not_called_damaged(tmp_path: Path) -> None:
     script = "CREATE TABLE t (a); INSERT INTO t VALUES (NULL); ALTER TABLE t ALTER COLUMN a TO a"
     with pytest.raises(Failed, match=r"constraint failed.*libSQL's ALTER COLUMN"):
-        imported(libsql_file(tmp_path, f"{script} {constraint}"), tmp_path / "got")
+        imported(libsql_file(tmp_path, f"{script} NOT NULL"), tmp_path / "got")
+
+
+def test_dump_with_a_row_that_violates_a_check_is_imported(tmp_path: Path) -> None:
+    (note,) = load(tmp_path, DUMP.replace(b"(a)", b"(a CHECK (a = 'two'))"))
+    assert note.startswith("table t violates a CHECK constraint, rows: 1;")
+
+
+@needs_shell
+def test_dump_of_a_vacuumed_libsql_database_is_imported(tmp_path: Path) -> None:
+    file = libsql_file(tmp_path, ";".join([*MOVIES, "VACUUM"]))
+    load(tmp_path, subprocess.check_output(["sqlite3", file, ".dump"]))
+    assert select(tmp_path / "got", "SELECT id FROM vector_top_k('recent', '[1,0,0]', 1)") == [(2,)]
 
 
 class Sqld(BaseHTTPRequestHandler):

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final, get_args
 
 import click
-from attrs import evolve, frozen
+from attrs import Factory, evolve, frozen
 
 from runtime.cli.admin import Admin, pass_admin
 from runtime.cli.errors import Failed
@@ -27,9 +27,12 @@ from runtime.cli.transfers import LONGEST_S, export
 from runtime.pages.convert import read_trailer
 from runtime.rqlited.salvage import RAFT_LOG
 from runtime.sql.sandbox.import_build import build, copy
-from torpor import TorporError
+from runtime.sql.sandbox.import_findings import Findings
+from torpor import Imported, TorporError
 
 _THERE: Final = "SELECT type, name FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*'"
+_BROKEN: Final = ", but parts of it do not work"
+_CORRECT: Final = "correct what the warnings name, in the source or after the import"
 
 
 @click.command("import")
@@ -67,6 +70,9 @@ def import_(
     SOURCE is a SQLite or libSQL file or an SQL script, also packed with gzip, the URL of a libSQL
     database, or the data directory of an rqlite 8 that was stopped. It is never changed.
 
+    The command prints what it has checked, and a warning for each part of the database that does
+    not work. Such a database is imported too, but --dry-run then ends with the exit code 1.
+
     SOURCE may also be a folder with a file for each tenant. Then NAME has a *, which stands for
     each file's name without its extension, as in 'shop/*'. Run the command again to resume."""
     how = _Import(replace=replace, dry_run=dry_run, trust=trust, command_line=admin.command_line)
@@ -96,6 +102,31 @@ class _Existing:
 
 
 @frozen
+class _Result:
+    """What has happened to one source, or would happen."""
+
+    action: str
+    """Such as ``imported`` or ``would be replaced``."""
+    findings: Findings
+    details: list[str] = Factory(list[str])
+    """A line for each table, index, view and trigger."""
+    undo: str = ""
+    """The command that undoes a replacement."""
+
+    @property
+    def outcome(self) -> str:
+        return self.action + (_BROKEN if self.findings.warnings else "")
+
+    def summary(self, label: str) -> str:
+        return f"{label}: {self.outcome}" + (f"; to undo it: {self.undo}" if self.undo else "")
+
+    def remarks(self) -> list[str]:
+        """The lines for the notes and the warnings."""
+        warnings = [f"warning: {warning}" for warning in self.findings.warnings]
+        return [*self.findings.notes, *warnings]
+
+
+@frozen
 class _Import:
     """The command's options."""
 
@@ -119,68 +150,88 @@ class _Import:
                 f"not-empty: the database has the {existing.objects[0]}; --replace replaces it"
             )
         with opened(origin, self.trust) as source:
-            details, notes, outcome = self._run(source, where, existing)
-        click.echo("\n".join([*details, *notes]))
-        if not self.dry_run:
-            click.echo(f"{_name(where)}: {outcome}")
+            result = self._run(source, where, existing)
+        checked = [f"checked {check}" for check in result.findings.checked]
+        click.echo("\n".join([*result.details, *checked, *result.remarks()]))
+        click.echo(result.summary(_name(where)))
+        if self.dry_run and result.findings.warnings:
+            raise Failed(_CORRECT)
 
     def folder(self, folder: Path, pattern: Target) -> None:
         """Import each file, and go on after one that fails."""
         files, failures = folders.tenants(folder, pattern.app, pattern.database), Failures()
-        outcomes, with_keys, with_notes = Counter[str](), 0, list[str]()
+        results: dict[str, _Result] = {}
         for number, (name, file) in enumerate(files.items(), 1):
             where = evolve(pattern, database=name)
             label = f"[{number}/{len(files)}] {_name(where)}"
             with failures.of(label):
-                notes, outcome = self._tenant(file, where)
-                own = [note for note in notes if ENFORCED not in note]
-                click.echo("\n  ".join([f"{label}: {outcome}", *own]))
-                outcomes[outcome.partition(";")[0]] += 1
-                with_keys += own != notes
-                with_notes += [name] if own else []
-        click.echo(", ".join(f"{count} {outcome}" for outcome, count in outcomes.items()))
-        if with_notes:
-            click.echo(f"read the notes above for: {', '.join(with_notes)}")
-        if with_keys:
-            switch = f"torpor set {pattern.app}/NAME --foreign-keys off"
-            click.echo(f"the foreign keys of {with_keys} databases {ENFORCED} {switch}")
+                result = self._tenant(file, where)
+                own = [line for line in result.remarks() if ENFORCED not in line]
+                click.echo("\n  ".join([result.summary(label), *own]))
+                results[name] = result
+        _summarize(pattern.app, results)
         failures.check("correct that and run the command again, which skips what is imported")
+        if self.dry_run and any(result.findings.warnings for result in results.values()):
+            raise Failed(_CORRECT)
 
-    def _tenant(self, file: Path, where: Target) -> tuple[list[str], str]:
-        """Import one file of a folder. Returns the notes and the outcome."""
+    def _tenant(self, file: Path, where: Target) -> _Result:
+        """Import one file of a folder, unless the database already has its contents."""
         existing = _existing(where)
         with opened(file, self.trust) as source:
             if existing and existing.objects:
-                if _has_contents_of(where, source):
-                    return [], "already imported"
+                if findings := _findings_if_imported(where, source, existing):
+                    return _Result("already imported", findings)
                 if not self.replace:
                     raise Failed(
                         f"not-empty: its contents differ from those of {file}. To keep the "
                         "database, take the file out of the folder; --replace replaces it"
                     )
-            _details, notes, outcome = self._run(source, where, existing)
-        return notes, outcome
+            return self._run(source, where, existing)
 
-    def _run(
-        self, source: Source, where: Target, existing: _Existing | None
-    ) -> tuple[list[str], list[str], str]:
-        """Import a source, or only check it. Returns the lines about each object, the notes, and
-        the outcome."""
+    def _run(self, source: Source, where: Target, existing: _Existing | None) -> _Result:
+        """Import a source, or only check it."""
         # An export brings its own setting. Otherwise a database keeps the one that it has.
         settings = read_trailer(source.file) or existing
-        found = report(source, _name(where), foreign_keys=not settings or settings.foreign_keys)
+        foreign_keys = not settings or settings.foreign_keys
+        described = report(source, _name(where), foreign_keys=foreign_keys)
         if self.dry_run:
             with tempfile.TemporaryDirectory(prefix="torpor-import-") as place:
-                build(source.file, Path(place) / "built")
+                findings = build(source.file, Path(place) / "built", foreign_keys=foreign_keys)
+            findings.notes += described.notes
             dropped = existing.objects if existing else []
             details = [] if existing else [f"would create database {_name(where)}"]
             details += [f"would drop {each}" for each in dropped]
-            details += [f"would create {each}" for each in found.contents]
-            return details, found.notes, "would be replaced" if dropped else "would be imported"
-        undo, outcome = _upload(where, source, replace=self.replace), "imported"
-        if undo and self.replace:
-            outcome += f"; to undo it: {self.command_line('restore', _name(where), '--at', undo)}"
-        return [f"created {each}" for each in found.contents], found.notes, outcome
+            details += [f"would create {each}" for each in described.contents]
+            action = "would be replaced" if dropped else "would be imported"
+            return _Result(action, findings, details)
+        imported = _upload(where, source, replace=self.replace)
+        findings = Findings(imported.checked, imported.warnings, imported.notes + described.notes)
+        details = [f"created {each}" for each in described.contents]
+        undo = ""
+        if imported.undo and self.replace:
+            undo = self.command_line("restore", _name(where), "--at", imported.undo)
+        return _Result("imported", findings, details, undo)
+
+
+def _summarize(app: str, results: dict[str, _Result]) -> None:
+    """Print the last lines of a folder's import, from the result for each database's name."""
+    checks = Counter(check for result in results.values() for check in result.findings.checked)
+    for check, databases in checks.items():
+        click.echo(f"checked {check}, databases: {databases}")
+    outcomes = Counter(result.outcome for result in results.values())
+    click.echo("; ".join(f"{count} {outcome}" for outcome, count in outcomes.items()))
+    with_remarks: list[str] = []
+    with_keys = 0
+    for name, result in results.items():
+        if any(ENFORCED not in line for line in result.remarks()):
+            with_remarks.append(name)
+        if any(ENFORCED in line for line in result.remarks()):
+            with_keys += 1
+    if with_remarks:
+        click.echo(f"read the notes and warnings above for: {', '.join(with_remarks)}")
+    if with_keys:
+        switch = f"torpor set {app}/NAME --foreign-keys off"
+        click.echo(f"the foreign keys of {with_keys} databases {ENFORCED} {switch}")
 
 
 def _name(where: Target) -> str:
@@ -199,16 +250,17 @@ def _existing(where: Target) -> _Existing | None:
         raise _failure(error) from None
 
 
-def _has_contents_of(where: Target, source: Source) -> bool:
-    """Whether the database has exactly the schema and the rows that an import would give it."""
+def _findings_if_imported(where: Target, source: Source, existing: _Existing) -> Findings | None:
+    """Return the findings of an import, if the database has exactly the schema and the rows that
+    the import would give it. So a second run repeats the warnings of the first."""
     with tempfile.TemporaryDirectory(prefix="torpor-import-") as place:
         wanted, present = Path(place) / "wanted", Path(place) / "present"
-        copy(source.file, wanted, 0, foreign_keys=True, admin=True)
+        findings = copy(source.file, wanted, 0, foreign_keys=existing.foreign_keys, admin=True)
         export(where, present)
-        return digest(wanted) == digest(present)
+        return findings if digest(wanted) == digest(present) else None
 
 
-def _upload(where: Target, source: Source, *, replace: bool) -> str | None:
+def _upload(where: Target, source: Source, *, replace: bool) -> Imported:
     size, done = source.file.stat().st_size, 0
     with (
         where.client(LONGEST_S) as client,

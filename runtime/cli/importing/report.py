@@ -4,18 +4,13 @@ from __future__ import annotations
 
 from typing import Final
 
-import apsw
 from attrs import frozen
 
 from runtime.cli.importing.sources import Source
-from runtime.sql.sandbox.import_check import LEFT_OUT, definitions
-from runtime.sql.sandbox.sqlite_file import Database, count
+from runtime.sql.sandbox.import_check import definitions
+from runtime.sql.sandbox.sqlite_file import count
 
-_PARENTS: Final = """SELECT "table",
-    EXISTS (SELECT 1 FROM sqlite_schema WHERE name = k."table" COLLATE NOCASE)
-    FROM pragma_foreign_key_list(?) AS k WHERE seq = 0"""
-"""Lists the parent table of each foreign key of a table, and whether it exists."""
-_ORPHANS: Final = "SELECT parent, count(*) FROM pragma_foreign_key_check(?) GROUP BY parent"
+_KEYS: Final = "SELECT count(*) FROM pragma_foreign_key_list(?) WHERE seq = 0"
 ENFORCED: Final = (
     "are enforced from now on, with their ON DELETE and ON UPDATE actions; to switch that off:"
 )
@@ -23,20 +18,21 @@ ENFORCED: Final = (
 
 @frozen
 class Report:
-    """The lines that describe a source."""
+    """The lines that describe a source. What is found while the database is built comes from
+    :mod:`runtime.sql.sandbox.import_build`."""
 
     contents: list[str]
     """Each table, index, view and trigger."""
     notes: list[str]
-    """What the import changes or leaves out, and the state of the foreign keys."""
+    """What was changed in order to open the source, and whether foreign keys will be enforced."""
 
 
 def report(source: Source, name: str, *, foreign_keys: bool) -> Report:
     """Describe the import of ``source`` into the database ``APP/NAME``, which will have this
     setting. This runs the gateway's own checks, so most files that it would reject are never
     sent."""
-    database, mistyped = source.database, set[str]()
-    kinds = definitions(database, mistyped=mistyped.add)
+    database = source.database
+    kinds = definitions(database)
     contents = [
         f"{definition.kind} {definition.name}"
         + (f", rows: {count(database, definition.name):,}" if kind == "table" else "")
@@ -44,42 +40,8 @@ def report(source: Source, name: str, *, foreign_keys: bool) -> Report:
         for definition in kinds[kind]
     ]
     notes = [*source.changes]
-    for (table,) in database.execute("SELECT name FROM sqlite_schema").fetchall():
-        if table in LEFT_OUT:
-            notes.append(f"left out the table {table}, which has {LEFT_OUT[table]}")
-    notes += [
-        f"converted values in {column} to the column's type, which ALTER TABLE had not done"
-        for column in sorted(mistyped)
-    ]
-    if foreign_keys:
-        notes += _foreign_keys(database, [table.name for table in kinds["table"]], name)
+    # SQLite does not enforce foreign keys by default, and Torpor does.
+    keys = sum(database.execute(_KEYS, [table.name]).get for table in kinds["table"])
+    if foreign_keys and keys:
+        notes.append(f"foreign keys ({keys:,}) {ENFORCED} torpor set {name} --foreign-keys off")
     return Report(contents, notes)
-
-
-def _foreign_keys(database: Database, tables: list[str], name: str) -> list[str]:
-    """Report the foreign keys, since SQLite does not enforce them by default and Torpor does."""
-    keys, problems = 0, list[str]()
-    for table in tables:
-        parents = database.execute(_PARENTS, [table]).fetchall()
-        keys += len(parents)
-        problems += [
-            f"table {table} refers to the missing table {parent}, so writes to {table} will fail"
-            for parent, exists in dict(parents).items()
-            if not exists
-        ]
-        try:
-            orphans = database.execute(_ORPHANS, [table]).fetchall()
-        except apsw.SQLError as mismatch:
-            problems.append(
-                f"{mismatch}: the parent's columns are missing or not unique, so writes to both "
-                f"tables can fail, and the rows of {table} were not checked"
-            )
-            continue
-        problems += [
-            f"table {table} violates its foreign key to {parent}, rows without a parent: {rows:,}"
-            for parent, rows in orphans
-        ]
-    if not keys:
-        return []
-    switch = f"torpor set {name} --foreign-keys off"
-    return [*problems, f"foreign keys ({keys:,}) {ENFORCED} {switch}"]

@@ -1,14 +1,15 @@
 """Loads an SQL script into a new SQLite file, as ``sqlite3 new.db < script`` does.
 
-It differs from that shell in three ways. The first error ends it. A transaction that is still open
-at the end is an error, because that is how a truncated dump looks. And a script can reach no other
-file.
+It differs from that shell in four ways. The first error ends it. A transaction that is still open
+at the end is an error, because that is how a truncated dump looks. A script can reach no other
+file. And a row may violate a CHECK, as in a file that is imported, where it is reported later.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator
+from itertools import pairwise
 from pathlib import Path
 from typing import Any, Final
 
@@ -16,10 +17,12 @@ import apsw
 import apsw.ext
 from attrs import Factory, define
 
+from runtime.cli.importing.conversions import INSERT, Conversions
 from runtime.cli.progress import progress
 from runtime.requests.problems import ApiError
 from runtime.sql import lexer
 from runtime.sql.sandbox import import_libsql
+from runtime.sql.sandbox.import_findings import converted
 from runtime.sql.sandbox.sqlite_file import connected, count
 
 _MAY_END: Final = re.compile(r";\s*(?:$|--|/\*)|\*/")
@@ -46,6 +49,8 @@ _SCRATCH: Final = ("", ":memory:")
 _SEQUENCE: Final = re.compile(r'\s*(DELETE FROM|INSERT INTO) "?sqlite_sequence\b')
 _HAS_SEQUENCES: Final = "SELECT 1 FROM sqlite_schema WHERE name = 'sqlite_sequence'"
 
+_IGNORE: Final = re.compile(r"\bignore\b", re.IGNORECASE)
+
 _RQLITE_BEGINS: Final = b"PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\n"
 _NOT_RQLITE: Final = re.compile(r'INSERT INTO [^"]|CREATE TABLE IF NOT EXISTS ')
 """Dumps of sqlite3 and sqld begin like those of rqlite, but only they have such statements."""
@@ -60,7 +65,8 @@ _BINARY: Final = "import the SQLite file itself, or rqlite's backup without fmt=
 
 def load(script: Path, into: Path) -> list[str]:
     """Run ``script`` on the new database ``into``. Returns a sentence for each definition that had
-    to be changed. Raises :class:`ApiError`, apsw.Error and OSError."""
+    to be changed, and for each column whose values were converted. Raises :class:`ApiError`,
+    apsw.Error and OSError."""
     with (
         connected(into) as database,
         script.open("rb") as file,
@@ -72,12 +78,14 @@ def load(script: Path, into: Path) -> list[str]:
                 advance(len(line))
                 yield line.decode(errors="surrogateescape")
 
-        loader = _Loader(database, may_be_rqlite=file.peek().startswith(_RQLITE_BEGINS))
+        conversions = Conversions(database)
+        may_be_rqlite = file.peek().startswith(_RQLITE_BEGINS)
+        loader = _Loader(database, conversions, may_be_rqlite=may_be_rqlite)
         loader.prepare()
         for number, statement in _statements(lines()):
             loader.run(number, statement)
         loader.finish()
-    return loader.changes
+    return loader.changes + [converted(column) for column in sorted(conversions.columns)]
 
 
 @define
@@ -85,6 +93,7 @@ class _Loader:
     """The connection on which a script runs, and what its statements have shown so far."""
 
     database: Any
+    conversions: Conversions
     may_be_rqlite: bool
     has_committed: bool = False
     postponed: list[tuple[int, str]] = Factory(list[tuple[int, str]])
@@ -96,6 +105,7 @@ class _Loader:
         self.database.execute(
             "PRAGMA locking_mode = EXCLUSIVE; PRAGMA journal_mode = MEMORY; PRAGMA synchronous = 0"
         ).fetchall()
+        self.database.execute("PRAGMA ignore_check_constraints = ON")
         ext: Any = apsw.ext
         ext.make_virtual_module(self.database, "generate_series", ext.generate_series_sqlite)
         self.database.authorizer = self._authorize
@@ -116,6 +126,13 @@ class _Loader:
         """Run the statement that begins in the line ``number``."""
         if self.may_be_rqlite and _NOT_RQLITE.match(statement):
             self.may_be_rqlite = False
+        # After a VACUUM, libSQL has duplicate keys in this table, which the import drops anyway.
+        if _inserts_only_into(import_libsql.VECTOR_INDEXES, statement):
+            return
+        # A script with OR IGNORE may rely on a CHECK to skip rows. Dumps have it only in triggers,
+        # which come after their rows.
+        if _has_or_ignore(statement):
+            self.database.execute("PRAGMA ignore_check_constraints = OFF")
         is_only_sequence = _SEQUENCE.match(statement) and len(lexer.split(statement, 1)) == 1
         if is_only_sequence and (self.postponed or not self._finds(_HAS_SEQUENCES)):
             self.postponed.append((number, statement))
@@ -142,6 +159,7 @@ class _Loader:
             else:
                 advice = f"correct the script, or {_BY_SHELL}"
             raise _invalid(number, f"{error}: {advice}", sql) from None
+        self.conversions.observe(sql)
 
     def finish(self) -> None:
         """Raise :class:`ApiError` if the script shows that a part of the database is missing."""
@@ -165,6 +183,19 @@ class _Loader:
 
     def _finds(self, query: str) -> bool:
         return bool(self.database.execute(query).fetchall())
+
+
+def _inserts_only_into(table: str, sql: str) -> bool:
+    insert = INSERT.match(sql)
+    if insert is None or lexer.unquoted(insert["table"]) != table:
+        return False
+    return len(lexer.split(sql, 1)) == 1
+
+
+def _has_or_ignore(sql: str) -> bool:
+    if not _IGNORE.search(sql):  # This saves splitting most statements into tokens.
+        return False
+    return ("or", "ignore") in pairwise(map(str.lower, lexer.tokens(sql)))
 
 
 def _statements(lines: Iterable[str]) -> Iterator[tuple[int, str]]:

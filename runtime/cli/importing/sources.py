@@ -62,7 +62,8 @@ class Source:
     """The inode, size and modification time of the source's file and of its logs, from before the
     first byte was read."""
     changes: list[str]
-    """A sentence for each definition of libSQL that was translated."""
+    """A sentence for each definition of libSQL that was translated, and for each column whose
+    values a script has converted."""
 
     def check_unchanged(self) -> None:
         """Raise :class:`Failed` if the source has changed since it was opened. No lock is taken, so

@@ -35,6 +35,7 @@ from runtime.requests.operations import LOCAL, Operation
 from runtime.requests.problems import ApiError
 from runtime.sql.messages import BEHIND
 from runtime.sql.sandbox import files
+from runtime.sql.sandbox.import_findings import Findings
 
 _TRIES: Final = 3
 """How often the restore of an empty database is tried. It fails if the log has grown, which also
@@ -68,14 +69,15 @@ class Imports:
                 now = asyncio.get_running_loop().time()
                 call = msgspec.structs.replace(call, deadline=now + call.timeout_s)
                 foreign_keys = await self._target(call, given)
-                await self._build(call, place, foreign_keys=foreign_keys)
+                findings = await self._build(call, place, foreign_keys=foreign_keys)
                 staged = await self._operate(call, operations.STAGE_IMPORT, name, upload=place.name)
         except OSError as error:
             raise ApiError(
                 "storage-low",
                 f"the file cannot be stored: {error.strerror}; import through another node",
             ) from None
-        return await self._finish(call, given, orjson.loads(staged), foreign_keys)
+        outcome = await self._finish(call, given, orjson.loads(staged), foreign_keys)
+        return orjson.dumps(orjson.loads(outcome) | msgspec.structs.asdict(findings))
 
     async def _receive(self, upload: AsyncIterator[bytes], path: Path) -> None:
         limit, size, pending = _FREE_PAGES * self.sql.config.import_bytes, 0, bytearray()
@@ -115,12 +117,12 @@ class Imports:
         read = _derived(call, "settings", database=name)
         return orjson.loads(await self.sql.settings(read))["foreign_keys"]
 
-    async def _build(self, call: Call, place: Path, *, foreign_keys: bool) -> None:
+    async def _build(self, call: Call, place: Path, *, foreign_keys: bool) -> Findings:
         room = await _room(place)
         limit = min(room, self.sql.config.import_bytes or room)
         try:
             async with self.sql.scheduler.heavy(call, "file"), asyncio.timeout_at(call.deadline):
-                await files.build(
+                return await files.build(
                     place, limit, foreign_keys=foreign_keys, admin=call.caller.may("admin")
                 )
         except TimeoutError:

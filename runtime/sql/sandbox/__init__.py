@@ -8,6 +8,7 @@ here. Start with ``limits``, which says what such a process may do.
 - ``child``, ``framing``: the socket to a process, on the worker's side and on its own.
 - ``files``: starts imports and exports. ``sqlite_file``: opens a file.
 - ``import_check``: validates an uploaded file. ``import_build``: builds a new one from it.
-  ``import_wrap``: stores that in an outer file.
+  ``import_verify``: checks whether that works. ``import_findings``: the result of the checks.
+  ``import_wrap``: stores the new file in an outer file.
 - ``export``: writes a database as a plain file.
 """

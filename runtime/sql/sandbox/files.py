@@ -9,12 +9,15 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import BinaryIO, Final
 
+import msgspec
+
 from runtime.machine.directories import TEMPORARY
 from runtime.machine.file_stat import FileStat
 from runtime.machine.uploads import INNER
 from runtime.requests.problems import ApiError
 from runtime.sql.sandbox.child import Child, Ended
-from runtime.sql.sandbox.framing import TOO_LARGE
+from runtime.sql.sandbox.framing import FINDINGS, TOO_LARGE
+from runtime.sql.sandbox.import_findings import MAX_BYTES, Findings
 
 _IMPORT: Final = "runtime.sql.sandbox.import_build"
 _WRAP: Final = "runtime.sql.sandbox.import_wrap"
@@ -29,27 +32,32 @@ _DETAIL: Final = 65536
 """The largest error message that a process may send, in bytes."""
 
 
-async def build(place: Path, max_bytes: int, *, foreign_keys: bool, admin: bool) -> None:
+async def build(place: Path, max_bytes: int, *, foreign_keys: bool, admin: bool) -> Findings:
     """Build an outer file from the upload in ``place``, a directory of
-    :mod:`runtime.machine.uploads`. For the arguments, see
+    :mod:`runtime.machine.uploads`. For the arguments and the result, see
     :func:`runtime.sql.sandbox.import_build.copy`. Raises :class:`ApiError` and OSError."""
     arguments, copies = (str(place), str(max(1, max_bytes))), (place / INNER).parent
     copies.mkdir(mode=0o700)
     try:
-        await _import_step(_IMPORT, *arguments, f"{foreign_keys:d}", f"{admin:d}")
+        findings = await _import_step(_IMPORT, *arguments, f"{foreign_keys:d}", f"{admin:d}")
         await _import_step(_WRAP, *arguments)
     finally:
         await asyncio.to_thread(shutil.rmtree, copies, ignore_errors=True)
+    try:
+        return msgspec.json.decode(findings, type=Findings)
+    except (msgspec.DecodeError, UnicodeError):  # The file may have taken over the process.
+        raise ApiError("invalid-file", "its check has given no valid result") from None
 
 
-async def _import_step(module: str, *arguments: str) -> None:
-    """Run one process, and return when it has ended. Raises :class:`ApiError`."""
+async def _import_step(module: str, *arguments: str) -> bytes:
+    """Run one process until it has ended. Returns the JSON of its findings, which is empty if it
+    sends none. Raises :class:`ApiError`."""
     try:
         child = await Child.start(module, *arguments)
     except OSError as error:
         raise ApiError("busy", f"the file cannot be checked now: {error.strerror}") from None
     try:
-        answer = await child.channel.answer(_DETAIL, None)
+        answer = await child.channel.answer(MAX_BYTES, None)
     except Ended:
         if not await child.broke():
             raise ApiError("busy", "the process that checks the file was killed: retry") from None
@@ -57,11 +65,12 @@ async def _import_step(module: str, *arguments: str) -> None:
         raise ApiError("invalid-file", detail) from None
     finally:
         await child.end()
-    if answer:
-        kind, _, detail = answer.decode(errors="replace").partition(" ")
-        if kind == "too-large":
-            raise ApiError(kind, detail, limit="file")
-        raise ApiError(kind if kind == "forbidden" else "invalid-file", detail)
+    if not answer or answer.startswith(FINDINGS):
+        return answer.removeprefix(FINDINGS)
+    kind, _, detail = answer[:_DETAIL].decode(errors="replace").partition(" ")
+    if kind == "too-large":
+        raise ApiError(kind, detail, limit="file")
+    raise ApiError(kind if kind == "forbidden" else "invalid-file", detail)
 
 
 async def exported(paths: Sequence[str], *, as_sql: bool = False) -> BinaryIO:

@@ -9,6 +9,8 @@ from typing import Final
 LENGTH: Final = struct.Struct(">I")
 READY: Final = b"ready"
 """The first message of a process, once it is confined."""
+FINDINGS: Final = b"findings"
+"""The first word of the message with which an import reports that it has built its file."""
 TOO_LARGE: Final = b"too large"
 """The answer of an export whose result exceeds its limit."""
 _SHORT: Final = 1 << 16

@@ -1,8 +1,11 @@
 """The process that builds the inner file of a database from an upload.
 
 No page of an upload ever reaches a replica. Its definitions are validated and executed again, and
-its rows are inserted under their constraints, so the new file has only what statements could have
-made. The contents of a virtual table are in its *shadow* tables, which are copied like any
+its rows are inserted, so the new file has only what statements could have made. A row may violate a
+CHECK, as it may after ``PRAGMA ignore_check_constraints``. ``import_verify`` reports that, and
+whatever else does not work in the new file.
+
+The contents of a virtual table are in its *shadow* tables, which are copied like any
 others. Statements could not have written arbitrary bytes there, and native code parses them. So
 only an admin may import a virtual table. The table itself is only a row of ``sqlite_schema``.
 
@@ -16,6 +19,7 @@ from pathlib import Path
 from typing import Final
 
 import apsw
+import msgspec
 
 from runtime.machine.uploads import INNER, UPLOADED
 from runtime.pages import convert, outer
@@ -23,9 +27,19 @@ from runtime.pages.layout import PAGE, is_outer_file
 from runtime.requests.problems import ApiError
 from runtime.sql.lexer import literal, quoted
 from runtime.sql.sandbox import import_libsql, import_wrap
-from runtime.sql.sandbox.framing import send
-from runtime.sql.sandbox.import_check import Kinds, check_whole, definitions
-from runtime.sql.sandbox.sqlite_file import HEADER, Database, connected, immutable, stored_columns
+from runtime.sql.sandbox.framing import FINDINGS, send
+from runtime.sql.sandbox.import_check import LEFT_OUT, Definition, Kinds, check_whole, definitions
+from runtime.sql.sandbox.import_findings import Findings, converted
+from runtime.sql.sandbox.import_verify import verify
+from runtime.sql.sandbox.sqlite_file import (
+    HEADER,
+    VIRTUAL,
+    Database,
+    connected,
+    generated_columns,
+    immutable,
+    stored_columns,
+)
 from runtime.sql.vectors import index as vector_index
 
 _WRITABLE: Final = "PRAGMA writable_schema = ON"
@@ -37,18 +51,19 @@ DAMAGED_TRAILER: Final = (
 )
 
 
-def build(source: Path, into: Path) -> None:
+def build(source: Path, into: Path, *, foreign_keys: bool = True) -> Findings:
     """Run both steps of an admin's import in this process, for a file of the person who runs it.
-    ``into`` becomes an outer file. Raises as :func:`copy` does."""
+    ``into`` becomes an outer file. Returns and raises as :func:`copy` does."""
     inner = Path(f"{into}-inner")
     try:
-        copy(source, inner, 0, foreign_keys=True, admin=True)
+        findings = copy(source, inner, 0, foreign_keys=foreign_keys, admin=True)
         import_wrap.wrap(inner, into)
     finally:
         inner.unlink(missing_ok=True)
+    return findings
 
 
-def copy(source: Path, into: Path, max_bytes: int, *, foreign_keys: bool, admin: bool) -> None:
+def copy(source: Path, into: Path, max_bytes: int, *, foreign_keys: bool, admin: bool) -> Findings:
     """Write a new inner file with the contents of ``source``, and with its metadata as a trailer.
 
     Values, rowids, sequences, statistics, ``user_version`` and ``application_id`` are kept.
@@ -62,11 +77,15 @@ def copy(source: Path, into: Path, max_bytes: int, *, foreign_keys: bool, admin:
         admin: The caller has that scope. Otherwise the source brings neither settings nor a record
             of migrations, and may not have virtual tables.
 
+    Returns:
+        What was checked in the new file, what does not work, and what differs from the source.
+
     Raises:
         ApiError: ``invalid-file``, ``too-large`` or ``forbidden``.
     """
     check_whole(source)
     plain = Path(f"{into}-source")
+    findings = Findings()
     with source.open("rb") as file:
         is_outer = is_outer_file(file.read(HEADER))
     try:
@@ -80,9 +99,15 @@ def copy(source: Path, into: Path, max_bytes: int, *, foreign_keys: bool, admin:
             readable = plain
         else:
             brought = convert.read_trailer(source)
-            readable, _changes = import_libsql.normalised(source, plain)
-        _copy(readable, into, max_bytes, admin=admin)
+            readable, findings.notes = import_libsql.normalised(source, plain)
         metadata = brought if brought and admin else convert.Metadata(foreign_keys)
+        with connected(immutable(readable)) as old:
+            kinds = _validate(old, findings, admin=admin)
+            with connected(into) as new:
+                _configure(new, max_bytes)
+                _tables(old, new, readable, kinds, findings)
+                _after_the_rows(old, new, kinds)
+            verify(old, into, kinds, findings, foreign_keys=metadata.foreign_keys)
         convert.append_trailer(into, metadata)
     except apsw.FullError:
         raise ApiError(
@@ -98,28 +123,70 @@ def copy(source: Path, into: Path, max_bytes: int, *, foreign_keys: bool, admin:
         raise ApiError("invalid-file", DAMAGED_TRAILER) from None
     finally:
         plain.unlink(missing_ok=True)
+    return findings.shortened()
 
 
-def _copy(source: Path, into: Path, max_bytes: int, *, admin: bool) -> None:
-    with connected(immutable(source)) as old, connected(into) as new:
-        kinds = definitions(old, admin=admin)
-        convert.reserve_bytes(new)
-        new.execute(
-            "PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; "
-            f"PRAGMA max_page_count = {-(-max_bytes // PAGE)}"
-        ).fetchall()
-        _tables(old, new, source, kinds)
-        _after_the_rows(old, new, kinds)
+def _validate(old: Database, findings: Findings, *, admin: bool) -> Kinds:
+    """Return the source's definitions, and add a note for what the copy will not keep as it is."""
+    mistyped = set[str]()
+    kinds = definitions(old, admin=admin, mistyped=mistyped.add)
+    findings.notes += [
+        f"left out the table {table}, which has {contents}"
+        for table, contents in LEFT_OUT.items()
+        if _has(old, table)
+    ]
+    findings.notes += [converted(column) for column in sorted(mistyped)]
+    return kinds
 
 
-def _tables(old: Database, new: Database, source: Path, kinds: Kinds) -> None:
+def _configure(new: Database, max_bytes: int) -> None:
+    convert.reserve_bytes(new)
+    new.execute(
+        "PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; "
+        f"PRAGMA ignore_check_constraints = ON; PRAGMA max_page_count = {-(-max_bytes // PAGE)}"
+    ).fetchall()
+
+
+def _create(new: Database, definition: Definition) -> None:
+    """Run a definition. Raises :class:`ApiError` if it needs something that Torpor lacks, such as a
+    function in a CHECK or a collation."""
+    try:
+        new.execute(vector_index.as_stored(new, definition.sql))
+    except apsw.SQLError as error:
+        raise ApiError(
+            "invalid-file",
+            f"its {definition.kind} {definition.name!r} cannot be created: {error}; change that "
+            "definition in the source, and import it again",
+        ) from None
+
+
+def _drop_failing_columns(old: Database, new: Database, table: str, findings: Findings) -> bool:
+    """Drop the virtual columns of a new table that cannot be computed for some row, and return
+    whether there were any. ADD COLUMN accepts such a column, but the INSERT of that row would fail.
+    A virtual column is not stored, so the caller can restore the definition after the copy."""
+    has_dropped = False
+    for column in reversed(generated_columns(new, table, VIRTUAL)):
+        try:
+            old.execute(f"SELECT count({quoted(column)}) FROM {quoted(table)} NOT INDEXED")
+        except apsw.SQLError as error:
+            findings.warnings.append(
+                f"the generated column {table}.{column} cannot be computed for some rows, so "
+                f"reads and updates of those rows fail: {error}"
+            )
+            new.execute(f"ALTER TABLE {quoted(table)} DROP COLUMN {quoted(column)}")
+            has_dropped = True
+    return has_dropped
+
+
+def _tables(old: Database, new: Database, source: Path, kinds: Kinds, findings: Findings) -> None:
     """Create the tables and copy their rows. OR ABORT overrides a table's own conflict clause,
     which could skip or replace rows."""
     # SQLite attaches only a file of the same encoding. The rows of others pass through Python.
     attached = old.execute("PRAGMA encoding").fetchall() == [("UTF-8",)]
     tables = [*kinds["table"], *kinds["shadow"]]
     for table in tables:
-        new.execute(table.sql)
+        _create(new, table)
+    altered = [table for table in tables if _drop_failing_columns(old, new, table.name, findings)]
     if attached:
         new.execute("PRAGMA trusted_schema = OFF; ATTACH ? AS upload", [immutable(source)])
     new.execute("BEGIN")
@@ -137,6 +204,9 @@ def _tables(old: Database, new: Database, source: Path, kinds: Kinds) -> None:
     new.execute("COMMIT")
     if attached:
         new.execute("DETACH upload; PRAGMA trusted_schema = ON")
+    for table in altered:
+        restore = "UPDATE sqlite_schema SET sql = ? WHERE type = 'table' AND name = ?"
+        new.execute(f"{_WRITABLE}; {restore}; {_RELOAD}", [table.sql, table.name])
 
 
 def _after_the_rows(old: Database, new: Database, kinds: Kinds) -> None:
@@ -157,7 +227,7 @@ def _after_the_rows(old: Database, new: Database, kinds: Kinds) -> None:
         )
     new.execute(_RELOAD)
     for definition in (*kinds["index"], *kinds["view"], *kinds["trigger"]):
-        new.execute(vector_index.as_stored(new, definition.sql))
+        _create(new, definition)
     if _has(old, "sqlite_stat1"):
         new.execute(f"{_WRITABLE}; CREATE TABLE sqlite_stat1(tbl,idx,stat)")
         rows = old.execute("SELECT rowid, tbl, idx, stat FROM sqlite_stat1")
@@ -174,18 +244,18 @@ def _has(database: Database, table: str) -> bool:
 
 def main(place: Path, max_bytes: int, *, foreign_keys: bool, admin: bool) -> None:
     """Build the inner file of the import in ``place``. The process sends one message when it is
-    confined. Its second message is empty after a success, or has the type and the detail of an
-    error with a space between them."""
+    confined. Its second message has two parts with a space between them: :data:`FINDINGS` and their
+    JSON after a success, or else the type and the detail of an error."""
     inner = place / INNER
     with connected() as database:  # for sorting
         database.execute(f"PRAGMA temp_store_directory = {literal(str(inner.parent))}")
     channel = import_wrap.confine(place, inner.parent, max_bytes)
     try:
-        copy(place / UPLOADED, inner, max_bytes, foreign_keys=foreign_keys, admin=admin)
+        findings = copy(place / UPLOADED, inner, max_bytes, foreign_keys=foreign_keys, admin=admin)
     except ApiError as problem:
         send(channel, f"{problem.type} {problem.detail[:1000]}".encode(errors="replace"))
     else:
-        send(channel, b"")
+        send(channel, b"%b %b" % (FINDINGS, msgspec.json.encode(findings)))
 
 
 if __name__ == "__main__":

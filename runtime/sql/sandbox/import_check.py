@@ -9,10 +9,12 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+import apsw
 from attrs import frozen
 
 from runtime.requests.problems import ApiError
@@ -50,7 +52,10 @@ _HARMLESS: Final = (
     "unable to validate the inv",
 )
 """SQLite reports these for undamaged files too: after the same statements, and for a full-text
-index that lags behind its content. A row that really violates a constraint fails at its INSERT."""
+index that lags behind its content. A NULL that really violates a constraint fails at its INSERT,
+and :mod:`runtime.sql.sandbox.import_verify` reports the rest."""
+_MVCC_VERSIONS: Final = b"\xff\xff"
+"""The versions of the file format, at offset 18, while Turso's journal mode is MVCC."""
 
 
 @frozen
@@ -73,6 +78,12 @@ def check_whole(file: Path) -> None:
         head, size = start.read(HEADER), file.stat().st_size
     if not head.startswith(MAGIC) or size < 512:
         raise ApiError("invalid-file", "it is not an SQLite database")
+    if head[18:20] == _MVCC_VERSIONS:
+        raise ApiError(
+            "invalid-file",
+            "it is in Turso's MVCC mode, which SQLite cannot read: open it with Turso, run "
+            "PRAGMA journal_mode = WAL, close it, and import it again",
+        )
     if size % page_size(head):
         raise ApiError("invalid-file", "it is cut short: its last page is not whole")
 
@@ -98,7 +109,7 @@ def definitions(
     ]
     # From here on SQLite runs the code of a virtual table on the file's pages.
     for definition in schema if not admin else ():
-        if lexer.words(definition.sql, 2)[1] == "virtual":
+        if module_of(definition.sql) is not None:
             raise ApiError(
                 "forbidden",
                 f"a file with the virtual table {definition.name!r} needs the scope admin: upload "
@@ -110,12 +121,36 @@ def definitions(
         if entry.kind == "table" and entry.name not in tables:
             raise ApiError("invalid-file", f"its table {entry.name!r} was renamed by hand")
         kinds[tables[entry.name] if entry.kind == "table" else entry.kind].append(entry)
-    for (finding,) in database.execute("PRAGMA quick_check(2147483647)"):
+    for finding in _quick_check(database, [*tables]):
         if column := _MISTYPED.fullmatch(finding):
             mistyped(column[1])
         elif finding != "ok" and not finding.startswith(_HARMLESS):
             raise ApiError("invalid-file", f"it is damaged: {' '.join(finding[:200].split())}")
     return kinds
+
+
+def _quick_check(database: Database, tables: list[str]) -> Iterator[str]:
+    """Yield the findings of SQLite's check, perhaps more than once.
+
+    The check reads all pages first, and then evaluates the definitions of each table. An error in
+    one of those ends it, but is not damage, and later steps of the import report it by name. So the
+    tables are then checked one by one."""
+    try:
+        for (finding,) in database.execute("PRAGMA quick_check(2147483647)"):
+            yield finding
+    except apsw.SQLError:
+        for table in tables:
+            with suppress(apsw.SQLError):
+                for (finding,) in database.execute(f"PRAGMA quick_check({lexer.quoted(table)})"):
+                    yield finding
+
+
+def module_of(sql: str) -> str | None:
+    """Return the module of a virtual table in lower case, or None for any other definition."""
+    head = lexer.words(sql, 10)
+    if head[1] != "virtual":
+        return None
+    return lexer.unquoted(head[head.index("using") + 1]) if "using" in head[:-1] else ""
 
 
 def _validated(name: str, sql: str) -> str:
@@ -126,8 +161,10 @@ def _validated(name: str, sql: str) -> str:
     (text, verb), *more = lexer.split(sql, 1)
     if more or verb != "create" or "\0" in sql:
         raise ApiError("invalid-file", f"{name!r}: it is not one definition")
-    head = lexer.words(sql, 10)
-    module = lexer.unquoted(head[head.index("using") + 1]) if "using" in head[:-1] else ""
-    if head[1] == "virtual" and module not in MODULES:
-        raise ApiError("invalid-file", f"{name!r}: the module {module!r} is not available")
+    module = module_of(sql)
+    if module is not None and module not in MODULES:
+        raise ApiError(
+            "invalid-file",
+            f"{name!r}: the module {module!r} is not available: drop that table in the source",
+        )
     return text

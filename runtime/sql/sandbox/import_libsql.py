@@ -30,7 +30,7 @@ _RANDOM: Final = re.compile("random", re.IGNORECASE)
 _WRITABLE: Final = "PRAGMA writable_schema = ON"
 """With this, SQLite also reads ``sqlite_schema`` if it cannot parse all of its definitions."""
 _DEFINITIONS: Final = "SELECT rowid, name, sql FROM sqlite_schema WHERE typeof(sql) = 'text'"
-_VECTOR_INDEXES: Final = "libsql_vector_meta_shadow"
+VECTOR_INDEXES: Final = "libsql_vector_meta_shadow"
 """The table in which libSQL lists its vector indexes."""
 
 
@@ -60,7 +60,7 @@ def normalised(file: Path, copy: Path) -> tuple[Path, list[str]]:
         database.execute(_WRITABLE)
         definitions: list[tuple[int, str, str]] = database.execute(_DEFINITIONS).fetchall()
     tables = {name for _, name, sql in definitions if lexer.words(sql, 2) == ["create", "table"]}
-    shadows = tables & {_VECTOR_INDEXES}
+    shadows = tables & {VECTOR_INDEXES}
     for rowid, name, sql in definitions:
         plain, changes = translated(sql)
         if shadows and (placeholder := _placeholder(name, sql)) != sql:

@@ -60,6 +60,17 @@ def stored_columns(database: Database, table: str) -> list[str]:
     return columns
 
 
+VIRTUAL: Final = 2
+STORED: Final = 3
+"""The two kinds of generated columns, as ``PRAGMA table_xinfo`` numbers them."""
+
+
+def generated_columns(database: Database, table: str, kind: int) -> list[str]:
+    """Return the names of a table's :data:`VIRTUAL` or :data:`STORED` columns, in their order."""
+    query = "SELECT name FROM pragma_table_xinfo(?, 'main') WHERE hidden = ?"
+    return [name for (name,) in database.execute(query, [table, kind])]
+
+
 def _names_its_rowid(database: Database, table: str, described: Iterable[tuple[Any, ...]]) -> bool:
     """Whether a column is the rowid: an INTEGER PRIMARY KEY. Any other primary key has an index."""
     return any(key for *_before, key, _hidden in described) and not any(

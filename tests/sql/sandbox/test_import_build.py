@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from runtime.cli.importing.sources import digest
 from runtime.machine import uploads
 from runtime.pages import outer
 from runtime.requests.problems import ApiError
@@ -42,7 +43,7 @@ def exported(built: Path) -> Path:
 def test_R80_import_copies_all_contents_exactly(tmp_path: Path) -> None:
     """This includes values, rowids, sequences, statistics, and the contents of virtual tables."""
     file = the_file(tmp_path)
-    build(tmp_path / "given.db", tmp_path / "built")
+    assert build(tmp_path / "given.db", tmp_path / "built").warnings == []
     given, got = contents(tmp_path / "given.db"), contents(exported(tmp_path / "built"))
     assert got.keys() == given.keys()
     for name, expected in given.items():
@@ -58,7 +59,14 @@ def test_R80_import_copies_all_contents_exactly(tmp_path: Path) -> None:
         "CREATE INDEX i ON t (concat(a, a), iif(a, max(1, 2), 3))",
         "ALTER TABLE t ADD b REAL NOT NULL DEFAULT 0.5",
         "ALTER TABLE t ADD b TEXT DEFAULT true",
-        "CREATE VIEW v AS SELECT a FROM t; CREATE VIRTUAL TABLE f USING fts4(content=v)",
+        "CREATE VIEW v AS SELECT rowid, a FROM t WHERE 0; CREATE VIRTUAL TABLE f USING fts4(content=v)",
+        "CREATE VIRTUAL TABLE f USING fts4(a, content=''); INSERT INTO f(docid, a) VALUES (1, 'b')",
+        "CREATE VIRTUAL TABLE f USING fts5(a); CREATE VIRTUAL TABLE w USING fts5vocab(f, row)",
+        "CREATE VIRTUAL TABLE f USING fts5(a, tokenize=trigram, detail=none)",
+        "CREATE VIRTUAL TABLE f USING fts3(a); CREATE VIRTUAL TABLE w USING fts4aux(f)",
+        "CREATE VIRTUAL TABLE v USING vec0(a float[2]); CREATE VIRTUAL TABLE g USING geopoly(a)",
+        "CREATE VIEW v AS SELECT value FROM t, json_each(a), pragma_table_list",
+        "CREATE TABLE u (id DEFAULT (hex(randomblob(8))), at DEFAULT CURRENT_TIMESTAMP)",
         "CREATE TABLE f_content (a); CREATE VIRTUAL TABLE f USING fts5(a, content=f_content)",
         "CREATE TRIGGER g AFTER INSERT ON t BEGIN SELECT RAISE(ABORT, 'no'), RAISE(IGNORE); END",
         "CREATE TABLE j (a CHECK (json_valid(a)), b AS (a ->> 'b')); INSERT INTO j VALUES ('{}')",
@@ -78,9 +86,101 @@ def test_R80_import_copies_all_contents_exactly(tmp_path: Path) -> None:
 )
 def test_a_healthy_database_is_not_refused(script: str, tmp_path: Path) -> None:
     source = made(tmp_path, f"{ONE_ROW}; {script}")
-    build(source, tmp_path / "built")
+    assert build(source, tmp_path / "built").warnings == []
     with connected(source) as given, connected(exported(tmp_path / "built")) as got:
         assert got.execute(NAMES).fetchall() == given.execute(NAMES).fetchall()
+
+
+@pytest.mark.parametrize(
+    ("script", "warning"),
+    [
+        (
+            "CREATE TABLE u (id TEXT PRIMARY KEY DEFAULT (uuid4()), v)",
+            "writes to table u fail (INSERT): unknown function: uuid4()",
+        ),
+        (
+            "CREATE TRIGGER g AFTER UPDATE OF a ON t BEGIN SELECT uuid4(); END",
+            "writes to table t fail (UPDATE): no such function: uuid4",
+        ),
+        (
+            "CREATE TRIGGER g AFTER DELETE ON t BEGIN DELETE FROM lost; END",
+            "writes to table t fail (DELETE): no such table: main.lost",
+        ),
+        (
+            (
+                "CREATE VIEW v AS SELECT a FROM t; "
+                "CREATE TRIGGER g INSTEAD OF INSERT ON v BEGIN SELECT uuid4(); END"
+            ),
+            "writes to view v fail (INSERT): no such function: uuid4",
+        ),
+        ("CREATE VIEW v AS SELECT uuid4()", "view v cannot be read: no such function: uuid4"),
+        ("CREATE VIEW v AS SELECT a FROM t ORDER BY a COLLATE lost", "no such collation sequence"),
+        ("CREATE VIEW v AS SELECT * FROM dbstat", "view v cannot be read: no such table"),
+        ("CREATE VIEW v AS SELECT load_extension(a) FROM t", "view v cannot be read"),
+        ("CREATE VIRTUAL TABLE w USING fts5vocab(lost, row)", "table w cannot be read"),
+        (
+            (
+                "CREATE VIRTUAL TABLE f USING fts5(a); "
+                f"{EDIT} sql = 'CREATE VIRTUAL TABLE f USING fts5(a, tokenize=icu)' WHERE name = 'f'"
+            ),
+            "no such tokenizer: icu",
+        ),
+        ("CREATE VIRTUAL TABLE f USING fts5(a, content=lost)", "no such table: main.lost"),
+        ("CREATE VIRTUAL TABLE f USING fts4(a, content=lost)", "f cannot read its content"),
+        (
+            (
+                "CREATE TABLE u (a CHECK (a ->> 'b')); PRAGMA ignore_check_constraints = ON; "
+                "INSERT INTO u VALUES ('{')"
+            ),
+            "the CHECK constraints of table u cannot be evaluated",
+        ),
+        (
+            "INSERT INTO t VALUES ('{'); ALTER TABLE t ADD b TEXT AS (a ->> 'b'); ALTER TABLE t ADD c",
+            "the generated column t.b cannot be computed for some rows",
+        ),
+    ],
+)
+def test_database_that_does_not_work_is_imported_with_a_warning(
+    script: str, warning: str, tmp_path: Path
+) -> None:
+    """The export of that database is imported again, with the same result."""
+    source = made(tmp_path, f"{ONE_ROW}; {script}")
+    findings = build(source, tmp_path / "built")
+    assert warning in "\n".join(findings.warnings)
+    file = exported(tmp_path / "built")
+    assert digest(file) == digest(source)
+    assert build(file, tmp_path / "again") == findings
+
+
+@pytest.mark.parametrize("module", ["fts4", "fts5"])
+def test_search_index_that_points_to_other_rows_is_reported(module: str, tmp_path: Path) -> None:
+    """A dump without row ids leaves this state if a row had been deleted."""
+    script = f"""CREATE TABLE docs (id TEXT PRIMARY KEY, body);
+        INSERT INTO docs VALUES ('b', 'cats'), ('c', 'dogs');
+        CREATE VIRTUAL TABLE f USING {module}(body, content=docs);
+        INSERT INTO f (rowid, body) VALUES (2, 'cats'), (3, 'dogs')"""
+    (warning,) = build(made(tmp_path, script), tmp_path / "built").warnings
+    assert warning.startswith("the full-text index f does not match its content")
+    _, _, remedy = warning.partition("run: ")
+    assert build(made(tmp_path, remedy), tmp_path / "rebuilt").warnings == []
+
+
+def test_rows_that_violate_a_check_are_imported_and_counted(tmp_path: Path) -> None:
+    script = """CREATE TABLE holds (until CHECK (until > CURRENT_TIMESTAMP));
+        PRAGMA ignore_check_constraints = ON;
+        INSERT INTO holds VALUES ('2001-01-01'), ('2002-01-01'), ('9999-01-01')"""
+    source = made(tmp_path, script)
+    findings = build(source, tmp_path / "built")
+    (note,) = findings.notes
+    assert note.startswith("table holds violates a CHECK constraint, rows: 2;")
+    assert findings.warnings == []
+    assert digest(exported(tmp_path / "built")) == digest(source)
+
+
+def test_number_of_warnings_is_bounded(tmp_path: Path) -> None:
+    views = "".join(f"CREATE VIEW v{number} AS SELECT lost();" for number in range(105))
+    findings = build(made(tmp_path, f"BEGIN; {views} COMMIT"), tmp_path / "built")
+    assert findings.warnings[100:] == ["5 more are not listed"]
 
 
 def test_export_of_0_2_0_is_imported_without_its_own_tables(tmp_path: Path) -> None:
@@ -137,7 +237,14 @@ def test_deleted_data_in_an_uploaded_file_is_not_imported(tmp_path: Path) -> Non
             f"INSERT INTO t VALUES (NULL); {EDIT} sql = 'CREATE TABLE t (a NOT NULL ON CONFLICT IGNORE)'",
             "NOT NULL constraint failed",
         ),
-        (f"{EDIT} sql = 'CREATE TABLE t (a CHECK (a > 1))'", "CHECK constraint failed"),
+        # The definitions need a function or a collation that Torpor lacks.
+        (f"{EDIT} sql = 'CREATE TABLE t (a CHECK (lost(a)))'", "no such function: lost"),
+        (f"{EDIT} sql = 'CREATE TABLE t (a, b INT AS (lost(a)))'", "no such function: lost"),
+        (f"{EDIT} sql = 'CREATE TABLE t (a COLLATE lost)'", "no such collation sequence: lost"),
+        (
+            f"CREATE INDEX i ON t (a); {EDIT} sql = 'CREATE INDEX i ON t (lost(a))' WHERE name = 'i'",
+            "its index 'i' cannot be created: no such function: lost",
+        ),
     ],
 )
 def test_schema_that_sql_statements_could_not_create_is_rejected(
@@ -157,6 +264,7 @@ def test_a_damaged_file_is_rejected(tmp_path: Path) -> None:
             (whole[:-4096], "malformed"),
             (whole[:4096] + bytes(100) + whole[4196:], "damaged"),
             (whole[:-1000], "cut short"),
+            (whole[:18] + b"\xff\xff" + whole[20:], "Turso's MVCC mode"),
         )
     ):
         (tmp_path / "damaged").write_bytes(file)
