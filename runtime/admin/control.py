@@ -129,13 +129,14 @@ class Control:
                 given = msgspec.json.decode(frame.arguments)
                 request = Request(caller, frame.request_id, frame.sent_at)
                 answer = await self._perform(operation, given, request)
-                response = frames.Operated(frame.request, _body(operation, caller, answer))
+                responses = _in_frames(frame, _body(operation, caller, answer))
             except Exception as error:  # noqa: BLE001 (logged there)
                 rejected = self._rejection(error)
-                response = frames.Answer(
-                    frame.request, rejected.problem, str(rejected), rejected.limit
-                )
-            self._send(frame.worker, response)
+                responses = [
+                    frames.Answer(frame.request, rejected.problem, str(rejected), rejected.limit)
+                ]
+            for response in responses:
+                self._send(frame.worker, response)
 
     def _rejection(self, error: Exception) -> Rejected:
         """Turn any error into a rejection for the caller. An unexpected error is logged for the
@@ -195,19 +196,25 @@ def _validated(given: Mapping[str, Any], kind: type[A]) -> A:
 
 def _body(operation: Operation[Any], caller: Identity, answer: Any) -> bytes:
     """The body of an HTTP response. Only an operator sees more than the documented members, since
-    the others name nodes, addresses and ports. Raises :class:`Rejected`."""
+    the others name nodes, addresses and ports."""
     cursor = None
     if isinstance(answer, Page):
         answer, cursor = answer.rows, answer.cursor or None
     if caller.scope != "operator":
         kind: Any = operation.gives
         answer = msgspec.convert(answer, list[kind] if operation.many else kind)
-    body = msgspec.json.encode(
+    return msgspec.json.encode(
         {"items": answer, "next_cursor": cursor} if operation.many else answer
     )
-    if len(body) > frames.FRAME_BYTES - 1024:
-        raise Rejected("the result is too large: name an application", "too-large", limit="result")
-    return body
+
+
+def _in_frames(request: frames.Operate, body: bytes) -> list[frames.Operated]:
+    """Cut the body of a response into pieces that fit into a frame each."""
+    size = frames.FRAME_BYTES // 2
+    return [
+        frames.Operated(request.request, body[at : at + size], more=at + size < len(body))
+        for at in range(0, len(body), size)
+    ]
 
 
 def _plain(value: object) -> Any:

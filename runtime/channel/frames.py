@@ -241,6 +241,8 @@ class Operated:
     request: Request
     body: bytes = field(repr=False)
     """JSON, which may hold a new key."""
+    more: bool = False
+    """The body goes on in the next frame, because it is too large for one."""
 
 
 @frozen

@@ -6,11 +6,12 @@ partial result. A total over the other databases is not printed either, because 
 
 from __future__ import annotations
 
-import sqlite3
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing
 from itertools import chain
+from typing import Any, Final
 
+import apsw
 from attrs import Factory, define
 from rich.console import Console
 
@@ -18,8 +19,11 @@ from runtime.cli import results
 from runtime.cli.errors import Failed
 from runtime.cli.progress import progress
 from runtime.cli.target import LATE_S, Failures, Target
-from runtime.sql.lexer import quoted
+from runtime.sql.lexer import quoted, split
 from torpor import Client, DatabaseRows, Value, calls
+
+_COLLATIONS: Final = ("binary", "nocase", "rtrim")
+"""The collations that SQLite has built in."""
 
 
 @define
@@ -28,6 +32,10 @@ class _Results:
 
     failures: Failures = Factory(Failures)
     columns: tuple[str, ...] = ()
+    types: tuple[str, ...] = ()
+    """The declared types of the columns in the first database that has rows."""
+    collations: set[tuple[str, ...]] = Factory(set[tuple[str, ...]])
+    """The collations of the columns, in each variant that a database with rows has."""
 
     def rows(self, items: Iterable[DatabaseRows]) -> Iterator[Sequence[Value]]:
         for item in items:
@@ -40,6 +48,9 @@ class _Results:
                 differs = f"its columns differ from those before it: {', '.join(columns[1:])}"
                 self.failures.add(item.database, differs)
                 continue
+            if item.rows:
+                self.types = self.types or ("text", *item.rows.types)
+                self.collations.add(("binary", *item.collations))
             for row in item.rows:
                 yield item.database, *row
 
@@ -62,7 +73,7 @@ def query(
         if then is None and found.columns:
             results.write(console, mode, found.columns, chain(first, rows))
         elif found.columns:
-            with closing(_table(found.columns, chain(first, rows))) as db:
+            with closing(_table(found, chain(first, rows))) as db:
                 if partial or not found.failures:
                     _run_second(db, then or "", console, mode)
     if not (partial and found.columns):
@@ -83,22 +94,68 @@ def _items(client: Client, match: str, sql: str, timeout: float) -> Iterator[Dat
             page = client.request(call, LATE_S)
 
 
-def _table(columns: Sequence[str], rows: Iterable[Sequence[Value]]) -> sqlite3.Connection:
-    """Return a temporary database whose table ``results`` has the rows."""
-    db = sqlite3.connect("")
+def _table(found: _Results, rows: Iterable[Sequence[Value]]) -> Any:
+    """Return a temporary database whose table ``results`` has the rows. Raises :class:`Failed`."""
+    db: Any = apsw.Connection("")
+    db.config(apsw.SQLITE_DBCONFIG_DQS_DML, 0)  # Otherwise a misspelled "column" is a string.
+    names = ", ".join(map(quoted, found.columns))
+    placeholders = ", ".join("?" * len(found.columns))
     try:
-        db.execute(f"CREATE TABLE results ({', '.join(map(quoted, columns))})")
-        db.executemany(f"INSERT INTO results VALUES ({', '.join('?' * len(columns))})", rows)
-    except sqlite3.Error as error:
+        with db:
+            # The types are known to suit the values only when all rows have arrived.
+            db.execute(f"CREATE TABLE received ({names})")
+            db.executemany(f"INSERT INTO received VALUES ({placeholders})", rows)
+            definitions = [_definition(db, found, index) for index in range(len(found.columns))]
+            db.execute(f"CREATE TABLE results ({', '.join(definitions)})")
+            db.execute("INSERT INTO results SELECT * FROM received; DROP TABLE received")
+    except apsw.Error as error:
         raise Failed(
             f"the results cannot be combined into one table: {error}; rename a column with AS"
         ) from None
     return db
 
 
-def _run_second(db: sqlite3.Connection, sql: str, console: Console, mode: str) -> None:
+def _definition(db: Any, found: _Results, index: int) -> str:
+    """Return the definition of a column of ``results``. It has its declared type unless that would
+    convert a value, and its collation if the databases agree about it."""
+    name = quoted(found.columns[index])
+    definition = name
+    declared = found.types[index] if found.types else ""
+    if declared and not _converts(db, name, quoted(declared)):
+        definition += f" {quoted(declared)}"
+    collations = {variant[index] for variant in found.collations}
+    if len(collations) == 1 and (collation := collations.pop()) in _COLLATIONS:
+        definition += f" COLLATE {collation}"
+    return definition
+
+
+def _converts(db: Any, column: str, declared: str) -> bool:
+    """Whether a type would convert a value of this column of ``received``, as INTEGER converts
+    ``'007'`` to 7. That happens if the databases, or the parts of a UNION, have different types.
+    Both arguments are quoted."""
+    db.execute(f"CREATE TABLE probe (original, stored {declared})")
+    db.execute(f"INSERT INTO probe SELECT {column}, {column} FROM received")
+    converted = "SELECT 1 FROM probe WHERE typeof(original) != typeof(stored) LIMIT 1"
+    has_converted = bool(db.execute(converted).fetchall())
+    db.execute("DROP TABLE probe")
+    return has_converted
+
+
+def _run_second(db: Any, sql: str, console: Console, mode: str) -> None:
+    """Print the result of the query of ``--then``. Raises :class:`Failed`."""
+    if len(split(sql, 1)) > 1:
+        raise Failed("--then takes one statement")
+    columns: list[str] = []
+
+    def on_prepared(cursor: apsw.Cursor, *_: Any) -> bool:
+        # Later, apsw could not describe a result that has no rows.
+        columns.extend(name for name, _type in cursor.get_description())
+        return True
+
+    cursor = db.cursor()
+    cursor.exec_trace = on_prepared
     try:
-        cursor = db.execute(sql)
-        results.write(console, mode, [column[0] for column in cursor.description or ()], cursor)
-    except sqlite3.Error as error:
+        rows = cursor.execute(sql)
+        results.write(console, mode, columns, rows)
+    except (apsw.Error, UnicodeDecodeError) as error:
         raise Failed(f"--then: {error}") from None

@@ -1,8 +1,8 @@
 """Prints results as ``table``, ``csv``, ``json``, ``ndjson`` or ``line``.
 
 Programs get exact values: in JSON, NULL and an empty text differ, and blobs and infinity are
-objects, as from the gateway. A terminal gets no control characters from the data. Only ``table``
-holds all rows in memory.
+objects, as from the gateway. A second column with the same name gets the key ``name:1``. A terminal
+gets no control characters from the data. Only ``table`` holds all rows in memory.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from rich import box
 from rich.console import Console
 from rich.table import Table
 
+from runtime.sql.columns import distinct
 from torpor.values import Value, json_value
 
 MODES: Final = ("table", "csv", "json", "ndjson", "line")
@@ -26,6 +27,7 @@ def write(
     console: Console, mode: str, columns: Sequence[str], rows: Iterable[Sequence[Value]]
 ) -> None:
     out = console.file
+    keys = distinct(columns)
     if mode == "table":
         table = Table(*columns, box=box.SIMPLE_HEAD, pad_edge=False)
         for column in table.columns:
@@ -40,12 +42,12 @@ def write(
     elif mode == "json":
         out.write("[")
         for number, row in enumerate(rows):
-            item = dict(zip(columns, map(json_value, row), strict=True))
+            item = dict(zip(keys, map(json_value, row), strict=True))
             out.write((", " if number else "") + json.dumps(item, ensure_ascii=False))
         out.write("]\n")
     elif mode == "ndjson":
         for row in rows:
-            item = dict(zip(columns, map(json_value, row), strict=True))
+            item = dict(zip(keys, map(json_value, row), strict=True))
             out.write(json.dumps(item, ensure_ascii=False) + "\n")
     else:
         width = max(map(len, columns), default=0)

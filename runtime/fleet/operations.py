@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any, Final
+from typing import Annotated, Any, Final, Literal
 
 from msgspec import Meta, Raw, Struct, field
 
@@ -10,23 +10,28 @@ from runtime.requests.operations import PAGE, OfApp, Operation, Text
 
 
 class QueryAll(OfApp, frozen=True, kw_only=True):
-    """`match`: the names of the databases, with `*` for any characters. `sql`: one SELECT. `args`:
-    as for a query. `timeout`: seconds for each database. `cursor`: the last `next_cursor`. A page
-    may have fewer than `limit` databases although more follow."""
+    """`match`: the names of the databases, with `*` for any characters. `sql`: one SELECT. `args`
+    and `big_integers`: as for a query. `timeout`: seconds for each database. `cursor`: the last
+    `next_cursor`. A page may have fewer than `limit` databases although more follow."""
 
     match: Text = "*"
     sql: Annotated[str, Meta(min_length=1, max_length=64 << 10)]
     args: list[Any] | dict[str, Any] = field(default_factory=list[Any])
+    big_integers: Literal["number", "text"] = "number"
     timeout: Annotated[float, Meta(gt=0, le=60)] = 5.0
     cursor: Text = ""
     limit: Annotated[int, Meta(ge=1, le=PAGE)] = PAGE
 
 
 class DatabaseRows(Struct, frozen=True):
-    """The result of one database, from one snapshot. If `error` is not null, there is none."""
+    """The result of one database, from one snapshot. If `error` is not null, there is none.
+    `types` and `collations` are those with which the columns were declared, in lower case. An
+    expression has the type `""` and the collation `binary`."""
 
     database: str
     columns: list[str] = []
+    types: list[str] = []
+    collations: list[str] = []
     rows: Raw = field(default_factory=lambda: Raw(b"[]"))
     error: str | None = None
 

@@ -29,7 +29,10 @@ from runtime.sql.plans import Plan
 from runtime.sql.sets import MigrationSet, set_of
 
 AT_A_TIME: Final = 50
-"""How many databases are read together. Their results are held in memory."""
+"""The most databases that are read together. Their results are held in memory."""
+SHARED_BYTES: Final = 512 << 10
+"""The limit for each result of databases that are read together. A database with a larger result
+is read again by itself, so that a request never holds more than one large result."""
 PAGE_BYTES: Final = 2 << 20
 """A page takes no further result once it has this size."""
 PAGE_S: Final = 2.0
@@ -37,12 +40,20 @@ PAGE_S: Final = 2.0
 
 
 class FleetQuery(Service):
+    """``max_result`` is the largest result of one database, in bytes of JSON."""
+
     def __init__(
-        self, node: LocalNode, store: SetStore, scanner: Scanner[Query, QueryFinding]
+        self,
+        node: LocalNode,
+        store: SetStore,
+        scanner: Scanner[Query, QueryFinding],
+        *,
+        max_result: int,
     ) -> None:
         self._node = node
         self._store = store
         self._scanner = scanner
+        self._max_result = max_result
 
     @handles(operations.QUERY_ALL)
     async def query_all(self, given: operations.QueryAll) -> operations.Results:
@@ -56,18 +67,41 @@ class FleetQuery(Service):
         records = _matching(state, given.app, given.match)
         del records[: bisect_right(records, given.cursor, key=lambda record: record.creation.name)]
 
-        items, size, until = list[DatabaseRows](), 0, trio.current_time() + PAGE_S
-        wanted = records[: given.limit]
-        while len(items) < len(wanted) and size < PAGE_BYTES and trio.current_time() < until:
-            for item in await self._run(given, wanted[len(items) : len(items) + AT_A_TIME]):
-                if size < PAGE_BYTES:
-                    items.append(item)
-                    size += len(msgspec.json.encode(item))
+        items = await self._page(given, records[: given.limit])
         cursor = items[-1].database if len(items) < len(records) else None
         return operations.Results(items, len(records), cursor)
 
-    async def _run(self, given: operations.QueryAll, records: list[Record]) -> list[DatabaseRows]:
-        """Return a result for each of these databases, in their order. Each is read with the
+    async def _page(self, given: operations.QueryAll, records: list[Record]) -> list[DatabaseRows]:
+        """Return the results of the first of these databases, as many as fit into a page."""
+        items: list[DatabaseRows] = []
+        size = 0
+        until = trio.current_time() + PAGE_S
+        # Results that do not fit into the page are discarded, and computed again for the next one.
+        # So read only as many databases as are likely to fit. A later page begins with a single
+        # one, because large results may have ended the page before it.
+        count = 1 if given.cursor else AT_A_TIME
+        while len(items) < len(records) and trio.current_time() < until:
+            batch = records[len(items) : len(items) + count]
+            is_shared = len(batch) > 1 and self._max_result > SHARED_BYTES
+            findings = await self._run(
+                given, batch, SHARED_BYTES if is_shared else self._max_result
+            )
+            for record, finding in zip(batch, findings, strict=True):
+                complete = finding
+                if finding.too_large and is_shared:
+                    (complete,) = await self._run(given, [record], self._max_result)
+                items.append(_rows(record.creation.name, complete))
+                size += len(complete.result) + len(complete.error) + len(record.creation.name)
+                if size >= PAGE_BYTES:
+                    return items
+            likely_to_fit = (PAGE_BYTES - size) * len(items) // size
+            count = min(AT_A_TIME, likely_to_fit + 1)
+        return items
+
+    async def _run(
+        self, given: operations.QueryAll, records: list[Record], result_bytes: int
+    ) -> list[QueryFinding]:
+        """Return a finding for each of these databases, in their order. Each is read with the
         migrations that its next statement would apply."""
         sets = self._store.of_app.get(given.app, ())
         by_set = defaultdict[int, list[Record]](list)
@@ -81,12 +115,19 @@ class FleetQuery(Service):
         for place, members in by_set.items():
             migrations = MigrationSet("") if place < 0 else sets[place]
             plan = migrations.plan if migrations.target else Plan()
-            query = Query(given.sql, given.args, plan, migrations.target, given.timeout)
+            query = Query(
+                given.sql,
+                given.args,
+                plan,
+                migrations.target,
+                given.timeout,
+                result_bytes,
+                big_integers_as_text=given.big_integers == "text",
+            )
             report = await self._scanner.run(members, query)
             findings |= {finding.database: finding for finding in report.databases}
         dropped = QueryFinding(error="it was dropped meanwhile")
-        names = [record.creation.name for record in records]
-        return [_rows(name, findings.get(name, dropped)) for name in names]
+        return [findings.get(record.creation.name, dropped) for record in records]
 
 
 def _matching(state: NodeState, app: str, match: str) -> list[Record]:
@@ -103,6 +144,8 @@ def _matching(state: NodeState, app: str, match: str) -> list[Record]:
 
 class _Result(msgspec.Struct):
     columns: list[str]
+    types: list[str]
+    collations: list[str]
     rows: msgspec.Raw
 
 
@@ -113,4 +156,4 @@ def _rows(name: str, finding: QueryFinding) -> DatabaseRows:
         result = msgspec.json.decode(finding.result, type=_Result)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
         return DatabaseRows(name, error="its member gave no result")
-    return DatabaseRows(name, result.columns, result.rows)
+    return DatabaseRows(name, result.columns, result.types, result.collations, result.rows)

@@ -10,6 +10,7 @@ import sys
 from functools import partial
 from typing import Any
 
+import apsw
 import msgspec
 
 from runtime.channel.sql_limits import Limits
@@ -17,7 +18,6 @@ from runtime.fleet.tasks import Query, QueryFinding
 from runtime.migrations.sandbox.connection import MigratingConnection
 from runtime.migrations.sandbox.standing import Schema
 from runtime.scans import sandbox
-from runtime.scans.tasks import RESULT_BYTES
 from runtime.sql import lexer
 from runtime.sql.messages import Form, Statement, encode
 from runtime.sql.sandbox.framing import receive, send
@@ -28,10 +28,34 @@ _Schemas = dict[tuple[str, ...], Schema]
 """The schemas that the migrators of one query have computed, which they share."""
 
 
+class _Connection(MigratingConnection):
+    """A connection that also knows where the columns of a result come from."""
+
+    _origins: tuple[tuple[Any, ...], ...] = ()
+    """For each column of the last statement: its name and type, and the database, table and column
+    that it comes from. The last three are None for an expression."""
+
+    def _on_prepared(self, cursor: Any, _sql: str, _args: Any) -> bool:
+        self._origins = cursor.description_full
+        return super()._on_prepared(cursor, _sql, _args)
+
+    def collations(self) -> list[str]:
+        """Return the declared collation of each column of the last statement, in lower case."""
+        return [self._collation(*origin[2:]) for origin in self._origins]
+
+    def _collation(self, database: str | None, table: str | None, column: str | None) -> str:
+        if table is None:
+            return "binary"
+        try:
+            return self._db.column_metadata(database, table, column)[1].lower()
+        except apsw.SQLError:  # A function such as json_each() is not a table of the schema.
+            return "binary"
+
+
 def _run(
     query: Query,
     schemas: _Schemas,
-    connection: MigratingConnection,
+    connection: _Connection,
     database: str,
     finding: QueryFinding,
 ) -> None:
@@ -46,13 +70,45 @@ def _run(
         migrator.apply(query.plan, query.schema, database)
     connection.read_only = True
     try:
-        statement = Statement(parts[0][0], "select", _arguments(query.args))
-        _, _, rows = connection.run(statement, Form(rows=True), sys.maxsize, RESULT_BYTES)
+        finding.result = _result(connection, parts[0][0], query)
     except NeedsLock:
         raise Failed("sql-refused", "this statement writes") from None
     except Failed as error:
+        finding.too_large = error.failure.limit == "result"
         raise _explained(error, query.seconds) from None
-    finding.result = b"{%b}" % rows
+
+
+def _result(connection: _Connection, sql: str, query: Query) -> bytes:
+    """Run the SELECT of a query, and return :attr:`QueryFinding.result`. Raises :class:`Failed`
+    and :class:`NeedsLock`."""
+    _check_quoted_names(connection, sql)
+    statement = Statement(sql, "select", _arguments(query.args))
+    form = Form(rows=True, big_integers_as_text=query.big_integers_as_text)
+    _, _, rows = connection.run(statement, form, sys.maxsize, query.result_bytes)
+    result = b'{%b,"collations":%b}' % (rows, msgspec.json.encode(connection.collations()))
+    if len(result) > query.result_bytes:
+        raise Failed("too-large", "the result is too large with its columns", limit="result")
+    return result
+
+
+def _check_quoted_names(connection: _Connection, sql: str) -> None:
+    """Raise :class:`Failed` if a name in double quotes is not a column.
+
+    SQLite reads such a name as a string, so ``sum("amount")`` would be 0 for a database that lacks
+    the column. The option that switches this off would also break the database's views that rely
+    on it. So the query is compiled with its names in backticks, which never make a string. It is
+    not run in that form, because the names of its columns would change."""
+    if '"' not in sql:
+        return
+    parts: list[str] = []
+    copied = 0
+    for start, end in lexer.spans(sql):
+        if sql[start] == '"':
+            name = lexer.unquoted(sql[start:end]).replace("`", "``")
+            parts += [sql[copied:start], f" `{name}` "]
+            copied = end
+    parts.append(sql[copied:])
+    connection.run(Statement("".join(parts), lexer.DESCRIBE), Form(), 0, 0)
 
 
 def _arguments(given: list[Any] | dict[str, Any]) -> list[Any] | dict[str, Any]:
@@ -67,9 +123,10 @@ def _arguments(given: list[Any] | dict[str, Any]) -> list[Any] | dict[str, Any]:
 
 
 def _explained(error: Failed, seconds: float) -> Failed:
-    """Name the limits of a query across databases, in place of those of the gateway."""
+    """Give the advice that suits a query across databases, which has no cursors and a timeout of
+    its own."""
     if error.failure.limit == "result":
-        detail = f"its result exceeds {RESULT_BYTES >> 10} KiB: query this database by itself"
+        detail = "its result exceeds gateway.max_result: aggregate it, or export this database"
         return Failed("too-large", detail, limit="result")
     if error.failure.type == "query-timeout":
         return Failed(error.failure.type, f"the query takes longer than its timeout, {seconds:g} s")
@@ -88,7 +145,7 @@ def main(bounds: Limits) -> None:
             send(channel, encode(QueryFinding()))
         else:
             assert query is not None
-            connection = MigratingConnection(sandbox.receive_files(channel), bounds)
+            connection = _Connection(sandbox.receive_files(channel), bounds)
             work = partial(_run, query, schemas, connection, given)
             send(channel, encode(sandbox.examine(connection, query.seconds, QueryFinding, work)))
 

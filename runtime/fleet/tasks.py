@@ -20,6 +20,9 @@ class Query(Struct):
     schema: int
     seconds: float
     """How long one database may take."""
+    result_bytes: int
+    """The largest result of one database, as JSON."""
+    big_integers_as_text: bool = False
 
     @property
     def runs(self) -> bool:
@@ -30,9 +33,16 @@ class QueryFinding(Finding):
     """The result of a :class:`Query` for one database."""
 
     result: bytes = b""
-    """The JSON object with the ``columns`` and ``rows``."""
+    """The JSON object with the ``columns``, ``types``, ``collations`` and ``rows``."""
+    too_large: bool = False
+    """The query has failed because its result exceeds :attr:`Query.result_bytes`."""
 
 
 QUERY: Final = Program(
-    name="query-all", module="runtime.fleet.sandbox", task=Query, finding=QueryFinding, wakes=False
+    name="query-all",
+    module="runtime.fleet.sandbox",
+    task=Query,
+    finding=QueryFinding,
+    wakes=False,
+    result_bytes=lambda query: query.result_bytes,
 )

@@ -419,7 +419,7 @@ async def assemble(
     store = add_migrations(
         node, settings, gateway=gateway, histories=history.histories, scanner=scanner(REHEARSAL)
     )
-    node.add(FleetQuery(node, store, scanner(QUERY)))
+    node.add(FleetQuery(node, store, scanner(QUERY), max_result=settings.gateway.max_result))
     add_changes(
         node,
         directories=means.directories,

@@ -48,7 +48,7 @@ from runtime.network.network import Network, PeerRejected, PeerUnreachable
 from runtime.rqlited import sealed_files
 from runtime.rqlited.http import RqliteError
 from runtime.rqlited.running import Run
-from runtime.scans.tasks import RESULT_BYTES, F, Program, Report, T
+from runtime.scans.tasks import F, Program, Report, T
 from runtime.sql.messages import decode, encode
 from runtime.sql.sandbox.child import STARTS_S
 from runtime.sql.sandbox.framing import LENGTH, framed
@@ -56,8 +56,10 @@ from runtime.sql.sandbox.limits import environment
 
 SANDBOXES: Final = max(1, cores.usable() // 2)
 """How many sandboxes the jobs of one application share. The other cores are left for clients."""
-_PIECE: Final = bounds.REQUEST_BYTES // 4
-_FINDING_BYTES: Final = RESULT_BYTES + (16 << 10)
+_PIECE: Final = bounds.REQUEST_BYTES // 2
+"""The most bytes of an order or of its progress in one request or response between nodes."""
+_ENVELOPE_BYTES: Final = 16 << 10
+"""The room that a sandbox's message has beside its data."""
 _POLL_S: Final = 2.0
 _REQUEST_S: Final = 15.0
 _UNUSED_S: Final = 30.0
@@ -92,7 +94,7 @@ class _Poll(Struct):
 
 
 class _Progress(Struct, Generic[F]):
-    """What a job has found since its last response, by incarnation."""
+    """What a job has found since it last reported, by incarnation."""
 
     findings: dict[str, F] = {}
     leaders: dict[str, Peer] = {}
@@ -100,10 +102,20 @@ class _Progress(Struct, Generic[F]):
     done: bool = False
 
 
+class _Polled(Struct):
+    """The response to a :class:`_Poll`: the next piece of an encoded :class:`_Progress`, which may
+    be larger than any response between nodes. ``last`` says that the piece completes it."""
+
+    piece: bytes = b""
+    last: bool = False
+
+
 @define(eq=False)
 class _Job(Generic[F]):
     progress: _Progress[F]
     order: bytes = b""
+    unsent: bytearray = field(factory=bytearray)
+    """The rest of the encoded progress that is being reported."""
     complete: trio.Event = field(factory=trio.Event)
     """The whole order has arrived."""
     done: trio.Event = field(factory=trio.Event)
@@ -146,13 +158,15 @@ class ScanSandbox(Generic[T, F]):
     async def ready(self) -> None:
         """Raises OSError."""
         with trio.move_on_after(STARTS_S), suppress(SandboxEnded):
-            await self._receive(_FINDING_BYTES)
+            await self._receive(_ENVELOPE_BYTES)
             return
         raise OSError(0, "the process that reads the databases did not start")
 
-    async def run(self, message: T | str, files: Sequence[int], seconds: float) -> F:
-        """Send a task, or the name and the files of a database. Raises :class:`SandboxEnded`."""
-        return await self.request(message, files, seconds, self.program.finding, _FINDING_BYTES)
+    async def run(self, message: T | str, files: Sequence[int], task: T) -> F:
+        """Send a task, or the name and the files of a database to do it for. Raises
+        :class:`SandboxEnded`."""
+        limit = self.program.result_bytes(task) + _ENVELOPE_BYTES
+        return await self.request(message, files, task.seconds, self.program.finding, limit)
 
     async def request(
         self, message: object, files: Sequence[int], seconds: float, reply: type[R], limit: int
@@ -273,7 +287,7 @@ class Scanner(Generic[T, F]):
             try:
                 sandbox = await self._start_sandbox()
                 await sandbox.ready()
-                await sandbox.run(task, (), task.seconds)
+                await sandbox.run(task, (), task)
                 return await _on(sandbox, f"{database.app}/{database.name}", task, path)
             except (SandboxEnded, OSError) as error:
                 return self._finding(error=f"it could not be read: {error}")
@@ -349,6 +363,7 @@ class Scanner(Generic[T, F]):
     async def _follow(self, peer: Peer, order: _Order[T]) -> AsyncIterator[_Progress[F]]:
         """Start a job, and give its results until it is done."""
         encoded, job, at = encode(order), randomness.name(), 0
+        received = bytearray()
         while True:
             poll = encode(_Poll(job, len(encoded), encoded[at : at + _PIECE]))
             at += _PIECE
@@ -356,7 +371,13 @@ class Scanner(Generic[T, F]):
                 response = await self._serve(peer, poll)
             else:
                 response = await self._network.request(peer, self._program.name, poll, _REQUEST_S)
-            yield (progress := msgspec.msgpack.decode(response, type=self._progress_type))
+            polled = msgspec.msgpack.decode(response, type=_Polled)
+            received += polled.piece
+            if not polled.last:
+                continue
+            progress = msgspec.msgpack.decode(received, type=self._progress_type)
+            received = bytearray()
+            yield progress
             if progress.done:
                 return
 
@@ -373,21 +394,20 @@ class Scanner(Generic[T, F]):
         job.scope.deadline = trio.current_time() + _UNUSED_S
         job.order += poll.piece
         if len(job.order) < poll.size:
-            return encode(_Progress[F]())
+            return encode(_Polled())
         job.complete.set()
-        with trio.move_on_after(_POLL_S):
-            await job.done.wait()
-        left, sent, size = job.progress, _Progress[F](on_empty=job.progress.on_empty), 0
-        while left.findings and size < _PIECE:
-            incarnation, sent.findings[incarnation] = left.findings.popitem()
-            size += len(encode([incarnation, sent.findings[incarnation]]))
-        while left.leaders and size < _PIECE:
-            incarnation, sent.leaders[incarnation] = left.leaders.popitem()
-            size += len(encode([incarnation, sent.leaders[incarnation]]))
-        sent.done = job.done.is_set() and not (left.findings or left.leaders)
-        if sent.done:
+        if not job.unsent:
+            with trio.move_on_after(_POLL_S):
+                await job.done.wait()
+            job.progress.done = job.done.is_set()
+            job.unsent += encode(job.progress)
+            job.progress.findings.clear()
+            job.progress.leaders.clear()
+        piece = bytes(job.unsent[:_PIECE])
+        del job.unsent[:_PIECE]
+        if job.progress.done and not job.unsent:
             job.scope.cancel()
-        return encode(sent)
+        return encode(_Polled(piece, last=not job.unsent))
 
     async def _keep(self, key: tuple[Peer, str], job: _Job[F]) -> None:
         """Run a job, and keep its results until they are fetched or nobody polls."""
@@ -419,7 +439,7 @@ class Scanner(Generic[T, F]):
                 if sandbox is None:
                     sandbox = await self._start_sandbox()
                     await sandbox.ready()
-                empty = await sandbox.run(order.task, (), order.task.seconds)
+                empty = await sandbox.run(order.task, (), order.task)
                 progress.on_empty = empty.error
                 while order.databases:
                     key, version = order.databases.popitem()
@@ -507,7 +527,7 @@ async def _on(sandbox: ScanSandbox[T, F], database: str, task: T, *paths: Path) 
     :class:`SandboxEnded`."""
     with ExitStack() as opened:
         files = await threads.run(_open, paths, opened)
-        return await sandbox.run(database, files, task.seconds)
+        return await sandbox.run(database, files, task)
 
 
 def _open(paths: Iterable[Path], opened: ExitStack) -> list[int]:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final, Generic, Protocol, TypeVar
 
 from attrs import define, frozen
 from msgspec import Struct
 
 RESULT_BYTES: Final = 512 << 10
-"""The most bytes of data in one finding."""
+"""The most bytes of data in one finding, unless its program has another limit."""
 
 
 class Task(Protocol):
@@ -54,6 +55,8 @@ class Program(Generic[T, F]):
     wakes: bool
     """If all members of a database have stopped uncleanly, no file is known to be current. This
     says whether the scan then wakes the database, or fails for it."""
+    result_bytes: Callable[[T], int] = lambda _task: RESULT_BYTES
+    """Returns the most bytes of data in one finding of a task."""
 
 
 @define

@@ -85,6 +85,13 @@ def test_json_and_csv_output_represent_values_exactly() -> None:
     assert "x'00ff'" in shown("table")
 
 
+@pytest.mark.parametrize("mode", ["json", "ndjson"])
+def test_json_output_keeps_columns_that_have_the_same_name(mode: str) -> None:
+    out = io.StringIO()
+    results.write(Console(file=out), mode, ["id", "id", "id:1"], [(1, 2, 3)])
+    assert json.loads(out.getvalue().strip("[]\n")) == {"id": 1, "id:2": 2, "id:1": 3}
+
+
 @pytest.mark.parametrize("mode", ["table", "line"])
 def test_displayed_values_cannot_inject_terminal_escapes_or_markup(mode: str) -> None:
     assert "\x1b" not in shown(mode, [(1, "\x1b[2J[bold]red[/]", "", b"", 1.0)])

@@ -11,6 +11,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
+import httpx
 import pytest
 
 from runtime.spawned.cluster import node_rpc
@@ -58,8 +59,9 @@ def test_bad_query_fails_for_each_database_by_itself(nodes: list[Node], client: 
     tenant(client, "bad-2", 2)
     blocking(nodes[0].execute, "bad-3", USERS, [], ELSE)
     endless = "WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT count(*) FROM n"
-    for second, error in (("zeroblob(10000000)", "exceeds 512 KiB"), (f"({endless})", "longer")):
-        found = results(client, "bad-*", f"SELECT iif(id = 2, {second}, 0) FROM users", timeout=0.5)
+    for second, error in (("zeroblob(26000000)", "max_result"), (f"({endless})", "longer")):
+        sql = f"SELECT iif(id = 2, {second}, 0) FROM users"
+        found = results(client, "bad-*", sql, timeout=0.5)
         assert (found.keys(), found["bad-1"]) == ({"bad-1", "bad-2"}, [(0,)])
         assert error in found["bad-2"]
     for sql in (
@@ -73,6 +75,53 @@ def test_bad_query_fails_for_each_database_by_itself(nodes: list[Node], client: 
     key = blocking(node_rpc, nodes[0], "key create", scope="write", app=APP)["key"]
     with Client(APP, [nodes[0].gateway], key) as writer, pytest.raises(Forbidden):
         results(writer, "*")
+
+
+def test_missing_quoted_column_is_an_error_and_views_keep_their_strings(client: Client) -> None:
+    view = 'CREATE VIEW paid AS SELECT * FROM orders WHERE state = "paid"'
+    for name, column in (("quoted-1", "amount"), ("quoted-2", "cents")):
+        table = f"CREATE TABLE orders ({column}, state)"
+        client.database(name).transaction([table, view, "INSERT INTO orders VALUES (250, 'paid')"])
+    for source in ('"orders"', "paid", '(SELECT *, 1 AS "a`""b" FROM paid WHERE "a`""b")'):
+        first, second = client.query_all(f'SELECT sum("amount") FROM {source}', match="quoted-*")
+        assert (first.rows.columns, first.rows.scalar()) == (('sum("amount")',), 250)
+        assert second.error == "no such column: amount"
+
+
+def test_results_may_be_larger_than_a_frame_and_a_request_between_nodes(
+    nodes: list[Node], client: Client
+) -> None:
+    """The same member reads the largest result for both nodes, so it travels at least once."""
+    sizes = {"large-1": 10, "large-2": 5_000_000, "large-3": 600_000, "large-4": 400_000}
+    for name, size in sizes.items():
+        client.database(name).execute(f"CREATE TABLE sizes AS SELECT {size} AS n")
+    for node in nodes[:2]:
+        with Client(APP, [node.gateway], node.key) as connected:
+            found = results(connected, "large-*", "SELECT printf('%.*c', n, 'x') FROM sizes")
+        assert {name: rows[0][0].count("x") for name, rows in found.items()} == sizes
+
+
+def test_big_integers_are_sent_as_text_on_request(nodes: list[Node], client: Client) -> None:
+    tenant(client, "big", 0)
+    body = {"match": "big", "sql": "SELECT 1, 1 << 60", "big_integers": "text"}
+    url = f"{nodes[0].gateway}/v1/admin/database/query-all"
+    response = httpx.post(url, json=body, headers={"X-API-Key": nodes[0].key}, timeout=30)
+    assert response.json()["items"][0]["rows"] == [[1, str(1 << 60)]]
+
+
+def test_second_query_compares_as_the_databases_do_and_converts_no_value(
+    nodes: list[Node], client: Client
+) -> None:
+    for name, code_type in (("then-1", "INTEGER"), ("then-2", "TEXT")):
+        table = f"CREATE TABLE t (zip TEXT, city COLLATE NOCASE, code {code_type})"
+        client.database(name).transaction([table, "INSERT INTO t VALUES (10115, 'Berlin', '007')"])
+    first = "SELECT t.*, value FROM t, json_each('[1]')"
+    query = ("sql", "--match", f"{APP}/then-*", first, "--then")
+    second = "SELECT concat(code, '!') AS c FROM results WHERE zip = 10115 AND city = 'BERLIN'"
+    assert blocking(torpor, nodes[0], *query, second) == (0, "c\n7!\n007!\n")
+    code, text = blocking(torpor, nodes[0], *query, 'SELECT sum("amount") FROM results')
+    assert code == 1
+    assert "no such column" in text
 
 
 def test_command_prints_no_total_that_lacks_a_database(nodes: list[Node], client: Client) -> None:

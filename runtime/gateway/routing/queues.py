@@ -80,6 +80,9 @@ class Queues:
         self._waiting = 0
         self._queues: dict[_Key, _Queue] = {}
         self._pending: dict[Request, _Key] = {}
+        self._pieces: list[bytes] = []
+        """The part of an :class:`Operated` body that has arrived. The node sends no other frame
+        between its pieces."""
         self._direct: dict[Request, asyncio.Future[Any]] = {}
         """Requests that wait for a response of their own."""
 
@@ -315,6 +318,12 @@ class Queues:
     def responded(self, frame: Names | Described | Operated) -> None:
         """Apply the response to a :class:`ListNames`, :class:`DescribeDatabase` or
         :class:`Operate`."""
+        if isinstance(frame, Operated):
+            self._pieces.append(frame.body)
+            if frame.more:
+                return
+            frame = Operated(frame.request, b"".join(self._pieces))
+            self._pieces.clear()
         answer = None if frame.request is None else self._direct.get(frame.request)
         if answer is not None and not answer.done():
             answer.set_result(frame)

@@ -78,7 +78,7 @@ async def scan(node: Path, database: Path, program: Program[T, F], task: T) -> F
     sandbox = await scanner.ScanSandbox.start(program, default_limits(node))
     try:
         await sandbox.ready()
-        await sandbox.run(task, (), task.seconds)
+        await sandbox.run(task, (), task)
         return await scanner._on(sandbox, "app/users", task, database)
     finally:
         await sandbox.end()
@@ -90,7 +90,7 @@ def run_rehearsal(node: Path, database: Path) -> None:
 
 
 def run_query(node: Path, database: Path) -> None:
-    query = Query("SELECT 1", [], Plan(), schema=0, seconds=60)
+    query = Query("SELECT 1", [], Plan(), schema=0, seconds=60, result_bytes=1000)
     finding = trio.run(scan, node, database, QUERY, query)
     assert json.loads(finding.result)["rows"] == [[1]]
 
