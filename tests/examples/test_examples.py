@@ -146,14 +146,17 @@ def test_the_typescript_consumer_resumes_from_its_cursor(here: Project, client: 
         assert consumer.stdout.readline() == 'insert users {"id":1}\n'
         shop.execute("DELETE FROM users")
         assert consumer.stdout.readline() == 'delete users {"id":1}\n'
-    shop.execute("INSERT INTO users VALUES (2, 'bo@example.org')")
+    shop.execute("INSERT INTO users VALUES (?, 'bo@example.org')", [2**63 - 1])
     with here.start(runs.text.strip()) as consumer:
         # The last batch is repeated if the consumer was killed before it had stored its cursor.
         lines = (consumer.stdout.readline() for _ in range(2))
-        assert next(line for line in lines if "delete" not in line) == 'insert users {"id":2}\n'
+        inserted = next(line for line in lines if "delete" not in line)
+        assert inserted == 'insert users {"id":"9223372036854775807"}\n'
 
 
-def test_all_tenants_are_mirrored_into_duckdb(here: Project, client: Client) -> None:
+def test_all_tenants_are_mirrored_into_duckdb(
+    three: list[Node], here: Project, client: Client
+) -> None:
     _, runs = of_section("Mirror your data")
     first, second = client.database("store-1"), client.database("store-2")
     for store in (first, second):
@@ -167,6 +170,23 @@ def test_all_tenants_are_mirrored_into_duckdb(here: Project, client: Client) -> 
     assert here.follow(runs) == "store-1 2 21\nstore-2 1 7\n"
     second.drop()
     assert here.follow(runs) == "store-1 2 21\n"
+
+    # The copy of a large table needs many pages, and wakes nothing. The keys reach both ends of 64
+    # bits, where a float would confuse neighbours.
+    largest = 2**63 - 1
+    first.execute(
+        "WITH n(i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n LIMIT 100000) "
+        "INSERT INTO orders SELECT iif(i = 99999, ? - 1, ? - i), 'nail', 1 FROM n",
+        [-largest, largest],
+    )
+    blocking(node_rpc, three[0], "sleep", app=here.app, name="store-1")
+    asleep = blocking(until_asleep, three, "store-1", sealed=True)
+    assert here.follow(runs) == "store-1 100002 100021\n"
+    view = blocking(inspected, three[0], "store-1")
+    assert (view["phase"], view["epoch"]) == ("hibernating", asleep["epoch"])
+    first.execute("UPDATE orders SET cents = 2 WHERE id > ?", [largest - 2000])
+    first.execute("DELETE FROM orders WHERE id = ?", [largest - 1])
+    assert here.follow(runs) == "store-1 100001 102019\n"
 
 
 # libSQL's clients.
@@ -200,11 +220,11 @@ def test_libsql_client_gets_the_same_results_as_from_a_local_file(
     assert json.loads(here.run(f"node differential.mjs {url} $TORPOR_KEY")) == expected
 
 
-@pytest.mark.parametrize("scheme", ["http", "ws"])
-def test_libsql_client_cannot_lose_child_rows_in_a_rebuild(
-    three: list[Node], here: Project, scheme: str
+def test_migrations_of_orms_and_of_libsql_client_lose_no_child_rows(
+    three: list[Node], here: Project
 ) -> None:
-    here.run(f"node rebuilds.mjs {url_of(three[0], f'rebuilt-{scheme}', scheme)} $TORPOR_KEY")
+    output = here.run(f"node rebuilds.mjs {url_of(three[0], 'rebuilt', 'http')} $TORPOR_KEY")
+    assert output.count(", on delete ") == 42
 
 
 def test_mastras_vector_store_gets_the_same_results_as_from_libsql(

@@ -214,6 +214,10 @@ def _contents(select: Callable[..., list[tuple[Any, ...]]]) -> dict[str, Any]:
     schema = select(
         "SELECT type, name, tbl_name, sql, rootpage > 0 FROM main.sqlite_schema ORDER BY type, name"
     )
+    # SQLite keeps sqlite_sequence after the last table with AUTOINCREMENT is dropped. Its VACUUM,
+    # with which an export is made, leaves that table out.
+    if not any("AUTOINCREMENT" in (sql or "").upper() for _, _, _, sql, _ in schema):
+        schema = [row for row in schema if row[1] != "sqlite_sequence"]
     found: dict[str, Any] = {
         "schema": schema,
         "header": [select(f"PRAGMA {name}") for name in ("user_version", "application_id")],

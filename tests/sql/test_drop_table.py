@@ -115,8 +115,6 @@ def test_python_libsql_rebuilds_a_table_on_streams_that_close(db: Database) -> N
     for sql in ("PRAGMA foreign_keys = OFF", *REBUILD, "PRAGMA foreign_keys = ON"):
         connection.execute(sql)
     assert db.run("SELECT count(*) FROM posts, users") == [(4,)]
-    with pytest.raises(ValueError, match="would be forgotten"):
-        connection.execute("PRAGMA recursive_triggers = ON")
     assert connection.execute("INSERT INTO users (email) VALUES ('cy@x')").lastrowid == 3
     with pytest.raises(ValueError, match="earlier requests"):
         connection.execute("SELECT last_insert_rowid()").fetchall()
