@@ -306,6 +306,7 @@ class CreateKey:
     name: str = ""
     databases: str = "*"
     """See :attr:`protocol.wire.records.ApiKey.databases`."""
+    row_limit: int = 0
 
 
 @frozen

@@ -45,6 +45,7 @@ def on_create(turn: Turn, order: CreateKey) -> None:
             order.name,
             state.store,
             databases=order.databases,
+            row_limit=order.row_limit,
         )
     except ValueError as error:
         turn.answer(order.request, "rejected", str(error))

@@ -112,6 +112,7 @@ class KeyView:
     revoked: bool
     store: str
     databases: str
+    row_limit: int
 
 
 def keys(state: NodeState) -> tuple[KeyView, ...]:
@@ -123,7 +124,15 @@ def keys(state: NodeState) -> tuple[KeyView, ...]:
 
 def _key(key: ApiKey) -> KeyView:
     return KeyView(
-        key.id, key.name, key.app, key.scope, key.expires, key.revoked, key.store, key.databases
+        key.id,
+        key.name,
+        key.app,
+        key.scope,
+        key.expires,
+        key.revoked,
+        key.store,
+        key.databases,
+        key.row_limit,
     )
 
 

@@ -9,12 +9,13 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 from operator import attrgetter
-from typing import Final, Literal, NamedTuple
+from typing import Annotated, Final, Literal, NamedTuple
 
 from attrs import evolve, frozen
 
 from protocol import limits
 from protocol.ids import DatabaseName, Dot, Peer, check_pattern, dot_of, node_id
+from protocol.wire.versions import Since
 
 Phase = Literal["active", "hibernating", "quarantined"]
 """The phase on which all nodes agree. Finer states (idle, waking, …) are each member's own view:
@@ -429,6 +430,8 @@ class ApiKey:
     databases: str = "*"
     """The name of the database that the key opens, in which ``*`` stands for any characters
     (R24)."""
+    row_limit: Annotated[int, Since(3)] = 0
+    """The most rows that one transaction may change, or 0 for no limit. Only gateways check it."""
 
     def __attrs_post_init__(self) -> None:
         if not _KEY_ID.fullmatch(self.id):
@@ -444,6 +447,9 @@ class ApiKey:
         elif self.app or self.databases != "*":
             raise ValueError("an operator key has no application, and no pattern of databases")
         check_pattern(self.databases)
+        # With a higher scope, a key could restore or drop the whole database instead.
+        if self.row_limit < 0 or (self.row_limit and self.scope != "write"):
+            raise ValueError("a row limit is a positive number, and needs the scope write")
 
     @property
     def digest(self) -> str:
@@ -456,7 +462,7 @@ def join_keys(left: ApiKey, right: ApiKey) -> ApiKey:
     """Merge two views of one key. The result is revoked if either view is (P23). Should the other
     fields differ, every node chooses the same view."""
     assert left.sha256 == right.sha256
-    facts = attrgetter("store", "id", "app", "scope", "expires", "name", "databases")
+    facts = attrgetter("store", "id", "app", "scope", "expires", "name", "databases", "row_limit")
     chosen = max(left, right, key=facts)
     return evolve(chosen, revoked=left.revoked or right.revoked)
 

@@ -89,7 +89,14 @@ class Applications(Service):
             raise Rejected(f"the cluster has {KEYS} valid keys: revoke some first")
         text, digest = new_key()
         key_id = id_of(text) or ""
-        facts = (given.app, given.scope, given.expires, given.name, given.databases)
+        facts = (
+            given.app,
+            given.scope,
+            given.expires,
+            given.name,
+            given.databases,
+            given.row_limit,
+        )
         detail = await self._node.command(
             lambda number: CreateKey(0, number, key_id, bytes.fromhex(digest), *facts)
         )

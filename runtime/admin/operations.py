@@ -16,6 +16,7 @@ from runtime.requests.operations import (
     OfApp,
     OneDatabase,
     Operation,
+    RowLimit,
     Text,
 )
 
@@ -208,6 +209,7 @@ class CreateKey(OfApp, frozen=True, kw_only=True):
     databases: Text = "*"
     expires: Annotated[int, Meta(ge=0, lt=2**37)] = 0
     name: Text = ""
+    row_limit: RowLimit = 0
 
 
 class KeyInfo(Struct, frozen=True):
@@ -219,6 +221,7 @@ class KeyInfo(Struct, frozen=True):
     scope: KeyScope
     databases: str
     expires: int
+    row_limit: int
     revoked: bool
 
 

@@ -2,12 +2,12 @@
 
 Each batch in a database's log carries the :class:`runtime.sql.messages.Effect` of its requests,
 which :mod:`runtime.sql.session.effects` has recorded. So this feature only reads logs, and wakes
-nothing. A revert is a write, and runs in :mod:`runtime.sql.session.revert`.
+nothing. A revert is a write. It gets the log from here, and runs in
+:mod:`runtime.gateway.api.revert` and :mod:`runtime.sql.session.revert`.
 
 - ``operations`` declares the endpoints and their results.
 - ``feed`` answers them, on any node. Start here.
 - ``log`` reads the batches that took effect, on a member.
-- ``reuse`` finds the keys that other rows have got since a write, for its revert.
 - ``activity`` notices that a database may have changed, so that a waiting request goes on.
 
 See ``specs/design/history.md#changed-rows``.

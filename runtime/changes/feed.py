@@ -21,9 +21,10 @@ from msgspec import Struct
 
 from protocol.ids import Peer
 from protocol.wire.records import Position, Record
-from runtime.changes import operations, reuse
+from runtime.changes import operations
 from runtime.changes.activity import Activity
-from runtime.changes.log import Cursor, Logs, Page, changes_of
+from runtime.changes.log import Cursor, Logs, Page
+from runtime.changes.operations import Batch, Change
 from runtime.history import search
 from runtime.history.errors import Gap, HistoryError
 from runtime.history.handlers.past import explained, parse_position
@@ -32,11 +33,15 @@ from runtime.network.network import PeerRejected, PeerUnreachable
 from runtime.requests.operations import Rejected
 from runtime.services.local_node import LocalNode
 from runtime.services.service import Request, Service, handles
+from runtime.sql.changed import listed_changes, with_text_integers
 from runtime.sql.messages import Effect
+from runtime.sql.reverts import LoggedRequest
 
 _SIGNATURE_BYTES: Final = 16
 _MEMBER_S: Final = 20.0
 """How long a member may take for one page. It may have to build the database from history."""
+_LOG_PAGE_BYTES: Final = 1 << 20
+"""With the largest batch, a page of this size still fits into a frame to a worker."""
 _START_AGAIN: Final = "get a new cursor, and then read the tables again"
 
 
@@ -73,29 +78,47 @@ class Feed(Service):
 
     @handles(operations.ROWS)
     async def rows(self, given: operations.OneWrite, request: Request) -> operations.WrittenRows:
-        part = await self._part(request.record, given)
+        entry, place = await self._find(request.record, given)
+        part = entry.parts[place]
         changes = changes_of(part.effect)
         return operations.WrittenRows(part.request, changes, _irreversible(part.effect))
 
-    @handles(operations.REVERTIBLE)
-    async def revertible(self, given: operations.OneWrite, request: Request) -> operations.Recorded:
-        part = await self._part(request.record, given)
-        because, effect = _irreversible(part.effect), part.effect
-        if not because and effect is not None:
-            at, incarnation = Position.parse(given.position), request.record.incarnation
-            with explained():
-                try:
-                    reused = await reuse.since(
-                        self._histories, incarnation, at, part.request, effect
-                    )
-                    return operations.Recorded(part.request, *msgspec.to_builtins([effect, reused]))
-                except Gap as gap:
-                    because = f"{gap} since"
-        instead = f"a restore to before {given.position} undoes it, with all later writes"
-        raise Rejected(f"this write cannot be reverted, because {because}; {instead}")
+    @handles(operations.LOG)
+    async def log(self, given: operations.LogFrom, request: Request) -> operations.LogPage:
+        record = request.record
+        if given.cursor is not None:
+            return await self._log_page(record, given, msgspec.convert(given.cursor, Cursor))
+        entry, place = await self._find(record, given)
+        if because := _irreversible(entry.parts[place].effect):
+            raise _cannot_revert(given, because)
+        generation, index = entry.position
+        cursor = Cursor(record.incarnation, generation, index - 1, entry.number)
+        page = await self._log_page(record, given, cursor)
+        if not page.requests:
+            raise Rejected("this replica has not applied the write yet: retry", "unavailable")
+        if page.requests[0].position != str(entry.position):
+            raise Rejected("this write had no effect, because another node had taken over before")
+        target = page.requests[place].name
+        return msgspec.structs.replace(page, request=entry.parts[place].request, target=target)
 
-    async def _part(self, record: Record, given: operations.OneWrite) -> search.Part:
-        """Return the request that ``given`` names. Raises :class:`Rejected`."""
+    async def _log_page(
+        self, record: Record, given: operations.LogFrom, cursor: Cursor
+    ) -> operations.LogPage:
+        with explained():
+            try:
+                page = await self._logs.after(record, cursor, _LOG_PAGE_BYTES)
+            except Gap as gap:
+                raise _cannot_revert(given, f"the writes since are not known ({gap})") from None
+        requests = [
+            LoggedRequest(batch.position, place, effect)
+            for batch in page.batches
+            for place, effect in enumerate(batch.effects)
+        ]
+        return operations.LogPage(requests, page.cursor.number, page.more, page.cursor)
+
+    async def _find(self, record: Record, given: operations.OneWrite) -> tuple[search.Entry, int]:
+        """Return the write that ``given`` names, and the place of its request there. Raises
+        :class:`Rejected`."""
         position = parse_position(given.position, "position")
         with explained():
             page = await self._histories.entries(
@@ -105,17 +128,16 @@ class Feed(Service):
                 rows=True,
             )
         entry = next((entry for entry in page.entries if entry.position == position), None)
-        parts = (
-            [part for part in entry.parts if given.request in ("", part.request)] if entry else []
-        )
-        if not parts:
+        parts = entry.parts if entry else ()
+        places = [place for place, part in enumerate(parts) if given.request in ("", part.request)]
+        if entry is None or not places:
             which = f"request {given.request} at" if given.request else "write at"
             raise Rejected(f"history has no {which} {position}", "not-in-history")
-        parts = [part for part in parts if part.effect != Effect()] or parts[:1]
-        if len(parts) > 1:
-            ids = ", ".join(part.request for part in parts)
+        places = [place for place in places if parts[place].effect != Effect()] or places[:1]
+        if len(places) > 1:
+            ids = ", ".join(parts[place].request for place in places)
             raise Rejected(f"several requests share {position}: name one of {ids}", "bad-request")
-        return parts[0]
+        return entry, places[0]
 
     # The feed of one database.
 
@@ -129,8 +151,9 @@ class Feed(Service):
         while True:
             seen = activity.last_sign(name)
             page = await self._read(_Read(record.incarnation, cursor, current=not given.wait))
-            if page.batches or page.more or trio.current_time() >= deadline or self._state.stopping:
-                return operations.Changes(page.batches, self._signed(page.cursor), page.more)
+            batches = batches_of(page, big_integers_as_text=given.big_integers == "text")
+            if batches or page.more or trio.current_time() >= deadline or self._state.stopping:
+                return operations.Changes(batches, self._signed(page.cursor), page.more)
             cursor = page.cursor
             await activity.wait(name, deadline, lambda seen=seen: activity.last_sign(name) > seen)
 
@@ -224,14 +247,34 @@ class Feed(Service):
             await activity.wait((app, ""), deadline, lambda: False)
 
 
+def changes_of(effect: Effect | None) -> list[Change]:
+    """Return what a consumer needs to know of one request. None stands for an unknown effect, such
+    as that of a request which an earlier release has logged."""
+    if effect is not None and not effect.changes_tables:
+        with suppress(msgspec.MsgspecError):
+            return listed_changes(effect)
+    return [Change("reload")]
+
+
+def batches_of(page: Page, *, big_integers_as_text: bool = False) -> list[Batch]:
+    """Return the batches of a page in which a consumer would see changes."""
+    batches: list[Batch] = []
+    for batch in page.batches:
+        if changes := [change for effect in batch.effects for change in changes_of(effect)]:
+            shown = [*map(with_text_integers, changes)] if big_integers_as_text else changes
+            batches.append(Batch(batch.position, batch.time / 1e9, shown))
+    return batches
+
+
 def _irreversible(effect: Effect | None) -> str:
-    """Return why a request cannot be reverted, or an empty string if it can."""
+    """Return why a request can never be reverted, or an empty string."""
     if effect is None:
-        return "its rows were not recorded"
+        return "it is not known what it has changed"
     if effect.schema:
         return "it has changed the schema"
-    if effect.reload:
-        tables = ", ".join(effect.reload)
-        causes = "too many or too large, a NULL key, or a virtual table or column"
-        return f"its rows in {tables} were not recorded ({causes})"
-    return "" if effect.rows else "it has changed no row"
+    return "" if effect.tables or effect.virtual else "it has changed no row"
+
+
+def _cannot_revert(given: operations.OneWrite, because: str) -> Rejected:
+    instead = f"a restore to before {given.position} undoes it, with all later writes"
+    return Rejected(f"this write cannot be reverted, because {because}: {instead}")

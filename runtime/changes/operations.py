@@ -6,7 +6,7 @@ from typing import Annotated, Any, Final, Literal
 
 from msgspec import Meta, Struct
 
-from runtime.requests.operations import COPY_S, Named, OfApp, Operation, Text
+from runtime.requests.operations import COPY_S, Named, OfApp, Operation, RowCounts, Text
 
 LONGEST_WAIT_S: Final = 300.0
 _DATABASE: Final = {"database": "docs-example"}
@@ -65,31 +65,86 @@ ROWS: Final = Operation(
 )
 
 
-class Recorded(Struct, frozen=True):
-    request: str
-    effect: Any
-    reused: Any
+class Preview(Struct, frozen=True):
+    """What a dry run would have changed. `changes` has the rows, with those of triggers and foreign
+    keys, or a `reload` for a table whose rows are too many or cannot be listed. `tables` has their
+    counts. `schema`: it would change the schema. `altered`: the tables that it would create, drop
+    or redefine."""
+
+    changes: list[Change]
+    tables: dict[str, RowCounts]
+    schema: bool
+    altered: list[str]
 
 
-REVERTIBLE: Final = Operation(
-    name="revertible",
+class Skipped(Struct, frozen=True):
+    """A change that a revert has left out. `op`, `table`, `key` and `old` are as in the feed.
+    `cause` continues a sentence whose subject is the row."""
+
+    op: Literal["insert", "update", "delete"]
+    table: str
+    key: dict[str, Any]
+    old: dict[str, Any] | None
+    cause: str
+
+
+class Reverted(Struct, frozen=True, kw_only=True):
+    """So many `rows` of this `request` were put back, or would be, and the changes of
+    `virtual_tables` were undone with them. `renumbered` of these rows have a new `rowid`, because a
+    later row has their old one. `skipped_rows` were left out, and `skipped` lists as many of them
+    as a result may have. `repeated`: a request with the same Idempotency-Key had already done
+    this."""
+
+    request: str = ""
+    rows: int
+    renumbered: int = 0
+    virtual_tables: list[str] = []
+    skipped_rows: int = 0
+    skipped: list[Skipped] = []
+    repeated: bool = False
+
+
+class LogFrom(OneWrite, frozen=True):
+    """Without `cursor`, the log is read from the batch of this write on."""
+
+    cursor: Any = None
+
+
+class LogPage(Struct, frozen=True):
+    """Requests that have taken effect, as :class:`runtime.sql.reverts.LoggedRequest`. The database
+    had so many ``batches`` after them, and ``more`` may be ready. ``cursor`` continues the log. The
+    first page also has the id of the ``request`` that was named, and its name as ``target``."""
+
+    requests: Any
+    batches: int
+    more: bool
+    cursor: Any
+    request: str = ""
+    target: str = ""
+
+
+LOG: Final = Operation(
+    name="log for revert",
     access="database",
-    takes=OneWrite,
-    gives=Recorded,
+    takes=LogFrom,
+    gives=LogPage,
     timeout_s=COPY_S,
     heavy=True,
 )
-"""Returns the arguments of a write's revert, and rejects a write that cannot be reverted."""
+"""Returns the effects that a revert needs, and rejects a write that cannot be reverted. The node
+must be a member of the database."""
 
 
 class Follow(Named, frozen=True):
     """Without `after`, the response has no changes, and the cursor of the present. Without
-    `wait`, the pages reach every write that was acknowledged before the request."""
+    `wait`, the pages reach every write that was acknowledged before the request. `big_integers` is
+    as in a query."""
 
     after: Annotated[
         str, Meta(max_length=256, description="The `cursor` of the last response.")
     ] = ""
     wait: Wait = 0
+    big_integers: Literal["number", "text"] = "number"
 
 
 class Batch(Struct, frozen=True):

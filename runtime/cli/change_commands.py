@@ -7,25 +7,28 @@ import hashlib
 import hmac
 import json
 import os
+import threading
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Generator, Iterable
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
 
+import attrs
 import click
 import httpx
 
-from runtime.cli.admin import Admin, new_table, pass_admin
+from runtime.cli import changed_rows
+from runtime.cli.admin import Admin, pass_admin
+from runtime.cli.changed_rows import members
 from runtime.cli.errors import Failed
 from runtime.cli.history_commands import line
-from runtime.cli.target import LATE_S, pattern_target, target
+from runtime.cli.target import LATE_S, Target, pattern_target, target
 from runtime.machine import clock
-from torpor import Batch, Change, Changes
-from torpor.values import json_value
+from torpor import Batch, Changes, Reverted, TorporError
 
 SECRET: Final = "TORPOR_WEBHOOK_SECRET"
-_SHOWN_ROWS: Final = 20
-_SHOWN_CHARACTERS: Final = 200
+_PROGRESS_S: Final = 1.0
 _SAVE_S: Final = 1.0
 """The cursors are saved at most this often, and at the end."""
 _POST_S: Final = 30.0
@@ -41,7 +44,12 @@ _LONGEST_BACKOFF_S: Final = 60.0
     metavar="ID",
     help="The request to revert, if several share the position.",
 )
-@click.option("--dry-run", is_flag=True, help="Only show the rows, and look for conflicts.")
+@click.option(
+    "--skip-conflicts",
+    is_flag=True,
+    help="Leave out the rows that later writes are in the way of, and list them.",
+)
+@click.option("--dry-run", is_flag=True, help="Show the result, but change nothing.")
 @click.option("--yes", is_flag=True, help="Do not prompt.")
 @pass_admin
 def revert(
@@ -50,40 +58,75 @@ def revert(
     position: str,
     request: str,
     *,
+    skip_conflicts: bool,
     dry_run: bool,
     yes: bool,
 ) -> None:
-    """Undo the one write at a POSITION of the history, and keep all later ones. If one of them has
-    changed the same rows, name those, and change nothing. The key needs the scope admin."""
-    with target(database, admin).opened() as handle:
+    """Undo the one write at a POSITION of the history, and keep all later ones. If one of them is
+    in the way, say how, and change nothing. The key needs the scope admin."""
+    where = target(database, admin)
+    with where.opened() as handle:
         written = handle.written_rows(position, request=request, timeout=LATE_S)
-        which: dict[str, Any] = {"request": written.request, "timeout": LATE_S}
         if not admin.as_json:
             click.echo(f"The write at {position} made these changes, which a revert undoes:")
-            _show_rows(admin, written.changes)
-        done = handle.revert(position, dry_run=True, **which)
-        if not dry_run:
-            admin.confirm(f"Put these {done.rows} rows back?", yes=yes)
-            done = handle.revert(position, **which)
-    shown = {"request": done.request, "rows": done.rows, "dry_run": dry_run}
-    outcome = "can be put back" if dry_run else "were put back, as a new write in the history"
-    admin.show(
-        shown | {"changes": [*map(_members, written.changes)]},
-        f"{database}: {done.rows} rows {outcome}",
-    )
+            admin.show(None, *changed_rows.shown(written.changes))
+
+        def run(*, dry_run: bool) -> Reverted:
+            with _showing_progress(where):
+                return handle.revert(
+                    position,
+                    request=written.request,
+                    skip_conflicts=skip_conflicts,
+                    dry_run=dry_run,
+                )
+
+        if dry_run:
+            done = run(dry_run=True)
+        else:
+            question = "" if yes else f"{_summary(run(dry_run=True), 'can be')}. Put them back?"
+            admin.confirm(question, yes=yes)
+            done = run(dry_run=False)
+    result = attrs.asdict(done, recurse=False) | {
+        "dry_run": dry_run,
+        "changes": [*map(members, written.changes)],
+        "skipped": [members(row.change) | {"cause": row.cause} for row in done.skipped],
+    }
+    left_out = changed_rows.shown_skipped(done.skipped) if done.skipped else []
+    admin.show(result, *left_out, f"{database}: {_summary(done, 'can be' if dry_run else 'were')}")
 
 
-def _show_rows(admin: Admin, changes: tuple[Change, ...]) -> None:
-    def values(row: dict[str, Any] | None) -> str:
-        text = json.dumps(_row(row), ensure_ascii=False) if row else ""
-        return line(text[:_SHOWN_CHARACTERS] + "…" * (len(text) > _SHOWN_CHARACTERS))
+def _summary(done: Reverted, verb: str) -> str:
+    parts = [f"{done.rows} rows {verb} put back"]
+    if done.virtual_tables:
+        parts.append(f"with the changes of {', '.join(map(line, done.virtual_tables))}")
+    if done.renumbered:
+        parts.append(f"{done.renumbered} of them with a new rowid, because later rows have theirs")
+    if done.skipped_rows:
+        parts.append(f"and {done.skipped_rows} are left out")
+    return ", ".join(parts)
 
-    table = new_table("write", "table", "key", "before", "after")
-    for change in changes[:_SHOWN_ROWS]:
-        rows = map(values, (change.key, change.old, change.row))
-        table.add_row(change.op, line(change.table or ""), *rows)
-    hidden = len(changes) - _SHOWN_ROWS
-    admin.show(None, table, *([f"and {hidden} more: --json shows all"] if hidden > 0 else []))
+
+@contextmanager
+def _showing_progress(where: Target) -> Generator[None]:
+    """Print what a revert is doing to standard error, once it has taken more than a moment."""
+    ended = threading.Event()
+
+    def poll() -> None:
+        began, last = time.monotonic(), ""
+        client = where.client()
+        while not ended.wait(_PROGRESS_S):
+            with suppress(TorporError):
+                doing = client.database(where.database).revert_progress()
+                if doing not in ("", last) and not ended.is_set():
+                    click.echo(f"{time.monotonic() - began:.0f} s: {line(doing)}", err=True)
+                last = doing
+        client.disconnect()
+
+    threading.Thread(target=poll, daemon=True).start()
+    try:
+        yield
+    finally:
+        ended.set()
 
 
 @click.command()
@@ -137,23 +180,13 @@ def _save(file: Path | None, cursors: dict[str, str]) -> None:
             raise Failed(f"{file}: {error.strerror}") from None
 
 
-def _row(row: dict[str, Any]) -> dict[str, Any]:
-    return {column: json_value(value) for column, value in row.items()}
-
-
-def _members(change: Change) -> dict[str, Any]:
-    rows = {"key": change.key, "row": change.row, "old": change.old}
-    members: dict[str, Any] = {"op": change.op, "table": change.table}
-    return members | {name: _row(row) for name, row in rows.items() if row is not None}
-
-
 def _about(found: Changes, batch: Batch) -> dict[str, Any]:
     return {"database": found.database, "position": batch.position, "time": batch.time}
 
 
 def _print(found: Changes, batch: Batch) -> None:
     for change in batch.changes:
-        click.echo(json.dumps(_about(found, batch) | _members(change)))
+        click.echo(json.dumps(_about(found, batch) | members(change)))
 
 
 def signature(secret: bytes, message_id: str, timestamp: int, body: bytes) -> str:
@@ -173,7 +206,7 @@ def _webhook(http: httpx.Client, url: str) -> Callable[[Changes, Batch], None]:
 
     def post(found: Changes, batch: Batch) -> None:
         about = _about(found, batch)
-        body = json.dumps(about | {"changes": [*map(_members, batch.changes)]}).encode()
+        body = json.dumps(about | {"changes": [*map(members, batch.changes)]}).encode()
         # A batch that is delivered again has the same id, so that its receiver can skip it.
         unique = json.dumps(about).encode() if batch.position else os.urandom(16)
         message_id = f"msg_{hashlib.sha256(unique).hexdigest()[:32]}"

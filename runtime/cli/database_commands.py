@@ -7,23 +7,26 @@ refused; 2 no gateway is reachable, or it rejects this key.
 from __future__ import annotations
 
 import functools
+import json
 import sys
 from collections.abc import Iterable
 from contextlib import closing
 from pathlib import Path
 
 import click
-from attrs import evolve
+from attrs import asdict, evolve
 from rich.console import Console
 
-from runtime.cli import fleet
+from runtime.cli import changed_rows, fleet
 from runtime.cli.admin import Admin, pass_admin
 from runtime.cli.errors import Failed
 from runtime.cli.results import MODES
 from runtime.cli.session import Quit, Session
 from runtime.cli.statements import joined, statements
 from runtime.cli.target import (
+    LATE_S,
     Failures,
+    Target,
     at_option,
     failed,
     match_option,
@@ -44,6 +47,9 @@ from torpor import Client, TorporError, dbapi
     help="How rows are shown: table at a terminal, csv elsewhere.",
 )
 @click.option("--timing", is_flag=True, help="Show how long each statement takes.")
+@click.option(
+    "--dry-run", is_flag=True, help="Show the rows that the statements would change. Change none."
+)
 @at_option("Only read, from this earlier state")
 @match_option
 @click.option("--then", metavar="SQL", help="With --match: a query on the table of all results.")
@@ -62,6 +68,7 @@ def sql(
     command: tuple[str, ...],
     mode: str | None,
     timing: bool,
+    dry_run: bool,
     at: str | None,
     match: str | None,
     then: str | None,
@@ -79,6 +86,8 @@ def sql(
             raise click.UsageError("give either --json or --mode")
         mode = "json"
     mode = mode or ("table" if console.is_terminal else "csv")
+    if dry_run and (match is not None or at is not None):
+        raise click.UsageError("--match and --at only read, so they take no --dry-run")
     if match is not None:
         if command or at is not None:
             raise click.UsageError("--match takes its SQL as the argument, and reads the present")
@@ -89,6 +98,11 @@ def sql(
         raise click.UsageError("--then and --partial need --match")
     where = target(database, admin)
     typed = not command and sys.stdin.isatty()
+    if dry_run:
+        if typed:
+            raise click.UsageError("--dry-run needs its statements in -c, or on standard input")
+        _dry_run(admin, where, [*command] or [sys.stdin.read()], as_json=mode in ("json", "ndjson"))
+        return
     client = where.client()
     connection = dbapi.connect(
         autocommit=True,
@@ -115,6 +129,17 @@ def sql(
             raise failed(error) from None
         finally:
             client.disconnect()
+
+
+def _dry_run(admin: Admin, where: Target, texts: list[str], *, as_json: bool) -> None:
+    """Send all statements as one script, so that each sees what the earlier ones would change."""
+    with where.opened() as handle:
+        preview = handle.dry_run("\n;".join(texts), timeout=LATE_S)
+    if as_json:
+        changes = [*map(changed_rows.members, preview.changes)]
+        click.echo(json.dumps(asdict(preview, recurse=False) | {"changes": changes}))
+    else:
+        admin.show(None, *changed_rows.shown_preview(preview))
 
 
 def _read(session: Session, lines: Iterable[str]) -> None:

@@ -8,7 +8,7 @@ from typing import get_args
 import click
 
 from runtime.cli.admin import Admin, Answered, new_table, pass_admin, seconds_of
-from runtime.cli.target import cluster_time
+from runtime.cli.target import cluster_time, row_limit_option
 from runtime.requests.operations import KeyScope
 
 
@@ -50,9 +50,16 @@ def key() -> None:
     help="The key expires after this time. Default: never.",
 )
 @click.option("--name", default="", help="A name for the key, which torpor key list shows.")
+@row_limit_option
 @pass_admin
 def create(
-    admin: Admin, app: str | None, databases: str, scope: str, lifetime: float, name: str
+    admin: Admin,
+    app: str | None,
+    databases: str,
+    scope: str,
+    lifetime: float,
+    name: str,
+    row_limit: int | None,
 ) -> None:
     """Create a key and show it. It is shown only once, since the nodes store only its SHA-256."""
     caller = admin.request("whoami")
@@ -60,7 +67,13 @@ def create(
         raise click.UsageError("Missing option '--app'.")
     expires = round(cluster_time(caller["time"]) + lifetime) if lifetime else 0
     answer = admin.request(
-        "key create", app=app, databases=databases, scope=scope, expires=expires, name=name
+        "key create",
+        app=app,
+        databases=databases,
+        scope=scope,
+        expires=expires,
+        name=name,
+        row_limit=row_limit,
     )
     admin.show(answer, answer["key"])
     if not admin.as_json:
@@ -82,11 +95,12 @@ def list_keys(admin: Admin, app: str | None) -> None:
             if api_key["expires"]
             else "never"
         )
+        limit = f", {api_key['row_limit']} rows" if api_key["row_limit"] else ""
         table.add_row(
             api_key["id"],
             api_key["app"] or "-",
             api_key["databases"],
-            api_key["scope"],
+            api_key["scope"] + limit,
             api_key["name"] or "-",
             _state(api_key, now),
             ends,

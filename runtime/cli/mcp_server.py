@@ -20,7 +20,7 @@ from mcp.types import ToolAnnotations
 from pydantic import Field
 
 from runtime import __version__
-from torpor import Client, MayHaveCommitted, Rows, TorporError
+from torpor import Change, Client, MayHaveCommitted, Rows, TorporError
 from torpor.values import json_value
 
 LIMIT: Final = 100
@@ -131,6 +131,14 @@ class _Tools:
         counts = {"rows_affected": done.rows_affected, "last_insert_id": done.last_insert_id}
         return counts if done.returned is None else counts | _rows(done.returned, LIMIT)
 
+    def dry_run(self, database: _Name, sql: str, args: _Args = (), limit: _Limit = LIMIT) -> object:
+        """Return the rows that `execute` would change with this SQL, including those of triggers
+        and cascades, and change nothing. Use this before a write that may change many rows.
+        `tables` counts all rows, also those beyond `limit`."""
+        preview = self.client.database(database).dry_run(sql, args)
+        changes = [*map(_change, preview.changes[:limit])]
+        return asdict(preview, recurse=False) | {"changes": changes}
+
     def create_database(self, database: str) -> object:
         """Create an empty database with this name, unless it exists."""
         self.client.database(database).create()
@@ -147,7 +155,8 @@ def server(client: Client, *, writes: bool, drop: bool, restore: bool = False) -
 
     Args:
         client: Its key limits all tools, too.
-        writes: Add ``execute``, ``create_database``, ``fork_database`` and ``bookmark``.
+        writes: Add ``execute``, ``dry_run``, ``create_database``, ``fork_database`` and
+            ``bookmark``.
         drop: Add ``drop_database``.
         restore: Add ``restore_database``.
     """
@@ -171,6 +180,7 @@ def server(client: Client, *, writes: bool, drop: bool, restore: bool = False) -
     for tool in (tools.list_databases, tools.schema, tools.query, tools.query_all, tools.history):
         add(tool, read_only_hint=True)
     if writes:
+        add(tools.dry_run, read_only_hint=True)
         add(tools.execute, read_only_hint=False, destructive_hint=True)
         for tool in (tools.create_database, tools.fork_database, tools.bookmark):
             add(tool, read_only_hint=False, destructive_hint=False)
@@ -205,6 +215,15 @@ def _as_text(tool: Callable[..., object]) -> Callable[..., str]:
 def _rows(found: Rows, limit: int) -> dict[str, object]:
     rows = [[_shortened(value) for value in row] for row in found.rows[:limit]]
     return {"columns": found.columns, "rows": rows, "row_count": len(found)}
+
+
+def _change(change: Change) -> object:
+    rows = {"key": change.key, "row": change.row, "old": change.old}
+    return {"op": change.op, "table": change.table} | {
+        name: {column: _shortened(value) for column, value in row.items()}
+        for name, row in rows.items()
+        if row is not None
+    }
 
 
 def _shortened(value: Any) -> object:

@@ -118,6 +118,14 @@ match_option = click.option(
 )
 
 
+row_limit_option: Final = click.option(
+    "--row-limit",
+    type=click.IntRange(1, 2**31 - 1),
+    metavar="N",
+    help="A transaction may change at most N rows, and may not change the schema.",
+)
+
+
 def at_option(meaning: str) -> Any:
     """The option ``--at``. A time without a zone is the local time of this machine."""
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from runtime.cli.admin import Admin, pass_admin
-from runtime.cli.target import target
+from runtime.cli.target import row_limit_option, target
 from torpor.calls import TokenScope
 
 
@@ -24,17 +24,19 @@ def token() -> None:
     help="What the token may do.",
 )
 @click.option("--expires", metavar="30d", help="The token expires after this time. Default: never.")
+@row_limit_option
 @pass_admin
 def create(
     admin: Admin,
     database: str,
     scope: TokenScope,
     expires: str | None,
+    row_limit: int | None,
 ) -> None:
     """Print a new token that opens only this database. It is not stored."""
     where = target(database, admin)
     with where.opened() as handle:
-        issued = handle.create_token(scope=scope, expires_in=expires)
+        issued = handle.create_token(scope=scope, expires_in=expires, row_limit=row_limit)
     admin.show({"token": issued.text, "expires_at": issued.expires_at}, issued.text)
 
 

@@ -87,6 +87,8 @@ export function database(app, name, at) {
     post: (path, body) => request(`database/${path}`, { app, body: { database: name, ...body } }),
     read,
     run: (sql, args) => statement("sql", { sql, args, wake: false }),
+    preview: (sql) => statement("sql", { sql, wake: false, dry_run: true }).then((response) => response.preview),
+    revert: (which) => request("database/revert", { app, decode: parse, body: { database: name, ...which } }),
     writtenRows: (which) => request("database/history-rows", { app, decode: parse, query: { database: name, ...which } }),
   };
 }

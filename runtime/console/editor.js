@@ -1,6 +1,7 @@
 // The SQL editor: CodeMirror, with completion from the schema.
 import { useLoad, viewer } from "./api.js";
 import { Result, visible } from "./grid.js";
+import { Preview } from "./revert.js";
 import { namesOf, quoted } from "./sql.js";
 import { Button, counted, Empty, Icon, Notice, Pending, sentence } from "./ui.js";
 import { html, useEffect, useRef, useState } from "./vendor/core.js";
@@ -14,19 +15,24 @@ export function Editor({ db }) {
   const [editor, setEditor] = useState();
   const host = useRef();
   const running = useRef(false);
+  const readOnly = db.at || viewer.scope === "read";
 
-  async function run(sql) {
+  async function run(sql, dry = false) {
     if (running.current || !sql.trim()) return;
     running.current = true;
     setOutcome({ running: true });
     const began = performance.now();
     try {
-      const response = await db.run(sql);
-      const results = response.results ?? [response];
-      setOutcome({ results, began, ms: Math.round(performance.now() - began), asleep: response.asleep });
-      if (results.some((one) => "rows_affected" in one)) names.reload();
+      if (dry) {
+        setOutcome({ preview: await db.preview(sql), began });
+      } else {
+        const response = await db.run(sql);
+        const results = response.results ?? [response];
+        setOutcome({ results, began, ms: Math.round(performance.now() - began), asleep: response.asleep });
+        if (results.some((one) => "rows_affected" in one)) names.reload();
+      }
     } catch (error) {
-      setOutcome({ error });
+      setOutcome({ error, dry });
     }
     running.current = false;
   }
@@ -51,8 +57,9 @@ export function Editor({ db }) {
         <div class="editor" ref=${host}></div>
         <div class="toolbar">
           <${Button} kind="primary" icon="Play" off=${!editor || outcome?.running} onClick=${() => run(editor.text())}>Run<kbd>${RUN}</kbd><//>
+          ${!readOnly && html`<${Button} off=${!editor || outcome?.running} onClick=${() => run(editor.text(), true)}>Preview<//>`}
           <span class="grow"></span>
-          <small>${db.at || viewer.scope === "read" ? "Read-only" : "Writes take effect at once"}</small>
+          <small>${readOnly ? "Read-only" : "Writes take effect at once"}</small>
         </div>
         ${library.error ? html`<div class="padded"><${Pending} of=${library} /></div>` : html`<${Outcome} key=${outcome?.began} file=${db.name} ...${outcome} />`}
       </section>
@@ -68,16 +75,17 @@ function Outline({ table, columns }) {
     </details>`;
 }
 
-function Outcome({ running, error, results, ms, asleep, file }) {
+function Outcome({ running, error, dry, preview, results, ms, asleep, file }) {
   const [chosen, choose] = useState((results?.length ?? 0) - 1);
   const result = results?.[chosen];
   const columns = (result?.columns ?? []).map((name, at) => ({ name, type: result.types[at] }));
   if (running) return html`<p class="pending" role="status">Running…</p>`;
   if (error) {
     const later = +/^statement (\d+): /.exec(error.message)?.[1] > 1; // a script is not atomic
-    const effect = error.unknown ? "A write may have taken effect." : later && "The statements before it have run. Their writes stay, unless a transaction was open.";
+    const effect = dry ? "This was a dry run, so nothing was changed." : error.unknown ? "A write may have taken effect." : later && "The statements before it have run. Their writes stay, unless a transaction was open.";
     return html`<div class="padded"><${Notice} tone="bad">${sentence(error.message)}${effect && html`<p>${effect}</p>`}<//></div>`;
   }
+  if (preview) return html`<${Preview} ...${preview} />`;
   if (!result) return html`<${Empty} icon="SquareTerminal" title="Run a statement">With a selection, only that runs. A read does not wake the database.<//>`;
   const summary = [
     columns.length > 0 && counted(result.rows.length, "row"),

@@ -57,7 +57,7 @@ export function History({ db, id }) {
   }
   const open = (entry, write) => inspect(db, { position: entry.position, request: write.request }, statements(write)).then((done) => {
     if (!done) return;
-    toast(`Reverted ${counted(done.rows, "row")}`);
+    toast(`Reverted ${counted(done.rows, "row")}${done.skipped ? `, and left out ${done.skipped}` : ""}`);
     setView({ filter, cursors: [] });
     log.reload();
   }, (error) => toast(error.message, "bad"));

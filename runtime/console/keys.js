@@ -1,7 +1,7 @@
 // API keys, and how to connect to one database with a token.
 import { admin, allPages, useLoad, viewer } from "./api.js";
 import { visible } from "./grid.js";
-import { Badge, Button, Code, Empty, Field, List, moment, Page, Pending, prompt, reveal, Search, toast, usePage } from "./ui.js";
+import { Badge, Button, Code, counted, Empty, Field, List, moment, Page, Pending, prompt, reveal, Search, toast, usePage } from "./ui.js";
 import { html, useState } from "./vendor/core.js";
 
 const DAY = 86400;
@@ -9,6 +9,9 @@ const LIFETIMES = [[30 * DAY, "30 days"], [DAY, "1 day"], [365 * DAY, "1 year"],
 const SCOPES = [["write", "Read and write"], ["read", "Read only"]];
 
 const stateOf = (key) => (key.revoked ? "Revoked" : key.expires && key.expires < Date.now() / 1000 ? "Expired" : "Active");
+
+const RowLimit = () => html`
+  <${Field} label="Row limit" name="row_limit" type="number" min="1" placeholder="None" hint="The most rows that one transaction may change. It also forbids changes of the schema." />`;
 
 function KeyFields() {
   const [scope, setScope] = useState("write");
@@ -19,6 +22,7 @@ function KeyFields() {
     ${scope !== "operator" && html`
       ${viewer.operator && html`<${Field} label="Application" name="app" required />`}
       <${Field} label="Databases" name="databases" defaultValue="*" hint="A name, or a pattern such as t-*" required />`}
+    ${scope === "write" && html`<${RowLimit} />`}
     <${Field} label="Expires after" name="lifetime" options=${LIFETIMES} />`;
 }
 
@@ -35,7 +39,7 @@ export function Keys() {
       title: "Create an API key",
       verb: "Create",
       body: html`<${KeyFields} />`,
-      submit: ({ lifetime, ...rest }) => admin.post("key/create", { ...rest, expires: +lifetime && Math.floor(Date.now() / 1000) + +lifetime }),
+      submit: ({ lifetime, row_limit, ...rest }) => admin.post("key/create", { ...rest, row_limit: +row_limit || 0, expires: +lifetime && Math.floor(Date.now() / 1000) + +lifetime }),
     });
     keys.reload();
     if (made) reveal("Your new key", made.key);
@@ -57,7 +61,7 @@ export function Keys() {
         ${rows.length > 0 && html`
           <${List} label="Keys" rows=${rows} id=${(one) => one.id} columns=${[
             ["Key", (one) => html`<b>${visible(one.name) || "Unnamed"}</b><small class="mono">${one.id}</small>`, "stacked"],
-            ["Scope", (one) => one.scope],
+            ["Scope", (one) => (one.row_limit ? `${one.scope}, ${counted(one.row_limit, "row")}` : one.scope)],
             ["Opens", (one) => (one.app ? `${one.app}/${one.databases}` : "everything"), "mono wide"],
             ["Expires", (one) => (one.expires ? moment(one.expires) : "Never"), "dim wide"],
             ["State", (one) => html`<${Badge} tone=${stateOf(one) === "Active" ? "good" : "plain"}>${stateOf(one)}<//>`],
@@ -88,8 +92,8 @@ export function Connect({ db, cluster }) {
     const made = await prompt({
       title: `Create a token for ${db.title}`,
       verb: "Create",
-      body: html`<${Field} label="Scope" name="scope" options=${SCOPES} /><${Field} label="Expires after" name="lifetime" options=${LIFETIMES} />`,
-      submit: ({ scope, lifetime }) => db.post("create-token", { scope, expires_in: +lifetime || null }),
+      body: html`<${Field} label="Scope" name="scope" options=${SCOPES} /><${RowLimit} /><${Field} label="Expires after" name="lifetime" options=${LIFETIMES} />`,
+      submit: ({ scope, row_limit, lifetime }) => db.post("create-token", { scope, row_limit: +row_limit || 0, expires_in: +lifetime || null }),
     });
     if (made) reveal("Your new token", made.token, made.expires_at && `It expires on ${moment(made.expires_at)}.`);
   }

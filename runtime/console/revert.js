@@ -1,8 +1,9 @@
-// The rows that one write has changed, and the dialog that puts them back.
+// The rows that one write has changed or would change, and the dialog that puts them back.
+import { useLoad } from "./api.js";
 import { brief, visible } from "./grid.js";
 import { cell, PREVIEW } from "./sql.js";
 import { count, counted, List, Notice, prompt, sentence, usePage } from "./ui.js";
-import { html } from "./vendor/core.js";
+import { html, useRef } from "./vendor/core.js";
 
 const SIGNS = [["inserted", "+", "good"], ["updated", "~", "warn"], ["deleted", "−", "bad"]];
 
@@ -14,45 +15,84 @@ export const Counts = ({ write }) => html`
     ${write.schema ? html`<i>schema</i>` : write.tables && !Object.keys(write.tables).length && html`<i>none</i>`}
   </div>`;
 
-/** Shows the rows of a write. Resolves to the response if the viewer has reverted it. `sql`: its statements. */
+/** The numbers of a response that `parse` has read are objects. */
+const number = (parsed) => +parsed.value;
+
+/** Shows the rows of a write. Resolves to {rows, skipped} if the viewer has reverted it. `sql`: its statements. */
 export async function inspect(db, which, sql) {
   const { changes, irreversible } = await db.writtenRows(which);
+  const unlisted = changes.some((one) => one.op === "reload");
+  // A dry run of a large write takes about as long as its revert, so only that reports its conflicts.
+  const trial = irreversible || unlisted ? {} : await db.revert({ ...which, dry_run: true, skip_conflicts: true }).catch((error) => ({ error }));
   const obstacle = irreversible
-    ? `This write cannot be reverted, because ${irreversible}.`
-    : await db.post("revert", { ...which, dry_run: true }).then(() => "", (error) => sentence(error.message));
-  const rows = changes.filter((one) => one.op !== "reload");
+    ? `This write cannot be reverted, because ${irreversible}. To undo it with all later writes, restore the database to just before it.`
+    : trial.error && sentence(trial.error.message);
+  const skipped = trial.skipped ?? [];
   return prompt({
     title: `The write at ${which.position}`,
-    verb: rows.length && !irreversible ? `Revert ${counted(rows.length, "row")}` : "Revert",
+    verb: trial.rows ? `Revert ${counted(number(trial.rows), "row")}` : "Revert",
     large: true,
-    off: !!obstacle,
+    off: !!obstacle || (skipped.length > 0 && !number(trial.rows)),
     body: html`
       <div class="code"><pre>${sql}</pre></div>
-      ${rows.length > 0 && html`<${Changes} changes=${rows} />`}
+      ${!skipped.length && html`<${Changes} changes=${changes} />`}
       ${obstacle
         ? html`<${Notice} tone="warn">${obstacle}<//>`
-        : html`<p>A revert puts these rows back, and <b>keeps all later writes</b>. It is a write itself, so you can revert it too.</p>`}`,
-    submit: () => db.post("revert", which),
+        : html`<p>A revert puts the rows back, and <b>keeps all later writes</b>. It is a write itself, so you can revert it too.</p>`}
+      ${skipped.length > 0 && html`
+        <${Notice} tone="warn">Later writes are in the way of ${counted(number(trial.skipped_rows), "row")}, which a revert leaves out.<//>
+        <${Changes} changes=${skipped} />`}
+      ${unlisted && !obstacle && html`
+        <label class="row"><input type="checkbox" name="skip" /><span>Leave out the rows that later writes are in the way of</span></label>
+        <${Progress} db=${db} />`}`,
+    submit: ({ skip }) => db.revert({ ...which, skip_conflicts: !!skip || skipped.length > 0 }).then(async (done) => {
+      if (skip && done.skipped.length) {
+        await prompt({ title: `${counted(number(done.skipped_rows), "row")} left out`, verb: "Done", large: true, body: html`<${Changes} changes=${done.skipped} />`, submit() {} });
+      }
+      return { rows: number(done.rows), skipped: number(done.skipped_rows) };
+    }),
   });
 }
 
-function Changes({ changes }) {
-  const [rows, pager] = usePage(changes, 6);
+/** What a long revert is doing, while the form is busy. */
+function Progress({ db }) {
+  const place = useRef();
+  const { data } = useLoad((signal) => (place.current?.closest("form").ariaBusy === "true" ? db.get("revert-progress", {}, signal) : {}), [], 1000);
+  return html`<p ref=${place} role="status">${data?.doing && sentence(data.doing)}</p>`;
+}
+
+/** What a dry run would have changed. */
+export function Preview({ changes, tables, schema }) {
+  const counts = Object.entries(tables).map(([table, rows]) => [table, Object.fromEntries(SIGNS.map(([what]) => [what, number(rows[what])]))]);
   return html`
-    <div class="card">
+    <div class="padded" id="preview">
+      <${Notice}>This was a dry run, so nothing was changed.<//>
+      <${Counts} write=${{ tables: Object.fromEntries(counts), schema }} />
+      <${Changes} changes=${changes} />
+    </div>`;
+}
+
+function Changes({ changes }) {
+  const listed = changes.filter((one) => one.op !== "reload");
+  const unlisted = changes.filter((one) => one.op === "reload" && one.table).map((one) => visible(one.table));
+  const [rows, pager] = usePage(listed, 6);
+  const last = listed[0]?.cause ? ["Left out because it", (one) => visible(one.cause)] : ["After", (one) => values(one.row, one.key), "values"];
+  return html`
+    ${unlisted.length > 0 && html`<p>The rows of ${unlisted.join(", ")} are too many, or cannot be listed.</p>`}
+    ${listed.length > 0 && html`<div class="card">
       <${List} label="Changed rows" rows=${rows} columns=${[
         ["Change", (one) => one.op],
         ["Table", (one) => visible(one.table), "mono"],
         ["Key", (one) => values(one.key), "values"],
         ["Before", (one) => values(one.old, one.key), "values"],
-        ["After", (one) => values(one.row, one.key), "values"],
+        last,
       ]} />
-      ${changes.length > rows.length && html`<div class="toolbar below"><span class="grow"></span>${pager}</div>`}
-    </div>`;
+      ${listed.length > rows.length && html`<div class="toolbar below"><span class="grow"></span>${pager}</div>`}
+    </div>`}`;
 }
 
 /** The columns of `key` are left out. */
-const values = (row = {}, key = {}) => Object.entries(row).filter(([name]) => !Object.hasOwn(key, name)).map(([name, value]) => {
+const values = (row, key = {}) => Object.entries(row ?? {}).filter(([name]) => !Object.hasOwn(key, name)).map(([name, value]) => {
   const one = cell(value, PREVIEW);
   return html`<span><i>${visible(name)}</i> <span class=${one.type}>${brief(one)}</span></span> `;
 });

@@ -194,7 +194,7 @@ function Form({ title, body, verb, danger, type, off, submit, close }) {
     }
   }
   return html`
-    <form ref=${form} onSubmit=${send}>
+    <form ref=${form} onSubmit=${send} aria-busy=${!!busy}>
       <h2>${title}</h2>
       ${body}
       ${type && html`<${Field} label=${`Type ${type} to confirm`} onInput=${(event) => setTyped(event.target.value)} />`}

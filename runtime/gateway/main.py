@@ -69,6 +69,7 @@ from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.api.management import Management
 from runtime.gateway.api.metrics import RequestMetrics
 from runtime.gateway.api.past import Past
+from runtime.gateway.api.revert import Reverts
 from runtime.gateway.api.transfers import Exports
 from runtime.gateway.callers.authentication import Callers
 from runtime.gateway.callers.rate_limits import RateLimits
@@ -178,7 +179,8 @@ class Components:
             lambda app: storage.limits.rates.get(app, 0),
         )
         self.exports = Exports(Slots(config.transfers), router, sealed, past)
-        sql = Handlers(config, executor, queues, storage, self.exports, scheduler, past)
+        reverts = Reverts(router, self.sandboxes, past)
+        sql = Handlers(config, executor, queues, storage, self.exports, scheduler, past, reverts)
         self.gateway = Gateway(
             config, gates, sql, self.callers, rate_limits, log, self.metrics, send
         )

@@ -20,6 +20,7 @@ from runtime.requests.operations import (
     OfApp,
     OneDatabase,
     Operation,
+    RowCounts,
     Text,
 )
 
@@ -61,14 +62,6 @@ class Search(Named, frozen=True):
         str, Meta(max_length=128, description="Only those before this position: `next_cursor`.")
     ] = ""
     limit: Annotated[int, Meta(ge=1, le=2**31 - 1, description="A page has at most 250.")] = 100
-
-
-class RowCounts(Struct, frozen=True):
-    """How many rows of a table were changed, also by triggers and foreign keys."""
-
-    inserted: int
-    updated: int
-    deleted: int
 
 
 class HistoryWrite(Struct, frozen=True):

@@ -62,6 +62,8 @@ class Entry:
     time: int
     """Unix nanoseconds, by the cluster's time."""
     parts: tuple[Part, ...]
+    number: int = 0
+    """How many batches the database had before this one."""
 
     @property
     def statements(self) -> tuple[str, ...]:
@@ -206,7 +208,8 @@ def _matches(
         tokens[batch.number] = max(batch.fencing_token, tokens.get(batch.number, 0))
         parts = [_part(origin, wanted) for origin in batch.origins]
         if parts := tuple(filter(wanted.matches, parts)):
-            entry = Entry(Position(step.segment.generation, write.index), write.time, parts)
+            position = Position(step.segment.generation, write.index)
+            entry = Entry(position, write.time, parts, batch.number)
             found.append((batch.number, batch.fencing_token, entry))
     # A batch was fenced if a later writer has used its number (:mod:`runtime.changes.log`).
     return [entry for number, token, entry in reversed(found) if token == tokens[number]]

@@ -169,11 +169,12 @@ class TemporaryFile(File):
 class _Vfs(apsw.VFS):
     """The files of one connection."""
 
-    def __init__(self, main: File, scratch: Scratch) -> None:
+    def __init__(self, main: File, scratch: Scratch, attached: dict[str, File]) -> None:
         self.name = f"torpor-{next(_NAMES)}"
         super().__init__(self.name, "")
         self._main: File | None = main
         self._scratch = scratch
+        self._attached = attached
 
     def xFullPathname(self, name: str) -> str:
         return name
@@ -186,12 +187,14 @@ class _Vfs(apsw.VFS):
 
     def xOpen(self, name: Any, flags: list[int]) -> Any:
         file, self._main = self._main or TemporaryFile(self._scratch), None
+        if self._attached and isinstance(name, apsw.URIFilename):
+            file = self._attached.pop(name.filename(), file)
         flags[1] = flags[0]
         return file
 
 
-def connect(main: File, scratch: Scratch) -> Any:
+def connect(main: File, scratch: Scratch, attached: dict[str, File] | None = None) -> Any:
     """Open an ``apsw.Connection`` whose main database is this file. Closing the connection closes
-    the file."""
-    vfs = _Vfs(main, scratch)
+    the file. ``ATTACH`` takes its file out of ``attached``, by its name."""
+    vfs = _Vfs(main, scratch, {} if attached is None else attached)
     return apsw.Connection("main", flags=apsw.SQLITE_OPEN_READWRITE, vfs=vfs.name)

@@ -88,6 +88,9 @@ class Caller(msgspec.Struct, frozen=True):
     tokens apart. Empty for the node's own calls."""
     validity: Validity | None = None
     """None for the node's own calls, which nothing revokes."""
+    row_limit: int = 0
+    """The most rows that one transaction may change, or 0 if there is no limit. A caller with a
+    limit may not change a schema either."""
     check: Callable[[], None] = _always_valid
     """Raises :class:`ApiError` (``unauthorized``) if the key or token has been revoked or has
     expired by now. Call it after the last wait before a change is made or data is sent, and never

@@ -31,6 +31,15 @@ A = TypeVar("A", bound=Struct)
 Text = Annotated[str, Meta(max_length=128)]
 Count = Annotated[int, Meta(ge=1, lt=2**62)]
 KeyScope = Literal["read", "write", "admin", "operator"]
+RowLimit = Annotated[
+    int,
+    Meta(
+        ge=0,
+        lt=2**31,
+        description="The most rows that one transaction may change, or 0 for no limit. A limit "
+        "needs the scope write, and also forbids changes of the schema.",
+    ),
+]
 Name = Annotated[
     str,
     Meta(
@@ -104,6 +113,14 @@ class Changed(Struct, frozen=True):
     """It is done, or has begun. `detail` says which, for people."""
 
     detail: str
+
+
+class RowCounts(Struct, frozen=True):
+    """How many rows of a table were changed, also by triggers and foreign keys."""
+
+    inserted: int
+    updated: int
+    deleted: int
 
 
 OPERATOR: Final = Identity(LOCAL, "", "operator")

@@ -288,7 +288,7 @@ class GatewaySettings:
     transfer_timeout: float = setting(
         duration(1.0, 86400.0),
         600.0,
-        "An export or import that takes longer fails.",
+        "An export, import or revert that takes longer fails.",
     )
     idempotency_ttl: float = setting(
         duration(900.0, 30 * 86400.0),

@@ -46,9 +46,8 @@ DDL: Final = frozenset({"create", "create temp", "alter", "drop", "analyze", "pr
 MIGRATE: Final = "apply migration"
 """The verb of :meth:`runtime.sql.plans.Plan.statement`. No SQL text has this verb."""
 REVERT: Final = "revert request"
-CHECK_REVERT: Final = "check revert"
-"""The verbs of a statement whose argument is the effect of a request to undo. The second one only
-looks for conflicts. No SQL text has them either."""
+"""The verb of a statement whose argument is a :data:`runtime.sql.reverts.Step`. No SQL text has it
+either."""
 WRITES: Final = (
     DML | DDL | {"reindex", "vacuum", "pragma header", "begin immediate", MIGRATE, REVERT}
 )

@@ -34,6 +34,8 @@ DETAIL_CHARACTERS: Final = 2000
 """The longest message of an error."""
 PRAGMA_CHARACTERS: Final = 64
 """The longest value of a pragma that a session remembers."""
+SAFE_INTEGER: Final = 2**53 - 1
+"""A JavaScript number holds every integer up to this one."""
 EFFECT_BYTES: Final = 512 << 10
 """The rows that a request has changed are recorded only up to this size, as JSON."""
 EFFECT_TABLES: Final = 256
@@ -156,6 +158,12 @@ class Request(Struct, array_like=True, tag=True):
     means."""
     read_only: bool = False
     """The caller has the scope ``read``. A statement that writes fails with :data:`FORBIDDEN`."""
+    row_limit: int = 0
+    """If this is not 0, a transaction fails with :data:`FORBIDDEN` if it changes more rows, or the
+    schema."""
+    dry_run: bool = False
+    """The statements may write without the write lock. Their changes are described in
+    :attr:`Outcome.preview`, and then discarded."""
 
     # The remaining fields decide where the request runs. A sandbox ignores them.
     database: str = ""
@@ -242,6 +250,8 @@ class SandboxJob(Struct, array_like=True):
     step of a session."""
     quick: bool = False
     """The requests are reads, and share :data:`QUICK_S` of CPU time."""
+    past: bool = False
+    """The job needs the files of past states, which the sandbox requests first."""
 
 
 class Result(Struct, frozen=True, array_like=True, gc=False):
@@ -282,6 +292,9 @@ class Outcome(Struct, array_like=True, omit_defaults=True):
     in_transaction: bool = False
     nonce: str = ""
     """The nonce of the request's :class:`Step`."""
+    preview: Annotated[bytes, Since(3)] = b""
+    """After a dry run, its sandbox puts the JSON of :class:`runtime.changes.operations.Preview`
+    here."""
 
     @property
     def behind(self) -> bool:
@@ -320,8 +333,9 @@ class Counts(Struct, frozen=True, array_like=True):
     inserted: _Count
     updated: _Count
     deleted: _Count
-    definition: _Count = 0
-    """A checksum of the table's definition at that time, if its rows were recorded."""
+    moved: _Count = 0
+    """How many rows an UPDATE has given another key. If the rows were not recorded, only changes of
+    a row id are counted. In an effect of version 0 this has no meaning."""
 
     @property
     def total(self) -> int:
@@ -334,34 +348,55 @@ class Effect(Struct, omit_defaults=True):
 
     tables: Annotated[dict[_Table, Counts], Meta(max_length=EFFECT_TABLES)] = {}
     schema: bool = False
-    """It has changed the schema, or more tables than can be listed."""
+    """It has changed the schema or the file's header, or more tables than can be listed."""
     reload: _Tables = []
     """The tables that have changes which are not in ``rows``."""
     indexes: _Tables = []
     """The full-text indexes of other tables that have changed."""
     rows: Annotated[str, Meta(max_length=EFFECT_BYTES)] = ""
-    """A JSON array of :class:`runtime.changes.operations.Change`, or empty."""
-    dropped: _Tables = []
-    """The tables that were dropped. Their rows are not counted, and their names may be reused."""
+    """A JSON array of :class:`runtime.changes.operations.Change`, or empty. For a revert, a change
+    may have two more members. ``replaced`` marks an update whose key now belongs to another row,
+    and has the columns that are equal in both. ``rowid`` is the row id that a deleted or replaced
+    row had, unless that is its key."""
+    version: _Count = 0
+    """This is 1 if the effect is complete: it has the following fields, and marks replaced rows. It
+    is 0 in the logs of Torpor 0.3.0, and if there were too many tables."""
+    same_tables: bool = False
+    """Although ``schema`` is set, all tables have the same definitions and row ids as before."""
+    altered: _Tables = []
+    """The tables whose rows cannot be compared with earlier ones: those that were created, dropped,
+    renamed, renumbered by VACUUM, or given other triggers or columns. An added column does not
+    count."""
+    direct: bool = False
+    """A statement has written a virtual table itself, and not by a trigger."""
+    reverts: _Short = ""
+    """The :attr:`runtime.sql.reverts.LoggedRequest.name` of the request that this one has undone
+    completely."""
+
+    @property
+    def unrecorded(self) -> list[str]:
+        """The ordinary tables that have changes which are not in ``rows``."""
+        return [name for name in self.reload if name in self.tables]
+
+    @property
+    def virtual(self) -> list[str]:
+        """The virtual tables that have changed."""
+        return [*self.indexes, *(name for name in self.reload if name not in self.tables)]
+
+    @property
+    def changes_tables(self) -> bool:
+        """Whether any table may have other columns or other rows than ``rows`` shows."""
+        return self.schema and not self.same_tables
 
 
-class Reused(Struct):
-    """The keys that other rows have got since a request, which its revert must not mistake for its
-    own (:mod:`runtime.changes.reuse`)."""
-
-    keys: dict[str, list[str]] = {}
-    """By table, each as the JSON of a change's ``key``."""
-    tables: set[str] = set()
-    """The tables in which that may have happened to any key."""
-
-
-Status = Literal["done", "files", "stage", "lock", "behind", "damaged", "fenced", "aborted"]
-"""``files``: the sandbox waits for the database's open files. ``stage``: a part of a large change
-set, after which another reply follows. ``lock``: the next statement needs the write lock.
+Status = Literal["done", "files", "past", "stage", "lock", "behind", "damaged", "fenced", "aborted"]
+"""``files``: the sandbox waits for the database's open files, and ``past``: for those of past
+states. ``stage``: a part of a large change set, after which another reply follows. ``lock``: the
+next statement needs the write lock.
 ``behind``: the replica has not reached the position yet. ``damaged``: it must not be read, and the
 only outcome has the error. ``fenced``: it shows a newer writer.
 ``aborted``: no write of this job counts, because of the request that the last outcome stands for;
-without an error, that request has only taken too long to share a batch."""
+without an error, that request is only too slow or too large to share a batch."""
 
 
 class Reply(Struct, array_like=True):

@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections import deque
+from collections.abc import Sequence
 from contextlib import ExitStack
 from typing import Final
 
@@ -150,9 +151,16 @@ class Sandbox:
     reusable: bool = True
     """This is False while a reply is outstanding, and after the process has taken much memory."""
 
-    async def run(self, job: SandboxJob, deadline: float, stages: Stages | None = None) -> Reply:
+    async def run(
+        self,
+        job: SandboxJob,
+        deadline: float,
+        stages: Stages | None = None,
+        past: Sequence[str] = (),
+    ) -> Reply:
         """Its reply, shortly after this loop time at the latest. The holder of the write lock gives
-        ``stages``, which gets those of the reply's change set.
+        ``stages``, which gets those of the reply's change set. ``past`` has the paths of the files
+        for :attr:`SandboxJob.past`.
 
         Raises :class:`Crashed`, :class:`Retry` if the files cannot be opened, and what
         :meth:`Stages.add` raises."""
@@ -163,10 +171,11 @@ class Sandbox:
             while True:
                 answer = await channel.answer(self.limit, deadline + _GRACE_S - loop.time())
                 reply = decode(answer, Reply)
-                if reply.status == "files":
+                if reply.status in ("files", "past"):
+                    paths = self.source.paths if reply.status == "files" else past
                     # A disk that hangs must not stop the worker.
                     async with asyncio.timeout_at(deadline):
-                        await loop.run_in_executor(None, self._give)
+                        await loop.run_in_executor(None, self._give, paths)
                 elif reply.status != "stage":
                     if not 0 < len(reply.outcomes) <= len(job.requests):
                         raise Ended
@@ -184,10 +193,10 @@ class Sandbox:
                 ApiError("unavailable", f"its files cannot be read: {error.strerror}")
             ) from None
 
-    def _give(self) -> None:
+    def _give(self, paths: Sequence[str]) -> None:
         with ExitStack() as opened:
             files: list[int] = []
-            for path in self.source.paths:
+            for path in paths:
                 files.append(os.open(path, os.O_RDONLY | os.O_CLOEXEC))
                 opened.callback(os.close, files[-1])
             self.process.give(files)
@@ -198,6 +207,7 @@ def restrict(request: Request, call: Call) -> None:
     cannot be forgotten, because a request has no time to run without it."""
     request.seconds = seconds_until(call.deadline)
     request.read_only = not call.caller.may("write")
+    request.row_limit = call.caller.row_limit
 
 
 def seconds_until(deadline: float) -> float:

@@ -29,6 +29,7 @@ from tests.bench.followed import followed
 from tests.bench.idle import idle
 from tests.bench.lifecycle import lifecycle
 from tests.bench.query import CASES, query
+from tests.bench.revert import revert
 from tests.bench.scale import scale
 
 _FAILURES: Final = (BenchFailed, NodeDidNotStart, BaselineFailed, httpx.HTTPError)
@@ -143,6 +144,10 @@ def _parsed(arguments: Sequence[str] | None) -> Any:
     command.add_argument("--writes", type=_at_least(1), default=50_000, help="(default: 50000)")
     command.set_defaults(run=_followed, shown=("writes",), beside="at first")
 
+    command = commands.add_parser("revert", help="the revert of a large delete with a cascade")
+    command.add_argument("--rows", type=_at_least(2), default=500_000, help="(default: 500000)")
+    command.set_defaults(run=_revert, shown=("rows",), beside="their insert")
+
     _add_tenants(commands.add_parser("tenants", help="many tenants, of which few are busy"))
 
     for command in commands.choices.values():
@@ -230,6 +235,10 @@ async def _idle(directory: Path, given: Any, console: Console) -> list[Figure]:
 
 async def _followed(directory: Path, given: Any, console: Console) -> list[Figure]:
     return await followed(directory, given.writes, console)
+
+
+async def _revert(directory: Path, given: Any, console: Console) -> list[Figure]:
+    return await revert(directory, given.rows, console)
 
 
 async def _scale(directory: Path, given: Any, console: Console) -> list[Figure]:

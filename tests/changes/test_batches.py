@@ -23,7 +23,7 @@ def page(monkeypatch: pytest.MonkeyPatch, batches: list[tuple[int, int]], count:
     writes = [Write(index=n, time=0, command=bytes(one)) for n, one in enumerate(batches, 1)]
     found: dict[int, log._Logged] = {}
     log._add(found, writes, 1, START.number)
-    return log._page(START, found, count, Position(1, len(writes)))
+    return log._page(START, found, count, Position(1, len(writes)), log.PAGE_BYTES)
 
 
 @pytest.mark.parametrize(

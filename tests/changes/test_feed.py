@@ -1,4 +1,4 @@
-"""History's rows, reverts and the change feed, on real nodes. Each database has three replicas among
+"""History's rows, reverts, dry runs, row limits and the change feed, on real nodes. Each database has three replicas among
 four nodes, so some requests reach a node that has none."""
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ import pytest
 
 from runtime.cli.change_commands import SECRET, signature
 from runtime.spawned.cluster import node_rpc
+from tests.changes.logged import numbers
 from tests.changes.mirror import Mirror
 from tests.cli.command import answer, torpor
 from tests.cluster.actions import die
@@ -33,6 +34,7 @@ from torpor import (
     CursorReset,
     Database,
     Forbidden,
+    NoSuchDatabase,
     Refused,
     Unauthorized,
 )
@@ -186,11 +188,11 @@ def test_command_finds_one_of_several_equal_deletes_and_reverts_it_and_then_the_
     assert ids(at=str(entry["time"])) == ids(at=entry["position"]) == []
     code, text = blocking(torpor, nodes[2], "revert", name, entry["position"], "--dry-run")
     assert (code, "3 rows can be put back" in text) == (0, True), text
-    assert database.info().hibernating
+    assert ids() == [9]
 
     assert blocking(answer, nodes[3], "revert", name, entry["position"], "--yes")["rows"] == 3
     assert ids() == [2, 3, 4, 9]
-    with pytest.raises(Conflict, match=r't {"id":2} exists again'):
+    with pytest.raises(Conflict, match="already reverted"):
         database.revert(entry["position"])
     database.revert(database.history().entries[0].position)
     assert ids() == [9]
@@ -207,10 +209,107 @@ def test_revert_sees_in_history_that_an_id_was_given_to_another_row(clients: lis
     database.execute("DELETE FROM t")
     database.execute("INSERT INTO t (v) VALUES ('user')")
     for client in clients:
-        with pytest.raises(Conflict, match="may be another row"):
+        with pytest.raises(Conflict, match="inserted again by the later write"):
             client.database("reused").revert(position)
     last = database.history().entries[0].position
     assert [database.revert(last, idempotency_key="k").repeated for _ in "12"] == [False, True]
+
+
+def test_large_delete_is_reverted_after_an_added_column_and_conflicts_can_be_left_out(
+    nodes: list[Node], clients: list[Client]
+) -> None:
+    database, name = created(clients[0], "large"), f"{APP}/large"
+    database.execute(f"{numbers(3000)} INSERT INTO t SELECT i, hex(randomblob(150)) FROM n")
+    database.execute("DELETE FROM t")
+    position = database.history().entries[0].position
+    database.execute("ALTER TABLE t ADD COLUMN w DEFAULT 7")
+    database.execute("INSERT INTO t (v) VALUES ('later')")
+    hibernate(nodes, "large")
+
+    code, text = blocking(torpor, nodes[1], "revert", name, position, "--yes")
+    assert (code, "--skip-conflicts" in text) == (1, True), text
+    with ThreadPoolExecutor(1) as command:
+        arguments = ("revert", name, position, "--yes", "--skip-conflicts")
+        running = command.submit(blocking, answer, nodes[2], *arguments)
+        phases, written = set[str](), 0
+        while not running.done():
+            phases.add(clients[3].database("large").revert_progress())
+            written += database.execute("INSERT INTO t VALUES (?, 0, 0)", [-written]).rows_affected
+    assert any(phase.startswith("building the state") for phase in phases), phases
+    done = running.result()
+    assert (done["rows"], [row["key"] for row in done["skipped"]]) == (2999, [{"id": 1}])
+    assert database.query("SELECT count(*), sum(w) FROM t").rows == ((3000 + written, 7 * 3000),)
+
+
+def test_revert_never_overwrites_a_write_that_arrives_while_it_is_planned(
+    clients: list[Client],
+) -> None:
+    """Whether the later write comes before the revert or after it, its value has to stay."""
+    database = created(clients[0], "racing")
+    database.execute("INSERT INTO t VALUES (1, 'first')")
+    database.execute("UPDATE t SET v = zeroblob(6e5)")
+    position = database.history().entries[0].position
+    with ThreadPoolExecutor(1) as command:
+        running = command.submit(clients[1].database("racing").revert, position)
+        while "large write" not in database.revert_progress() and not running.done():
+            pass
+        database.execute("UPDATE t SET v = 'later'")
+    assert isinstance(running.exception(), Conflict | None)
+    assert database.query("SELECT v FROM t").scalar() == "later"
+
+
+def test_dry_run_shows_the_rows_on_every_node_and_changes_nothing(
+    nodes: list[Node], clients: list[Client]
+) -> None:
+    database, big = created(clients[0], "tried"), 2**60 + 1
+    database.execute("INSERT INTO t VALUES (?, 'x')", [big])
+    for client in clients:
+        preview = client.database("tried").dry_run("DELETE FROM t WHERE id = ?", [big])
+        assert preview.changes == (Change("delete", "t", {"id": big}, None, {"id": big, "v": "x"}),)
+    script = ("-c", "INSERT INTO t VALUES (1, 1)", "-c", "UPDATE t SET v = 2")
+    shown = blocking(answer, nodes[1], "sql", f"{APP}/tried", "--dry-run", *script)
+    assert shown["tables"] == {"t": {"inserted": 1, "updated": 1, "deleted": 0}}
+    body = {"database": "tried", "queries": ["DELETE FROM t"], "big_integers": "text"}
+    response = httpx.post(
+        f"{nodes[2].gateway}/v1/database/transaction",
+        json=body | {"dry_run": True},
+        headers={"authorization": f"Bearer {nodes[2].key}", "idempotency-key": "k"},
+    )
+    assert response.json()["preview"]["changes"][0]["key"] == {"id": str(big)}
+    assert len(database.history().entries) == 2
+    assert database.query("SELECT * FROM t").rows == ((big, "x"),)
+    with pytest.raises(NoSuchDatabase):
+        clients[0].database("never").dry_run(TABLE)
+
+
+@pytest.mark.parametrize("kind", ["token", "key"])
+def test_row_limit_holds_in_every_dialect_on_every_node(
+    nodes: list[Node], clients: list[Client], kind: str
+) -> None:
+    database = created(clients[0], f"limited-{kind}")
+    database.execute(f"{numbers(5)} INSERT INTO t SELECT i, 0 FROM n")
+    whose = [f"{APP}/{database.name}"] if kind == "token" else ["--app", APP]
+    secret = blocking(answer, nodes[0], kind, "create", *whose, "--row-limit", "2")[kind]
+    two, other_two = (f"UPDATE t SET v = v + 1 WHERE id IN {ids}" for ids in ((1, 2), (3, 4)))
+    for node in nodes:
+        with Client(APP, [node.gateway], secret) as client:
+            limited = client.database(database.name)
+            limited.execute(two)
+            for attempt in (limited.execute, limited.dry_run):
+                with pytest.raises(Forbidden, match="would change 5 rows"):
+                    attempt("DELETE FROM t")
+            with pytest.raises(Forbidden, match="schema"):
+                limited.drop_table("t")
+            with pytest.raises(Forbidden, match="4 rows"), limited.begin() as transaction:
+                transaction.run([two, other_two])
+        steps = [two, "BEGIN", two, other_two, "COMMIT"]
+        response = httpx.post(
+            f"{node.gateway}/db/{database.name}/v2/pipeline",
+            json={"requests": [{"type": "execute", "stmt": {"sql": sql}} for sql in steps]},
+            headers={"authorization": f"Bearer {secret}"},
+        )
+        assert [it["type"] for it in response.json()["results"]] == ["ok"] * 4 + ["error"]
+    assert database.query("SELECT sum(v), count(*) FROM t").rows == ((4 * len(nodes), 5),)
 
 
 def test_request_that_does_not_wait_has_every_acknowledged_write(clients: list[Client]) -> None:

@@ -405,12 +405,20 @@ def test_wrong_drizzle_delete_with_a_cascade_is_found_and_reverted_after_good_wr
         run(page, "SELECT count(*) FROM authors UNION ALL SELECT count(*) FROM posts")
         expect_column(page, 1, [98 + 1, 196 + 1])
 
+        page.get_by_role("textbox", name="SQL").fill("DELETE FROM authors")
+        press(page, "Preview")
+        expect(page.locator("#preview .counts")).to_have_text(
+            re.compile(r"authors −99\s*posts −197")
+        )
+        run(page, "SELECT count(*) FROM authors")
+        expect_column(page, 1, [99])
+
         visit(page, f"/db/{APP}/blog/history")
         page.get_by_label("Search statements").fill("delete from")
         page.get_by_label("Least number of rows").fill("10")
         expect(page.locator(".counts")).to_have_count(1)
         press(page, "Review")
-        expect(page.locator("dialog")).to_contain_text('authors {"id":3} exists again')
+        expect(page.locator("dialog")).to_contain_text("already reverted")
         expect(page.locator("dialog [type=submit]")).to_be_disabled()
 
 

@@ -434,6 +434,8 @@ def test_mcp_agent_creates_writes_and_drops_only_with_permission(
             assert "Unknown tool" in await error(writer, "drop_database", database="scratch")
             assert "Unknown tool" in await error(writer, "restore_database", database="scratch")
             await result(writer, "bookmark", database="scratch", name="safe")
+            preview = await result(writer, "dry_run", database="scratch", sql="DELETE FROM t")
+            assert [change["old"] for change in preview["changes"]] == [{"name": "007"}]
             await result(writer, "execute", database="scratch", sql="DELETE FROM t")
             await result(writer, "fork_database", database="scratch", name="tried", at="safe")
             for state in ({"database": "tried"}, {"database": "scratch", "at": "safe"}):

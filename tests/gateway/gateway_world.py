@@ -57,6 +57,7 @@ from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.api.management import Management
 from runtime.gateway.api.openapi import KEYED, OF_CONNECTIONS
 from runtime.gateway.api.past import Past
+from runtime.gateway.api.revert import Reverts
 from runtime.gateway.api.routes import endpoints_of
 from runtime.gateway.api.tokens import TokenEndpoints
 from runtime.gateway.callers.key_ring import new_key
@@ -90,6 +91,7 @@ HISTORY: dict[str, tuple[str, dict[str, Any]]] = {
     "history": ("GET", {}),
     "resolve": ("GET", {}),
     "bookmarks": ("GET", {}),
+    "revert-progress": ("GET", {}),
     "bookmark": ("POST", {"name": "mine"}),
     "delete-bookmark": ("POST", {"name": "mine"}),
     "fork": ("POST", {"name": "mine"}),
@@ -529,7 +531,12 @@ def endpoints() -> tuple[Endpoint, ...]:
     """The table of a gateway's endpoints, which cannot be run."""
     nothing: Any = SimpleNamespace(run=None, slots=None, of=print)
     config = WorkerConfig({})
-    sql = Handlers(config, *[nothing] * 5, Past(Management(config, nothing, nothing)))
+    sql = Handlers(
+        config,
+        *[nothing] * 5,
+        Past(Management(config, nothing, nothing)),
+        Reverts(nothing, nothing, nothing),
+    )
     return endpoints_of(sql, TokenEndpoints(config, nothing, nothing))
 
 

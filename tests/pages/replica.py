@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 from collections.abc import Generator, Sequence
 from contextlib import closing, contextmanager
@@ -36,7 +37,7 @@ def rows_of(reply: Reply) -> list[tuple[Any, ...]]:
     """The rows of the last statement of a reply's last request."""
     outcome = reply.outcomes[-1]
     assert outcome.error is None, outcome.error
-    return [*map(tuple, msgspec.json.decode(outcome.results[-1].json())["rows"])]
+    return [*map(tuple, json.loads(outcome.results[-1].json())["rows"])]
 
 
 class Replica:
@@ -103,9 +104,9 @@ class Sandbox:
     def close(self) -> None:
         self.runner.close()
 
-    def run(self, run: SandboxJob) -> Reply:
+    def run(self, run: SandboxJob, past: Sequence[int] = ()) -> Reply:
         self.stages = []
-        reply = self.runner.run(msgspec.msgpack.decode(encode(run), type=SandboxJob))
+        reply = self.runner.run(msgspec.msgpack.decode(encode(run), type=SandboxJob), past)
         return msgspec.msgpack.decode(encode(reply), type=Reply)
 
     def read(self, *texts: str) -> Reply:

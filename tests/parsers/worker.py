@@ -19,6 +19,7 @@ from runtime.gateway.api.endpoint import Bounds, Endpoint
 from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.api.hrana import baton, http
 from runtime.gateway.api.hrana.runs import Runs
+from runtime.gateway.api.revert import Reverts
 from runtime.gateway.callers.scheduler import Scheduler
 from runtime.gateway.edge.exchange import Exchange
 from runtime.requests.calls import Call, Caller
@@ -75,7 +76,9 @@ class Worker:
 
     async def _assemble(self) -> None:
         scheduler = Scheduler(1, lambda: False)
-        sql = Handlers(CONFIG, _Executor(), *[_UNUSED] * 3, scheduler, _Past())
+        sql = Handlers(
+            CONFIG, _Executor(), *[_UNUSED] * 3, scheduler, _Past(), Reverts(*[_UNUSED] * 3)
+        )
         upload = Endpoint("import", ("POST",), "admin", _UNUSED, Bounds(1, 1))
         self._hrana = http.Http(Runs(CONFIG, sql.executor, scheduler), _UNUSED, upload, _UNUSED)
         self._endpoints: dict[str, Callable[[Call], Awaitable[bytes]]] = {

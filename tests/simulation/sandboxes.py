@@ -34,6 +34,7 @@ class SqlSandbox:
         self._limits = limits
         self._runner: Runner | None = None
         self._job: SandboxJob | None = None
+        self._past: list[int] = []
         self._replies = deque[Reply]()
 
     def send(self, message: bytes) -> None:
@@ -50,6 +51,9 @@ class SqlSandbox:
             self._close()
 
     def give(self, files: Sequence[int]) -> None:
+        if self._runner is not None:
+            self._past = [*map(os.dup, files)]
+            return
         connection = MigratingConnection([*map(os.dup, files)], self._limits)
         self._runner = Runner(connection, self._limits, self._stage)
 
@@ -61,8 +65,11 @@ class SqlSandbox:
                 if self._job.session == "resume":
                     raise Ended
                 return encode(Reply("files"))
+            if self._job.past and not self._past:
+                return encode(Reply("past"))
+            past, self._past = self._past, []
             try:
-                self._replies.append(self._runner.run(self._job))
+                self._replies.append(self._runner.run(self._job, past))
             except FilesReplaced:
                 self._close()
             else:

@@ -24,7 +24,7 @@ from runtime.requests.problems import ApiError, Retry
 from runtime.rqlited.log_check import Row
 from runtime.sql import batch
 from runtime.sql.gates import Gates, Permit
-from runtime.sql.messages import Outcome, Reply, SandboxJob, WriterState
+from runtime.sql.messages import GROUP, Outcome, Reply, SandboxJob, WriterState
 from runtime.sql.sandboxes import Crashed, Source
 from runtime.sql.stages import Stages
 from runtime.sql.storage import Storage
@@ -165,6 +165,37 @@ async def test_queued_writes_share_one_batch_and_fail_separately(leader: Leader)
     before = leader.file.position.batches
     assert await asyncio.gather(*map(leader.insert, (1, -1, 2))) == ["ok", "sql-error", "ok"]
     assert (leader.rows(), leader.file.position.batches) == ([1, 2], before + 1)
+
+
+@in_asyncio
+async def test_writes_that_do_not_fit_into_a_group_get_the_next_one(leader: Leader) -> None:
+    """A group is limited by its count, and its sandbox ends it after a large write."""
+    sizes = []
+
+    async def note_size(job: SandboxJob) -> None:
+        sizes.append(len(job.requests))
+
+    leader.after_sandbox = note_size
+    writes = [leader.write(LARGE), *map(leader.insert, range(2, GROUP + 3))]
+    assert set(await asyncio.gather(*writes)) == {"ok"}
+    assert (leader.rows(), max(sizes)) == ([*range(1, GROUP + 3)], GROUP)
+
+
+@in_asyncio
+async def test_batch_that_the_leader_accepts_counts_only_once_this_replica_has_it(
+    leader: Leader,
+) -> None:
+    await leader.insert(1)
+    leader.deliver = lambda _: [{"rows_affected": 1}]
+    assert await leader.insert(2) == "retry"
+
+
+@in_asyncio
+async def test_keys_expire_faster_than_a_busy_database_stores_them(leader: Leader) -> None:
+    await asyncio.gather(*(leader.insert(1, key=f"old {n}") for n in range(32)))
+    leader.execute([["UPDATE keys SET at = at - 4000"]])
+    await asyncio.gather(*(leader.insert(1, key=f"new {n}") for n in range(8)))
+    assert leader.count("keys") == 8
 
 
 @in_asyncio

@@ -18,7 +18,7 @@ dialect, and :mod:`torpor.django` the Django backend. All other modules are inte
 from torpor.admin import Admin, AsyncAdmin
 from torpor.awaiting import AsyncClient, AsyncDatabase, AsyncStream, AsyncTransaction
 from torpor.blocking import Client, Database, Stream, Transaction
-from torpor.changes import Batch, Change, Changes, Reverted, WrittenRows
+from torpor.changes import Batch, Change, Changes, Preview, Reverted, Skipped, WrittenRows
 from torpor.errors import (
     Conflict,
     CursorReset,
@@ -45,6 +45,7 @@ from torpor.values import (
     History,
     HistoryEntry,
     HistoryWrite,
+    Imported,
     Info,
     Restored,
     Rows,
@@ -76,11 +77,13 @@ __all__ = [
     "History",
     "HistoryEntry",
     "HistoryWrite",
+    "Imported",
     "Info",
     "LimitExceeded",
     "MayHaveCommitted",
     "NoSuchDatabase",
     "NotInHistory",
+    "Preview",
     "Problem",
     "Refused",
     "Restored",
@@ -91,6 +94,7 @@ __all__ = [
     "Schema",
     "ServerFailed",
     "Settings",
+    "Skipped",
     "Stream",
     "Table",
     "Timeout",

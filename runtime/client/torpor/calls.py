@@ -26,6 +26,7 @@ from torpor.values import (
     History,
     HistoryEntry,
     HistoryWrite,
+    Imported,
     Info,
     Restored,
     Row,
@@ -234,8 +235,13 @@ def drop(database: str, id: str | None) -> Call[bool]:
     return Call("POST", f"{_BASE}drop", _success, body, writes=True, once=id is not None)
 
 
-def create_token(database: str, scope: TokenScope, expires_in: float | str | None) -> Call[Token]:
-    body = orjson.dumps({"database": database, "scope": scope, "expires_in": expires_in})
+def create_token(
+    database: str, scope: TokenScope, expires_in: float | str | None, row_limit: int | None = None
+) -> Call[Token]:
+    if row_limit is not None and row_limit < 1:
+        raise ValueError("row_limit must be at least 1, or None for no limit")
+    limit = {} if row_limit is None else {"row_limit": row_limit}
+    body = orjson.dumps({"database": database, "scope": scope, "expires_in": expires_in} | limit)
     return Call("POST", f"{_BASE}create-token", _token, body)
 
 
@@ -269,12 +275,12 @@ def databases(
 
 def import_file(
     database: str, path: str | PathLike[str], replace: bool, progress: Progress | None
-) -> Call[str | None]:
+) -> Call[Imported]:
     """Return the call that imports a SQLite file. Raises OSError if the file cannot be read, and
     ValueError if part of the database is in a log beside the file."""
     query = urlencode({"database": database} | ({"replace": "true"} if replace else {}))
     upload, kind = Upload.of(path, progress), "application/vnd.sqlite3"
-    return Call("POST", f"{_BASE}import?{query}", _undo, kind=kind, writes=True, upload=upload)
+    return Call("POST", f"{_BASE}import?{query}", _imported, kind=kind, writes=True, upload=upload)
 
 
 def backup(database: str, at: Point | None = None) -> Call[bytes]:
@@ -292,7 +298,9 @@ def query_all(
         items = [
             DatabaseRows(item["database"], None, item["error"])
             if item["error"]
-            else DatabaseRows(item["database"], rows_of(_untyped(item), tagged=tagged))
+            else DatabaseRows(
+                item["database"], rows_of(item, tagged=tagged), collations=tuple(item["collations"])
+            )
             for item in members["items"]
         ]
         return RowsPage(tuple(items), members["total"], members["next_cursor"])
@@ -300,10 +308,6 @@ def query_all(
     given = {"app": app or "", "match": match, "sql": sql, "args": json_of(args)}
     body = orjson.dumps(given | {"timeout": seconds, "cursor": cursor})
     return Call("POST", f"{_ADMIN}database/query-all", read, body)
-
-
-def _untyped(members: dict[str, Any]) -> dict[str, Any]:
-    return members | {"types": [""] * len(members["columns"])}
 
 
 def history(
@@ -474,8 +478,8 @@ def _success(body: bytes) -> bool:
     return orjson.loads(body)["success"] is True
 
 
-def _undo(body: bytes) -> str | None:
-    return orjson.loads(body).get("undo")
+def _imported(body: bytes) -> Imported:
+    return made(Imported, {"undo": None} | orjson.loads(body))
 
 
 def _affected(body: bytes) -> int:

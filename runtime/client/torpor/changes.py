@@ -12,11 +12,13 @@ from attrs import frozen
 
 from torpor import calls
 from torpor.calls import Call, Key
-from torpor.values import Value
+from torpor.values import Arguments, Value, json_of
 
 WAIT_S: Final = 120.0
 """How long one request of a follower waits for news."""
 RETRY_S: Final = 1.0
+REVERT_S: Final = 600.0
+"""The default timeout of a revert, which is that of the gateway."""
 
 
 @frozen
@@ -71,6 +73,31 @@ class WrittenRows:
 
 
 @frozen
+class Preview:
+    """What a dry run would have changed."""
+
+    changes: tuple[Change, ...]
+    """The rows, with those of triggers and foreign keys. A ``reload`` stands for a table whose rows
+    are more than a result may have, or cannot be listed."""
+    tables: dict[str, dict[str, int]]
+    """How many rows would be ``inserted``, ``updated`` and ``deleted`` in each table."""
+    schema: bool
+    """Whether the schema would change."""
+    altered: list[str]
+    """The tables that would be created, dropped or redefined."""
+
+
+@frozen
+class Skipped:
+    """A change that a revert has left out."""
+
+    change: Change
+    """It has no ``row``, but ``old`` has the values that were not put back."""
+    cause: str
+    """Continues a sentence whose subject is the row."""
+
+
+@frozen
 class Reverted:
     """The result of a revert."""
 
@@ -79,6 +106,14 @@ class Reverted:
     """How many rows were put back, or would be."""
     repeated: bool
     """Whether an earlier request with the same idempotency key had already done this."""
+    renumbered: int
+    """How many of the rows have a new ``rowid``, because a later row has their old one."""
+    virtual_tables: list[str]
+    """The virtual tables whose changes were undone with the rows."""
+    skipped_rows: int
+    """How many rows were left out."""
+    skipped: tuple[Skipped, ...]
+    """As many of those as a result may have."""
 
 
 @frozen
@@ -100,16 +135,37 @@ def written_rows(database: str, position: str, request: str) -> Call[WrittenRows
     return Call("GET", f"/v1/database/history-rows?{urlencode(given)}", read)
 
 
-def revert(database: str, position: str, request: str, dry_run: bool, key: Key) -> Call[Reverted]:
-    given = {"database": database, "position": position, "request": request, "dry_run": dry_run}
+def dry_run(database: str, sql: str, args: Arguments) -> Call[Preview]:
+    def read(body: bytes) -> Preview:
+        members = orjson.loads(body)["preview"]
+        return calls.made(Preview, members | {"changes": tuple(map(_change, members["changes"]))})
+
+    given = {"database": database, "sql": sql, "args": json_of(args), "format": "rows"}
+    return Call("POST", "/v1/database/sql", read, orjson.dumps(given | {"dry_run": True}))
+
+
+def revert(
+    database: str, position: str, request: str, *, skip_conflicts: bool, dry_run: bool, key: Key
+) -> Call[Reverted]:
+    def read(body: bytes) -> Reverted:
+        members = orjson.loads(body)
+        skipped = tuple(Skipped(_change(row), row["cause"]) for row in members["skipped"])
+        return calls.made(Reverted, members | {"skipped": skipped})
+
+    given = {"database": database, "position": position, "request": request}
     return Call(
         "POST",
         "/v1/database/revert",
-        lambda body: calls.made(Reverted, orjson.loads(body)),
-        orjson.dumps(given),
+        read,
+        orjson.dumps(given | {"skip_conflicts": skip_conflicts, "dry_run": dry_run}),
         writes=not dry_run,
         idempotency_key=calls.key_of(key),
     )
+
+
+def revert_progress(database: str) -> Call[str]:
+    path = f"/v1/database/revert-progress?{urlencode({'database': database})}"
+    return Call("GET", path, lambda body: orjson.loads(body)["doing"])
 
 
 def since(database: str, after: str | None, wait: float) -> Call[Changes]:

@@ -111,6 +111,8 @@ class DatabaseRows:
     rows: Rows | None
     """Its rows, from one snapshot, or None if the query has failed there."""
     error: str | None = None
+    collations: tuple[str, ...] = ()
+    """The declared collation of each column, in lower case. An expression has ``binary``."""
 
 
 @frozen
@@ -176,6 +178,20 @@ class Forked:
     """The position in the source's history that the fork has copied."""
     expires_at: int | None
     """When the fork expires, in Unix seconds. None means that it never expires."""
+
+
+@frozen
+class Imported:
+    """The result of an import."""
+
+    checked: list[str]
+    """The checks that have run on the imported database."""
+    warnings: list[str]
+    """What does not work in it: statements that fail, and searches that return wrong rows."""
+    notes: list[str]
+    """What the import has changed or left out, and rows that violate a constraint."""
+    undo: str | None
+    """The position to which a restore undoes the import. None if the database is new."""
 
 
 @frozen

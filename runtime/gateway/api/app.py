@@ -41,7 +41,7 @@ from runtime.gateway.edge import asgi
 from runtime.gateway.edge.exchange import ClientRequest, Exchange, Handler, new_request_id
 from runtime.gateway.log import Log
 from runtime.gateway.routing import schema_gate
-from runtime.gateway.routing.messages import Export, Migrate, Work
+from runtime.gateway.routing.messages import Export, Migrate, Revert, RevertProgress, Work
 from runtime.machine import clock
 from runtime.requests import operations
 from runtime.requests.calls import NO_APP, Call, Caller, checked, public_path
@@ -205,6 +205,8 @@ class Gateway:
                 checked(call, work.database)
                 if isinstance(work, Export):
                     return await self._sql.exports.forwarded(call, work)
+                if isinstance(work, Revert | RevertProgress):
+                    return await self._sql.reverts.serve(call, work)
                 return await self._sql.executor.serve(call, work)
             finally:
                 scheduler.leave(app)

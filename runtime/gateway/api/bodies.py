@@ -15,8 +15,9 @@ from typing import Annotated, Any, Final, Literal, TypeVar
 import msgspec
 from msgspec import Meta, Struct
 
+from runtime.changes.operations import Preview
 from runtime.history.operations import Point
-from runtime.requests.operations import Name, Named, Text
+from runtime.requests.operations import Name, Named, RowLimit, Text
 from runtime.requests.problems import ApiError
 from runtime.sql.messages import Failure, State
 
@@ -43,6 +44,10 @@ Reading = Annotated[str, Meta(extra_json_schema={"minLength": 1, "examples": ["S
 Writing = Annotated[
     str, Meta(extra_json_schema={"minLength": 1, "examples": ["CREATE TABLE IF NOT EXISTS t (x)"]})
 ]
+DryRun = Annotated[
+    bool,
+    Meta(description="Change nothing, and return what would have changed as `preview`."),
+]
 Table = Annotated[str, Meta(min_length=1, extra_json_schema={"examples": ["t"]})]
 
 
@@ -64,21 +69,20 @@ class Export(Named, frozen=True):
 
 class Revert(Named, frozen=True):
     """Undo the write at a ``position`` of the history, and keep all later ones. ``request``: the id
-    of one of its requests, which is needed only if several have changed rows. ``dry_run``: only
-    look for rows that later writes have changed."""
+    of one of its requests, which is needed only if several have changed rows. ``skip_conflicts``:
+    leave out the rows that later writes are in the way of, instead of failing. ``dry_run``: give
+    the same result, but change nothing."""
 
     position: Text
     request: Text = ""
+    skip_conflicts: bool = False
     dry_run: bool = False
 
 
-class Reverted(Struct, frozen=True):
-    """So many ``rows`` of this ``request`` were put back, or would be. ``repeated``: a request with
-    the same Idempotency-Key had already done this."""
+class Progress(Struct, frozen=True):
+    """What the running revert of a database is ``doing``, for people. It is empty if none runs."""
 
-    request: str
-    rows: int
-    repeated: bool
+    doing: str
 
 
 class CreateToken(Named, frozen=True):
@@ -87,6 +91,7 @@ class CreateToken(Named, frozen=True):
 
     scope: Literal["read", "write"] = "write"
     expires_in: float | str | None = None
+    row_limit: RowLimit = 0
 
 
 class Settings(Named, frozen=True):
@@ -103,9 +108,14 @@ class Import(Named, frozen=True):
 
 
 class Imported(Struct, frozen=True, omit_defaults=True):
-    """`undo`: if the database existed, the position to which a restore undoes the import."""
+    """`checked`: the checks that have run. `warnings`: what does not work in the imported database.
+    `notes`: what was changed or left out, and rows that violate a constraint. `undo`: if the
+    database existed, the position to which a restore undoes the import."""
 
     success: bool
+    checked: list[str]
+    warnings: list[str]
+    notes: list[str]
     undo: str = ""
 
 
@@ -136,6 +146,8 @@ class Query(Struct, frozen=True, forbid_unknown_fields=True):
 class Sql(Query, frozen=True):
     """Any statement. ``consistency``, ``wake`` and ``at`` are for one that reads."""
 
+    dry_run: DryRun = False
+
 
 class Exec(Struct, frozen=True, forbid_unknown_fields=True):
     """A statement that writes."""
@@ -145,6 +157,7 @@ class Exec(Struct, frozen=True, forbid_unknown_fields=True):
     args: Arguments = None
     format: Format = "items"
     big_integers: BigIntegers = "number"
+    dry_run: DryRun = False
 
 
 class Statement(Struct, frozen=True, forbid_unknown_fields=True):
@@ -161,6 +174,7 @@ class Transaction(Struct, frozen=True, forbid_unknown_fields=True):
     queries: Annotated[list[Writing | Statement], Meta(min_length=1)]
     format: Format = "items"
     big_integers: BigIntegers = "number"
+    dry_run: DryRun = False
 
 
 Token = Annotated[str, Meta(extra_json_schema={"description": "What the first step has answered."})]
@@ -234,6 +248,7 @@ class Executed(Struct, frozen=True):
     types: list[str] | msgspec.UnsetType = msgspec.UNSET
     rows: list[list[Value]] | msgspec.UnsetType = msgspec.UNSET
     results: Each = msgspec.UNSET
+    preview: Preview | msgspec.UnsetType = msgspec.UNSET
 
 
 class Answered(Struct, frozen=True):
@@ -249,6 +264,7 @@ class Answered(Struct, frozen=True):
     last_insert_id: int | msgspec.UnsetType = msgspec.UNSET
     repeated: bool | msgspec.UnsetType = msgspec.UNSET
     results: Each = msgspec.UNSET
+    preview: Preview | msgspec.UnsetType = msgspec.UNSET
 
 
 class Done(Struct, frozen=True):
@@ -257,6 +273,7 @@ class Done(Struct, frozen=True):
     success: bool
     results: list[dict[str, Any]]
     repeated: bool | msgspec.UnsetType = msgspec.UNSET
+    preview: Preview | msgspec.UnsetType = msgspec.UNSET
 
 
 class SessionAnswer(Struct, frozen=True):

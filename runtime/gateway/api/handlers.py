@@ -18,6 +18,7 @@ from runtime.admin.operations import DROP
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.api import bodies, statements
 from runtime.gateway.api.past import Past
+from runtime.gateway.api.revert import Reverts
 from runtime.gateway.api.transfers import Exports
 from runtime.gateway.callers.scheduler import Scheduler
 from runtime.gateway.callers.tokens import DROPPED, unauthorized
@@ -49,6 +50,7 @@ class Handlers:
     exports: Exports
     scheduler: Scheduler
     past: Past
+    reverts: Reverts
 
     # SQL.
 
@@ -57,6 +59,8 @@ class Handlers:
         return statements.parse(call, texts, self.config, self.scheduler)
 
     def _execute(self, call: Call, request: Request) -> Awaitable[Outcome]:
+        if request.dry_run:
+            call = replace(call, writes=False, creates=False, idempotency_key="")
         if call.idempotency_key and writes(request.statements):
             request.key, request.digest = call.idempotency_key, statements.digest_of(call, request)
         return self.executor.execute(call, request)
@@ -88,6 +92,7 @@ class Handlers:
         parsed = await self.parse(call, statements.all_given(body.queries, self.config))
         parsed = statements.in_transaction(parsed)
         request = Request(parsed, statements.form_of(body), implicit=True, database=name)
+        request.dry_run = body.dry_run
         outcome = await self._execute(call, request)
         statements.check(parsed, outcome, numbered=True)
         results, more = b",".join(statements.answers(parsed, outcome)), statements.remarks(outcome)
@@ -217,6 +222,7 @@ def _request_of(
     """The request for one text. Raises :class:`ApiError`."""
     statements.check_closed(parsed)
     request = Request(parsed, statements.form_of(body), database=body.database)
+    request.dry_run = isinstance(body, bodies.Sql | bodies.Exec) and body.dry_run
     if isinstance(body, bodies.Exec):
         if all(statement.verb in lexer.READS for statement in parsed):
             detail = "this statement only reads: send it to /v1/database/query"

@@ -64,6 +64,11 @@ class Past:
         body = await self.management.on_database(operations.MATERIALIZE, call, given, incarnation)
         return Path(msgspec.json.decode(body, type=operations.PastFile).path)
 
+    async def file(self, call: Call, name: str, at: str, incarnation: str) -> Source:
+        """Return a past state in a file that has no name, and lives as long as the result. The
+        caller must have checked the scope. Raises :class:`ApiError`."""
+        return _unlinked(await self._materialized(call, name, at, incarnation))
+
     async def exported(self, call: Call, name: str, at: str) -> BinaryIO:
         """Return a past state as an open, unlinked file for an export. Raises :class:`ApiError`."""
         _require_admin(call)
@@ -93,8 +98,7 @@ class Past:
         if kept is not None and kept.state == state:
             source = kept.source
         else:
-            path = await self._materialized(call, name, found.position, found.id)
-            source = _unlinked(path)
+            source = await self.file(call, name, found.position, found.id)
         if (kept := self._kept.get(call.app)) is not None:
             kept.expiry.cancel()
         expiry = asyncio.get_running_loop().call_later(KEPT_S, self._kept.pop, call.app)

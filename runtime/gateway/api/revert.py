@@ -1,42 +1,252 @@
-"""The endpoint ``/v1/database/revert``, which undoes one request as an ordinary write.
+"""The endpoints of a revert, which undoes one request as an ordinary write.
 
-The gateway's own node finds the request's effect in history (:mod:`runtime.changes.feed`), and the
-database's writer applies its inverse (:mod:`runtime.sql.session.revert`).
+A revert runs in the worker that has its database's writer. That passes the log and past states from
+its own node (:mod:`runtime.changes.feed`) to a sandbox (:mod:`runtime.sql.session.revert`), so no
+rows travel between nodes. Other clients go on writing meanwhile. The write lock is taken only at
+the end, for the last few entries of the log and the write itself.
+
+See ``specs/design/history.md#reverts``.
 """
 
 from __future__ import annotations
 
+import asyncio
+from typing import Final, TypeVar
+
 import msgspec
-import orjson
+from attrs import define, field
+from msgspec.structs import replace
 
+from protocol.wire.records import Position
 from runtime.changes import operations
+from runtime.changes.operations import LogPage, Reverted
 from runtime.gateway.api import bodies, statements
-from runtime.gateway.api.handlers import Handlers
+from runtime.gateway.api.past import Past
+from runtime.gateway.routing.messages import Revert, RevertProgress
+from runtime.gateway.routing.router import Local, Router
 from runtime.requests.calls import Call, checked
-from runtime.sql import lexer
-from runtime.sql.messages import Request, Statement
+from runtime.requests.problems import ApiError, Retry
+from runtime.sql import lexer, reverts
+from runtime.sql.gates import Permit
+from runtime.sql.messages import (
+    Failure,
+    Outcome,
+    Reply,
+    Request,
+    Result,
+    SandboxJob,
+    Statement,
+    WriterState,
+)
+from runtime.sql.sandboxes import Crashed, Sandbox, Sandboxes, Source, restrict
+from runtime.sql.write_lock import effect_of, origin
+
+T = TypeVar("T")
+
+_POLL_S: Final = 0.02
+_NOT_STORED: Final = Failure("conflict", "the idempotency key is new")
 
 
-async def revert(sql: Handlers, call: Call) -> bytes:
-    """Revert a request, or only check that no later write is in the way. Raises
-    :class:`ApiError`."""
-    body = bodies.decode(call.body, bodies.Revert)
-    name, management = checked(call, body.database), sql.past.management
-    which = operations.OneWrite(name, body.position, body.request)
-    found = await management.on_database(operations.REVERTIBLE, call, which)
-    recorded = msgspec.json.decode(found, type=operations.Recorded)
+@define(eq=False)
+class Reverts:
+    """The reverts of one worker. The coroutines raise :class:`ApiError`."""
 
-    verb = lexer.CHECK_REVERT if body.dry_run else lexer.REVERT
-    title = f"-- revert {body.position}, request {recorded.request}"
-    request = Request([Statement(title, verb, [], 0)], wake=False, database=name)
-    if call.idempotency_key and not body.dry_run:
-        # The digest leaves out the arguments, since later writes change them.
-        request.key, request.digest = call.idempotency_key, statements.digest_of(call, request)
-    arguments = [recorded.effect, recorded.reused]
-    request = msgspec.structs.replace(request, statements=[Statement(title, verb, arguments, 0)])
-    if not body.dry_run:
-        call.audit("revert", name=name, position=body.position, request=recorded.request)
-    outcome = await sql.executor.execute(msgspec.structs.replace(call, creates=False), request)
-    statements.check(request.statements, outcome)
-    rows = orjson.loads(outcome.results[0].json())["rows_affected"]
-    return msgspec.json.encode(bodies.Reverted(recorded.request, rows, outcome.repeated))
+    _router: Router
+    _sandboxes: Sandboxes
+    _past: Past
+    _running: dict[str, _Revert] = field(factory=dict[str, "_Revert"], init=False)
+    """By the incarnations of their databases. Each has one revert at a time, which bounds the files
+    of its past states."""
+
+    async def run(self, call: Call) -> bytes:
+        """Revert a request for a client."""
+        body = bodies.decode(call.body, bodies.Revert)
+        name = checked(call, body.database)
+        key = "" if body.dry_run else call.idempotency_key
+        work = Revert(name, body.position, body.request, body.skip_conflicts, body.dry_run, key)
+        if not body.dry_run:
+            call.audit("revert", name=name, position=body.position, request=body.request)
+        return msgspec.json.encode(await self.serve(replace(call, writes=not body.dry_run), work))
+
+    async def progress(self, call: Call) -> bytes:
+        """Tell a client what the revert of a database is doing."""
+        name = checked(call, bodies.parameters(call.body, bodies.Named).database)
+        return msgspec.json.encode({"doing": await self.serve(call, RevertProgress(name))})
+
+    async def serve(self, call: Call, work: Revert | RevertProgress) -> Reverted | str:
+        """Run work wherever the database's writer is."""
+        call = replace(call, creates=False)
+        if isinstance(work, Revert):
+            return await self._router.run(call, work, "writer", self._revert)
+        return await self._router.run(call, work, "writer", self._progress)
+
+    async def _progress(self, call: Call, _: RevertProgress, local: Local, permit: Permit) -> str:
+        await local.replica.confirm(call, permit)
+        revert = self._running.get(permit.incarnation)
+        return "" if revert is None else revert.doing
+
+    async def _revert(self, call: Call, work: Revert, local: Local, permit: Permit) -> Reverted:
+        await local.replica.confirm(call, permit)  # Only the leader should begin the work.
+        while (earlier := self._running.get(permit.incarnation)) is not None:
+            try:
+                async with asyncio.timeout_at(call.deadline):
+                    await earlier.ended.wait()
+            except TimeoutError:
+                raise ApiError("busy", "another revert of this database is running") from None
+        revert = self._running[permit.incarnation] = _Revert(call, work, local, permit, self._past)
+        try:
+            sandbox = await self._sandboxes.for_session(
+                call.app, work.database, local.replica.source
+            )
+            try:
+                return await revert.run(sandbox)
+            except Crashed as crashed:
+                raise crashed.problem(call) from None
+            finally:
+                sandbox.reusable = False
+                self._sandboxes.release(sandbox)
+        finally:
+            del self._running[permit.incarnation]
+            revert.ended.set()
+
+
+class _Revert:
+    """One attempt. Its coroutines raise :class:`ApiError`, :class:`Retry` and :class:`Crashed`."""
+
+    _sandbox: Sandbox
+
+    def __init__(self, call: Call, work: Revert, local: Local, permit: Permit, past: Past) -> None:
+        self._call, self._work, self._past = call, work, past
+        self._local, self._permit = local, permit
+        self.doing = "reading the log"
+        """What it is doing, for people."""
+        self.ended = asyncio.Event()
+        self._page = LogPage([], 0, more=False, cursor=None)
+        """The last page of the log."""
+        self._target = ""
+        self._later_writes = -1
+        self._is_open = False
+
+    async def run(self, sandbox: Sandbox) -> Reverted:
+        call, work, writer = self._call, self._work, self._local.writer
+        self._sandbox = sandbox
+        await self._read_log()
+        self._target, request_id = self._page.target, self._page.request
+        title = f"-- revert {work.position}, request {request_id}"
+        statement = Statement(title, lexer.REVERT, ["skip"] if work.skip_conflicts else [], 0)
+        digest = statements.digest_of(replace(call, endpoint="revert"), Request([statement]))
+        if work.key:
+            # A repeated request would otherwise find that its write was reverted already.
+            lookup = Request([], key=work.key, rejected=_NOT_STORED, digest=digest)
+            lookup.database = work.database
+            if (outcome := await writer.submit(call, self._permit, lookup)).repeated:
+                return _repeated(outcome, request_id)
+        await self._plan(batches=0)
+
+        self.doing = "waiting for the write lock"
+        await writer.acquire(call.deadline)
+        try:
+            reply = await writer.run(call, self._permit, self._apply)
+            if reply.outcomes[0].stored is not None:
+                raise Retry(ApiError("unavailable", "another node has just run this revert"))
+            reverted = replace(_result(reply, Reverted), request=request_id)
+            if not work.dry_run:
+                self.doing = f"replicating {reverted.rows} rows"
+                keys = [writer.key(work.key, digest, _outcome(reverted))] if work.key else []
+                effect = effect_of(reply, 0)
+                about = origin(call, [statement], effect)
+                await writer.commit(call, self._permit, reply.changes, keys, [about], effect=effect)
+            return reverted
+        finally:
+            writer.release()
+
+    async def _apply(self, position: WriterState) -> Reply:
+        """Put the rows back, under the write lock. The sandbox must first know all batches."""
+        if self._page.batches < position.batches:
+            await self._read_log()
+            await self._plan(position.batches)
+        self.doing = "putting the rows back"
+        step = reverts.Apply(self._work.skip_conflicts, self._work.dry_run)
+        return await self._step(step, lock=position)
+
+    async def _read_log(self) -> None:
+        work = self._work
+        given = operations.LogFrom(work.database, work.position, work.request, self._page.cursor)
+        body = await self._past.management.on_database(
+            operations.LOG, self._call, given, self._permit.incarnation
+        )
+        self._page = msgspec.json.decode(body, type=LogPage)
+
+    async def _plan(self, batches: int) -> None:
+        """Give the sandbox the log from the last page on, through at least so many batches, and
+        the past states that it requests."""
+        while True:
+            page = self._page
+            last = not page.more and page.batches >= batches
+            reply = await self._step(reverts.Note(self._target, page.requests, last))
+            pending = _result(reply, reverts.Pending)
+            self._later_writes += len(page.requests)
+            self.doing = f"reading the later writes ({self._later_writes} so far)"
+            if last:
+                break
+            if not page.more:
+                await asyncio.sleep(_POLL_S)  # This replica is about to apply the last batch.
+            await self._read_log()
+        while pending.requests:
+            position, _ = reverts.order_of(pending.next)
+            write = f"the large write at {position}"
+            write += f" ({pending.requests - 1} more follow)" if pending.requests > 1 else ""
+            self.doing = f"building the state before {write}"
+            before = await self._state(Position(position.generation, position.index - 1))
+            self.doing = f"building the state after {write}"
+            after = await self._state(position)
+            self.doing = f"finding the rows of {write}"
+            paths = before.paths + after.paths
+            pending = _result(
+                await self._step(reverts.Compare(pending.next), past=paths), reverts.Pending
+            )
+
+    async def _state(self, position: Position) -> Source:
+        database, incarnation = self._work.database, self._permit.incarnation
+        return await self._past.file(self._call, database, str(position), incarnation)
+
+    async def _step(
+        self, step: reverts.Step, *, lock: WriterState | None = None, past: tuple[str, ...] = ()
+    ) -> Reply:
+        call, replica = self._call, self._local.replica
+        if self._sandbox.source is not replica.source:
+            raise Retry(ApiError("unavailable", "the database's replica has restarted: retry"))
+        call.caller.check()
+        request = Request([Statement("", lexer.REVERT, [step])], key=self._work.key)
+        restrict(request, call)
+        mode, self._is_open = "resume" if self._is_open else "open", True
+        job = SandboxJob(replica.source.name, [request], lock, 0, mode, past=bool(past))
+        stages = None if lock is None else self._local.writer.stages
+        return replica.unless_damaged(await self._sandbox.run(job, call.deadline, stages, past))
+
+
+def _result(reply: Reply, kind: type[T]) -> T:
+    """Decode the result of a step. Raises its error as :class:`ApiError`, or :class:`Crashed`."""
+    outcome = reply.outcomes[0]
+    statements.check((), outcome)
+    try:
+        return msgspec.json.decode(outcome.results[0].json(), type=kind)
+    except (IndexError, msgspec.MsgspecError):
+        raise Crashed(late=False) from None
+
+
+def _outcome(reverted: Reverted) -> Outcome:
+    """Return the outcome to store with an idempotency key. Its rows are left out if they are
+    many."""
+    counts = msgspec.to_builtins(reverted)
+    rows = {"skipped": counts.pop("skipped")}
+    counts["rows_affected"] = counts.pop("rows")  # Torpor 0.3.0 has stored only this.
+    return Outcome([Result(*(msgspec.json.encode(part)[1:-1] for part in (counts, rows)))])
+
+
+def _repeated(outcome: Outcome, request_id: str) -> Reverted:
+    """Undo :func:`_outcome`. Raises :class:`ApiError` if the key was used for another request."""
+    statements.check((), outcome)
+    members = msgspec.json.decode(outcome.results[0].json())
+    members |= {"rows": members["rows_affected"], "request": request_id, "repeated": True}
+    return msgspec.convert(members, Reverted)

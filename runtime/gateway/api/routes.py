@@ -5,11 +5,11 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
+from runtime.changes.operations import Reverted
 from runtime.gateway.api import bodies, sessions
 from runtime.gateway.api.endpoint import DATABASE, DIRECTORY, Bounds, Endpoint, File
 from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.api.imports import Imports
-from runtime.gateway.api.revert import revert
 from runtime.gateway.api.tokens import TokenEndpoints
 from runtime.gateway.callers.scheduler import Slots
 
@@ -216,15 +216,27 @@ def endpoints_of(sql: Handlers, tokens: TokenEndpoints) -> tuple[Endpoint, ...]:
             "revert",
             ("POST",),
             "admin",
-            partial(revert, sql),
-            several,
+            sql.reverts.run,
+            Bounds(config.transfer_timeout_s, config.body_bytes),
             bodies.Revert,
-            bodies.Reverted,
+            Reverted,
             writes=True,
             keyed=True,
             problems=(*write, key, "not-in-history", "conflict", "rejected"),
             summary="Undo one write, and keep all later ones",
             example=_EXAMPLE | {"position": "1.1", "dry_run": True},
+        ),
+        Endpoint(
+            "revert-progress",
+            ("GET",),
+            "admin",
+            sql.reverts.progress,
+            json,
+            bodies.Named,
+            bodies.Progress,
+            problems=DATABASE,
+            summary="What a long revert is doing",
+            example=_EXAMPLE,
         ),
         *management.database_endpoints(),
         Endpoint(

@@ -181,8 +181,11 @@ def shaped(result: Result, endpoint: str, body: bodies.Query | bodies.Exec) -> R
 
 
 def remarks(outcome: Outcome) -> bytes:
-    """The JSON member that says where an outcome is from, if it is not an ordinary one."""
-    return b'"asleep":true' if outcome.asleep else b'"repeated":true' if outcome.repeated else b""
+    """The JSON members that say what kind of outcome this is, if it is not an ordinary one."""
+    source = b'"asleep":true' if outcome.asleep else b'"repeated":true' if outcome.repeated else b""
+    if not outcome.preview:
+        return source
+    return b",".join(filter(None, (source, b'"preview":%b' % outcome.preview)))
 
 
 def error_of(failure: Failure, where: str = "") -> ApiError:

@@ -72,7 +72,10 @@ class TokenEndpoints:
             detail = "expires_in must be a number of seconds, or a duration such as 15m or 30d"
             raise ApiError("bad-request", detail)
         name = checked(call, body.database)
-        call.audit("token create", name=name, scope=body.scope, expires_in=lifetime_s)
+        limit = {"row_limit": body.row_limit} if body.row_limit else {}
+        call.audit("token create", name=name, scope=body.scope, expires_in=lifetime_s, **limit)
+        if body.row_limit and body.scope != "write":
+            raise ApiError("bad-request", "a row limit needs the scope write")
         # A token that could issue tokens could outlive its own expiry.
         if call.caller.key_id == BY_TOKEN:
             raise ApiError(
@@ -86,7 +89,9 @@ class TokenEndpoints:
             )
         database = await self.queues.describe(call.app, name, call.deadline)
         call.caller.check()
-        issued = self.callers.tokens.issue(call.app, name, database, body.scope, lifetime_s)
+        issued = self.callers.tokens.issue(
+            call.app, name, database, body.scope, lifetime_s, body.row_limit
+        )
         return msgspec.json.encode(bodies.CreatedToken(*issued))
 
     async def _revoke(self, call: Call) -> bytes:

@@ -192,7 +192,10 @@ class Callers:
             key_id = LOCAL if key.sha256 == self._local else key_id
             caller = Caller(NO_APP, "admin", key_id, operator=True)
         else:
-            caller = _of_tenant(Caller(key.app, key.scope, key_id, databases=key.databases))
+            of_key = Caller(
+                key.app, key.scope, key_id, databases=key.databases, row_limit=key.row_limit
+            )
+            caller = _of_tenant(of_key)
         return replace(caller, validity=Validity(key.expires or math.inf, key.sha256))
 
     async def _verified(self, text: str) -> Verified:

@@ -131,7 +131,13 @@ class Tokens:
         self._keys = keys
 
     def issue(
-        self, app: str, name: str, database: Described, scope: str, lifetime_s: float | None
+        self,
+        app: str,
+        name: str,
+        database: Described,
+        scope: str,
+        lifetime_s: float | None,
+        row_limit: int = 0,
     ) -> tuple[str, int | None]:
         """Sign a token for one database. Returns it, and its expiry in Unix seconds, or None."""
         import jwt
@@ -148,6 +154,7 @@ class Tokens:
             "database_id": database.incarnation,
             "generation": database.token_generation,
         }
+        claims |= {"row_limit": row_limit} if row_limit else {}
         timed = claims if expires is None else claims | {"exp": expires}
         own = self._keys[-1]
         headers = {"secret": own.secret} if own.secret else None
@@ -250,7 +257,19 @@ class Tokens:
         incarnation, generation = "", 0
         if issuer is _OWN:
             incarnation, generation = claims["database_id"], claims["generation"]
-        caller = Caller(str(app), named[-1], BY_TOKEN, databases=databases, incarnation=incarnation)
+        row_limit = claims.get("row_limit", 0)
+        if type(row_limit) is not int or not 0 <= row_limit < 2**31:
+            raise unauthorized("the token's claim 'row_limit' must be a number of rows")
+        if row_limit and named[-1] == "admin":
+            raise unauthorized("a token with the claim 'row_limit' cannot have the scope admin")
+        caller = Caller(
+            str(app),
+            named[-1],
+            BY_TOKEN,
+            databases=databases,
+            incarnation=incarnation,
+            row_limit=row_limit,
+        )
         return Verified(caller, expires, generation)
 
 

@@ -4,7 +4,8 @@ The dialects in ``api/`` call :meth:`Executor.execute`. If another node or worke
 request, it arrives there at :meth:`Executor.serve`, and takes the same steps:
 
 - A step of a session goes to that session.
-- A request that may write queues for the write lock, unless its caller may only read.
+- A request that may write queues for the write lock, unless its caller may only read. A dry run
+  counts as a read.
 - A read of a hibernating database is answered from a sealed replica. If there is none, and the
   client wants no wake, it is answered from history.
 - Any other read joins a group on the leader's node.
@@ -65,7 +66,7 @@ class Executor:
                 outcome = await self.schema_gate.run(call, request, self._dispatch)
             else:
                 outcome = await self._dispatch(call, request)
-            if request.step is None and not writes(request.statements):
+            if request.step is None and (request.dry_run or not writes(request.statements)):
                 # The read may have waited, and seen what was written after a revocation.
                 call.caller.check()
             error = "" if outcome.error is None else outcome.error.type
@@ -101,7 +102,7 @@ class Executor:
         request.schema = call.schema, call.schema_digest
         if request.step is not None:
             return await self.sessions.execute(call, request)
-        if writes(request.statements) and call.caller.may("write"):
+        if writes(request.statements) and call.caller.may("write") and not request.dry_run:
             return await self.router.run(call, request, "writer", _write)
         if call.writes:
             call = replace(call, writes=False)

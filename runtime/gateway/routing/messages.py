@@ -11,6 +11,7 @@ from typing import Any, Final
 import msgspec
 from msgspec import Struct
 
+from runtime.changes.operations import Reverted
 from runtime.migrations.operations import Fault
 from runtime.requests.calls import Call, Caller, Validity
 from runtime.sql.messages import ExpireKeys, Outcome, Request, encode
@@ -51,7 +52,25 @@ class Export(Struct, frozen=True, array_like=True, tag=True):
     as_sql: bool = False
 
 
-Work = Request | SetForeignKeys | Ping | ExpireKeys | Migrate | Export
+class Revert(Struct, frozen=True, array_like=True, tag=True):
+    """Undoes a request; see :class:`runtime.gateway.api.bodies.Revert`. ``key`` is the idempotency
+    key, if any. The result is :class:`Reverted`."""
+
+    database: str
+    position: str
+    request: str
+    skip_conflicts: bool
+    dry_run: bool
+    key: str
+
+
+class RevertProgress(Struct, frozen=True, array_like=True, tag=True):
+    """The result is a text that says what the database's revert is doing, or is empty."""
+
+    database: str
+
+
+Work = Request | SetForeignKeys | Ping | ExpireKeys | Migrate | Export | Revert | RevertProgress
 
 
 class Forwarded(Struct, array_like=True):
@@ -65,6 +84,7 @@ class Forwarded(Struct, array_like=True):
     incarnation: str
     credential: str
     validity: Validity | None
+    row_limit: int
     request_id: str
     timeout_s: float
     seconds_left: float
@@ -98,6 +118,8 @@ RESULTS: Final[dict[type, msgspec.msgpack.Decoder[Any]]] = {
     ExpireKeys: msgspec.msgpack.Decoder(None),
     Migrate: msgspec.msgpack.Decoder(Migrated),
     Export: msgspec.msgpack.Decoder(None),
+    Revert: msgspec.msgpack.Decoder(Reverted),
+    RevertProgress: msgspec.msgpack.Decoder(str),
 }
 """The decoder for the result of each kind of work."""
 
@@ -115,6 +137,7 @@ def pack(call: Call, work: Work, now: float) -> bytes:
             caller.incarnation,
             caller.credential,
             caller.validity,
+            caller.row_limit,
             call.request_id,
             call.timeout_s,
             call.deadline - now,
@@ -144,6 +167,7 @@ def unpack(message: bytes, now: float) -> tuple[Call, Work]:
         incarnation=sent.incarnation,
         credential=sent.credential,
         validity=sent.validity,
+        row_limit=sent.row_limit,
     )
     call = Call(
         caller,

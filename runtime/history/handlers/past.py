@@ -36,7 +36,7 @@ from runtime.history.service import Histories
 from runtime.machine import clock, randomness, threads
 from runtime.machine.directories import matching
 from runtime.network.peer_query import WITHIN, PeerQuery
-from runtime.requests.operations import PAGE, Identity, Named, Rejected
+from runtime.requests.operations import PAGE, Identity, Named, Rejected, RowCounts
 from runtime.services.audit import AuditLog
 from runtime.services.local_node import LocalNode
 from runtime.services.service import Erased, Request, Service, handles
@@ -332,7 +332,7 @@ def _write(part: search.Part) -> operations.HistoryWrite:
     effect, tables = part.effect, None
     if effect is not None:
         tables = {
-            name: operations.RowCounts(counts.inserted, counts.updated, counts.deleted)
+            name: RowCounts(counts.inserted, counts.updated, counts.deleted)
             for name, counts in effect.tables.items()
         }
     schema = effect is not None and effect.schema

@@ -9,4 +9,6 @@ Start with ``runner``, and go on with ``connection``.
 - ``parameters``: binds Hrana's arguments. ``alter_column``: libSQL's ALTER COLUMN.
 - ``migration_record``: the migrations that a database has, which are part of a change set.
 - ``changed_rows``: what a statement has changed. ``results``: rows as JSON.
+- ``effects``: the rows that a request has changed. ``tables``: how rows are told apart.
+- ``row_limit``: the most rows that a key may change. ``revert``: undoes an earlier request.
 """

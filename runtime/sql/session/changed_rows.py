@@ -3,6 +3,8 @@ changed row on to :class:`Effects`."""
 
 from __future__ import annotations
 
+from collections.abc import Generator
+from contextlib import contextmanager
 from typing import Any
 
 import apsw
@@ -14,25 +16,44 @@ class ChangedRows:
     """Takes the preupdate hook of a connection. Only the main schema counts."""
 
     def __init__(self, db: Any, effects: Effects) -> None:
-        self._effects = effects
-        self.tables: set[str] = set()
-        """The tables in which the statement has changed rows."""
-        self.nested = False
-        """A trigger or a foreign key has changed some of them."""
-        self.inserted: int | None = None
-        """The last row id that the statement has inserted itself."""
+        self._db = db
+        self.recorders = [effects]
+        """Each of these gets all changes."""
+        self.reset()
         db.preupdate_hook(self._on_change)
 
     def reset(self) -> None:
         """Forget the previous statement's changes, before the next statement runs."""
-        self.tables, self.nested, self.inserted = set(), False, None
+        self.tables: set[str] = set()
+        """The tables in which the statement has changed rows."""
+        self.targets: set[str] = set()
+        """Those in which it has done so without a trigger or a foreign key. An empty name stands
+        for the temporary tables."""
+        self.nested = False
+        """A trigger or a foreign key has changed some rows."""
+        self.inserted: int | None = None
+        """The last row id that the statement has inserted itself."""
+
+    @contextmanager
+    def ignored(self) -> Generator[None]:
+        """Remove the hook for a while, which makes large writes to temporary tables faster."""
+        self._db.preupdate_hook(None)
+        try:
+            yield
+        finally:
+            self._db.preupdate_hook(self._on_change)
 
     def _on_change(self, change: Any) -> None:
         if change.database_name != "main":
+            self.targets.add("")
             return
-        self._effects.note(change)
-        self.tables.add(change.table_name)
+        for recorder in self.recorders:
+            recorder.note(change)
+        table = change.table_name
+        self.tables.add(table)
         if change.depth:
             self.nested = True
-        elif change.opcode == apsw.SQLITE_INSERT:
+            return
+        self.targets.add(table)
+        if change.opcode == apsw.SQLITE_INSERT:
             self.inserted = change.rowid_new

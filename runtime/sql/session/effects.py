@@ -13,46 +13,39 @@ A fault here never fails a write. A table whose rows could not be recorded is li
 from __future__ import annotations
 
 import math
-import re
-import zlib
 from binascii import a2b_base64, b2a_base64
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from typing import Any, Final, NamedTuple, cast
 
 import apsw
 import orjson
-from attrs import frozen
 
 from runtime.sql import lexer
 from runtime.sql.lexer import quoted
-from runtime.sql.messages import EFFECT_BYTES, EFFECT_NAME, EFFECT_TABLES, Counts, Effect
+from runtime.sql.messages import EFFECT_BYTES, EFFECT_NAME, EFFECT_TABLES, Counts, Effect, Statement
+from runtime.sql.session import tables
+from runtime.sql.session.tables import Row, Table, Unrecordable, Virtual
 
-VECTOR_CHUNKS: Final = re.compile(r"_vector_chunks\d\d\Z", re.IGNORECASE)
-"""Shadow tables that sqlite-vec does not declare as such, so SQLite would not protect them."""
 _EVENTS: Final = 10_000
 """The most changes that are noted. More would not fit into :data:`EFFECT_BYTES` anyway."""
 _HELD_BYTES: Final = 16 << 20
 """The most bytes of touched rows that are held, before and after the request together."""
 _FEW_BYTES: Final = 1 << 20
 """If a request has written more, the size of each row is checked before it is read again."""
-_EXTERNAL_CONTENT: Final = re.compile(
-    r"""\bUSING\s+fts[45]\b.*[(,]\s*content\s*=\s*['"`\[]?[^\s'"`\],)]""", re.IGNORECASE | re.DOTALL
-)
 _PLACE: Final = {apsw.SQLITE_INSERT: 0, apsw.SQLITE_UPDATE: 1, apsw.SQLITE_DELETE: 2}
+_MOVED: Final = 3
 _OPS: Final = ("insert", "update", "delete")
 _FAULTS: Final = (apsw.Error, UnicodeDecodeError, MemoryError, LookupError)
-_TRIGGERS: Final = (
-    "SELECT sql FROM main.sqlite_schema WHERE type = 'trigger' AND tbl_name = ? COLLATE NOCASE "
-    "ORDER BY name"
-)
+_ALTERING: Final = (apsw.SQLITE_ALTER_TABLE, apsw.SQLITE_CREATE_TRIGGER, apsw.SQLITE_DROP_TRIGGER)
+"""The authorizer's actions that have the name of their table in the second argument."""
+_DROPPING: Final = (apsw.SQLITE_DROP_TABLE, apsw.SQLITE_DROP_VTABLE)
+DEFINING: Final = frozenset((*_ALTERING, *_DROPPING))
+"""The authorizer's actions that :meth:`Effects.authorized` needs."""
 
-Row = dict[str, Any]
-"""The values of a row, by the names of their columns."""
-
-
-class Unrecordable(Exception):
-    """The rows of a table cannot be told apart."""
+_Place = tuple[Any, ...]
+"""Where a row is stored: its row id, or its key in a table without row ids. See :func:`exact`."""
 
 
 def to_json(value: Any) -> Any:
@@ -77,105 +70,6 @@ def exact(values: Iterable[Any]) -> tuple[Any, ...]:
     return tuple([(type(value), value) for value in values])
 
 
-@frozen
-class Table:
-    """An ordinary table of the main schema."""
-
-    name: str
-    definition: int
-    """A checksum of the CREATE statements of the table and its triggers."""
-    places: dict[str, int]
-    """The columns that are not generated, each with its place in a row of the preupdate hook."""
-    key: tuple[str, ...]
-    """The columns of its primary key. Without one, this is a name of its row id."""
-    rowid: str
-    """A name of its row id, or an empty string if it has none."""
-    collations: dict[str, str]
-    """Those of the primary key's index, which may differ from those of its columns."""
-
-    @classmethod
-    def of(cls, db: Any, name: str) -> Table | None:
-        """Read a table's definition. Returns None if there is no such table. Raises
-        :class:`Unrecordable`."""
-        find = "SELECT sql FROM main.sqlite_schema WHERE type = 'table' AND name = ?"
-        if not (found := db.execute(find, (name,)).fetchall()):
-            return None
-        columns = db.execute(f"PRAGMA main.table_xinfo({quoted(name)})").fetchall()
-        ((*_, without_rowid, _strict),) = _listed(db, name)
-        taken = {column[1].lower() for column in columns}
-        rowid = next((alias for alias in lexer.ROWIDS if alias not in taken), "")
-        if not (rowid or without_rowid):
-            raise Unrecordable
-        places = {column[1]: column[0] for column in columns if not column[6]}
-        key = tuple(column[1] for column in sorted(columns, key=lambda c: c[5]) if column[5])
-        texts = [*found, *db.execute(_TRIGGERS, (name,))]
-        definition = zlib.crc32("".join(sql for (sql,) in texts).encode())
-        collations = {
-            column[2]: column[4]
-            for index in db.execute(f"PRAGMA main.index_list({quoted(name)})").fetchall()
-            if index[3] == "pk"
-            for column in db.execute(f"PRAGMA main.index_xinfo({quoted(index[1])})")
-            if column[5]
-        }
-        return cls(
-            name, definition, places, key or (rowid,), "" if without_rowid else rowid, collations
-        )
-
-    @property
-    def columns(self) -> list[str]:
-        """The columns that :meth:`read` returns. The row id is among them if it is the key."""
-        return [*dict.fromkeys((*self.key, *self.places))]
-
-    def read(self, db: Any, by: Sequence[str], values: Sequence[Any]) -> Row | None:
-        """Return the row whose columns ``by`` have these values, or None if there is none."""
-        columns = self.columns
-        found = self._select(db, map(quoted, columns), by, values)
-        return dict(zip(columns, found[0], strict=True)) if found else None
-
-    def size(self, db: Any, by: Sequence[str], values: Sequence[Any]) -> int:
-        """Return about how many bytes :meth:`read` would return, without reading them."""
-        lengths = (f"octet_length({quoted(column)})" for column in self.columns)
-        return sum(n or 0 for row in self._select(db, lengths, by, values) for n in row)
-
-    def _select(
-        self, db: Any, terms: Iterable[str], by: Sequence[str], values: Sequence[Any]
-    ) -> list[tuple[Any, ...]]:
-        select = f"SELECT {', '.join(terms)} FROM main.{quoted(self.name)}"
-        return db.execute(f"{select} WHERE {self.matching(by)}", values).fetchall()
-
-    def matching(self, columns: Sequence[str]) -> str:
-        """Return the condition that these columns equal as many parameters, as the primary key's
-        index compares them. So it finds one row, and by that index."""
-        collated = {name: f" COLLATE {quoted(one)}" for name, one in self.collations.items()}
-        return " AND ".join(f"{quoted(name)} = ?{collated.get(name, '')}" for name in columns)
-
-
-def _listed(db: Any, name: str) -> list[tuple[Any, ...]]:
-    return db.execute(f"PRAGMA main.table_list({quoted(name)})").fetchall()
-
-
-class _Virtual(NamedTuple):
-    """The virtual table that keeps its contents in a shadow table."""
-
-    name: str
-    is_index: bool
-    """It is a full-text index of another table, and can be rebuilt from that."""
-
-
-def _owner(db: Any, name: str) -> _Virtual | None:
-    """Return the virtual table of a shadow table, or None for any other table."""
-    if not VECTOR_CHUNKS.search(name) and [kind for _, _, kind, *_ in _listed(db, name)] != [
-        "shadow"
-    ]:
-        return None
-    virtual = "SELECT name, sql FROM main.sqlite_schema WHERE type = 'table' AND rootpage = 0"
-    owners = [row for row in db.execute(virtual) if name.lower().startswith(f"{row[0].lower()}_")]
-    if not owners:
-        return None
-    owner, sql = max(owners, key=lambda row: len(row[0]))
-    return _Virtual(owner, _EXTERNAL_CONTENT.search(sql) is not None)
-
-
 class _Event(NamedTuple):
     """One call of the preupdate hook."""
 
@@ -187,44 +81,97 @@ class _Event(NamedTuple):
     """This is noted only if the table may have no row ids, in which case it has the key."""
 
 
+class _Touched(NamedTuple):
+    """What the events of one table say about its places."""
+
+    before: dict[_Place, Row | None]
+    """What each place had before its first event, or None if it was free."""
+    vacated: set[_Place]
+    """The places whose row was deleted, or was moved to another place."""
+    inserted: set[_Place]
+
+
 class Effects:
     """The changes of one connection since the last :meth:`take` or :meth:`clear`."""
 
     def __init__(self, db: Any) -> None:
         self._db = db
-        self._known: dict[str, Table | _Virtual | None] = {}
+        self._known: dict[str, Table | Virtual | None] = {}
         """What each table is, in the schema ``_age``."""
         self._age = -1
         self.clear()
 
     def clear(self) -> None:
-        self._counts = defaultdict[str, list[int]](lambda: [0, 0, 0])
+        self._counts = defaultdict[str, list[int]](lambda: [0, 0, 0, 0])
         self._events = defaultdict[str, list[_Event]](list)
         self._lost: set[str] = set()
         """The tables of which some event is missing."""
-        self._dropped: set[str] = set()
+        self._selected: set[str] = set()
+        """The tables for which :meth:`_select_old` has stood in for the hook."""
+        self._targets: set[frozenset[str]] = set()
+        """See :meth:`has_written`."""
+        self._definitions: dict[str, str] | None = None
+        """The tables before the first statement that could change them."""
+        self._altered: set[str] = set()
+        self._verbs: set[str] = set()
         self._noted = self._held = 0
-        self._redefined = self._large = False
+        self._redefined = self._adds_column = self._large = False
+        self._max_events, self._max_held, self._max_bytes = _EVENTS, _HELD_BYTES, EFFECT_BYTES
+        self.reverts = ""
+        """See :attr:`Effect.reverts`."""
 
-    def redefining(self, *, dropped: str | None) -> None:
-        """Note that a table is altered, or that the table ``dropped`` is dropped. Even if that is
-        rolled back, some events may then be of another definition."""
-        self._redefined = True
-        if dropped is not None:
-            self._dropped.add(dropped)
+    def enlarge(self, rows: int, size: int) -> None:
+        """Record up to so many rows, and bytes of JSON, in the next effect. It must not be
+        logged."""
+        self._max_events = max(_EVENTS, rows)
+        self._max_held = max(_HELD_BYTES, 2 * size)
+        self._max_bytes = size
+
+    @property
+    def internal_rows(self) -> int:
+        """How many rows statements have changed in SQLite's own tables, which no effect lists."""
+        return sum(sum(counts) for name, counts in self._counts.items() if tables.is_internal(name))
+
+    # What the connection reports.
+
+    def will_define(self, statement: Statement) -> None:
+        """Prepare for a write that is no INSERT, UPDATE or DELETE. Raises apsw.Error."""
+        if self._definitions is None:
+            self._definitions = tables.definitions(self._db)
+        self._verbs.add(statement.verb)
+        words = lexer.words(statement.sql, 6)
+        self._adds_column = words[5 if words[3] == "." else 3] == "add"
+
+    def authorized(self, action: int, first: str, second: str) -> None:
+        """Take a call of the authorizer with one of the actions :data:`DEFINING`."""
+        # Even if the statement is rolled back, some events may be of another definition.
+        self._redefined |= action == apsw.SQLITE_ALTER_TABLE or action in _DROPPING
+        if action != apsw.SQLITE_ALTER_TABLE or not self._adds_column:
+            self._altered.add(first if action in _DROPPING else second)
+
+    def has_written(self, names: Iterable[str]) -> None:
+        """Note a statement that has changed rows. ``names`` are the tables in which it has done so
+        without a trigger. If all are shadow tables, it has written a virtual table."""
+        self._targets.add(frozenset(names))
 
     def note(self, change: Any) -> None:
         """Take one call of the preupdate hook, for the main schema."""
         table, opcode = change.table_name, change.opcode
-        self._counts[table][_PLACE[opcode]] += 1
-        if self._noted >= _EVENTS or self._held > _HELD_BYTES:
+        counts = self._counts[table]
+        counts[_PLACE[opcode]] += 1
+        if opcode == apsw.SQLITE_UPDATE and change.rowid != change.rowid_new:
+            counts[_MOVED] += 1
+        if self._noted >= self._max_events or self._held > self._max_held:
             self._lost.add(table)
-        elif type(self._known.get(table)) is _Virtual:
+        elif type(self._known.get(table)) is Virtual:
             self._lost.add(table)  # Its rows are never shown, so they should not use up the limits.
         else:
             try:
-                old, new = change.old, None if change.rowid_new else change.new
-            except _FAULTS:  # apsw also fails for any table with a VIRTUAL generated column.
+                try:
+                    old, new = change.old, None if change.rowid_new else change.new
+                except apsw.RangeError:
+                    old, new = self._select_old(change), None
+            except _FAULTS:
                 self._lost.add(table)
                 return
             self._events[table].append(_Event(opcode, change.rowid, change.rowid_new, old, new))
@@ -232,55 +179,99 @@ class Effects:
             for row in (old, new):
                 self._held += sum([len(v) for v in row or () if type(v) in (str, bytes)])
 
+    def _select_old(self, change: Any) -> tuple[Any, ...] | None:
+        """Read the row that is about to change. apsw's hook has no values for a table with a
+        VIRTUAL generated column."""
+        if change.opcode == apsw.SQLITE_INSERT:
+            return None
+        self._selected.add(change.table_name)
+        select = f"SELECT * FROM main.{quoted(change.table_name)} WHERE _rowid_ = ?"
+        return self._db.execute(select, (change.rowid,)).fetchall()[0]
+
+    # The effect.
+
     def take(self, age: int, *, schema_changed: bool, written_bytes: int) -> Effect:
         """Return what has changed, and begin anew. No transaction may be open.
 
         Args:
             age: A number that changes whenever the schema may have changed.
-            schema_changed: Whether the request has changed the schema. Its events may then be of
-                tables and columns that no longer exist, so they are only counted.
+            schema_changed: Whether the request has changed the schema cookie.
             written_bytes: The size of the pages that the request has written.
         """
         if age != self._age:
             self._known, self._age = {}, age
-        names = [name for name in self._counts if not name.lower().startswith("sqlite_")]
-        dropped = sorted(self._dropped) if schema_changed else []
-        listed = {*names, *dropped}
-        if len(listed) > EFFECT_TABLES or any(len(name) > EFFECT_NAME for name in listed):
-            self.clear()
-            return Effect(schema=True)
-        if schema_changed or self._redefined:
-            self._lost.update(names)
         self._large = written_bytes > _FEW_BYTES
-        effect = Effect(schema=schema_changed, dropped=dropped)
-        changes, left = list[Row](), EFFECT_BYTES
+        try:
+            return self._effect(schema_changed=schema_changed)
+        except (Unrecordable, *_FAULTS):
+            return Effect(schema=True)
+        finally:
+            self.clear()
+
+    def _effect(self, *, schema_changed: bool) -> Effect:
+        """Raises :class:`Unrecordable` if not even the tables can be listed."""
+        names = [name for name in self._counts if not tables.is_internal(name)]
+        effect = Effect(schema=schema_changed or "pragma header" in self._verbs)
+        if not (names or effect.schema):
+            return effect
+        effect.version, effect.reverts = 1, self.reverts
+        effect.same_tables = effect.schema
+        if schema_changed:
+            self._compare_definitions(effect)
+        listed = {*names, *effect.altered}
+        if len(listed) > EFFECT_TABLES or any(len(name) > EFFECT_NAME for name in listed):
+            raise Unrecordable
+        if self._redefined or "vacuum" in self._verbs:
+            self._lost.update(names)
+        changes, left = list[Row](), self._max_bytes
         for name in names:
             of_table = self._add_table(effect, name)
             if not of_table:
                 continue
             if (size := len(orjson.dumps(of_table))) > left:
                 effect.reload.append(name)
+                effect.tables[name] = Counts(*self._counts[name])
             else:
                 changes, left = changes + of_table, left - size
-        self.clear()
+        effect.direct = bool(effect.virtual) and any(
+            all(type(self._known.get(name)) is Virtual for name in target)
+            for target in self._targets
+        )
         # With the deletes first, a consumer that applies these in order meets no duplicate key.
         changes.sort(key=lambda change: -_OPS.index(change["op"]))
         effect.rows = orjson.dumps(changes).decode() if changes else ""
         return effect
 
+    def _compare_definitions(self, effect: Effect) -> None:
+        """Add to an effect how the schema has changed. Raises :class:`Unrecordable`."""
+        before, after = self._definitions, tables.definitions(self._db)
+        if before is None:
+            raise Unrecordable
+        vacuumed = "vacuum" in self._verbs
+        altered = self._altered | (after.keys() - before.keys())
+        for name in after if vacuumed else ():
+            with suppress(Unrecordable):
+                table = Table.of(self._db, name)
+                if table is not None and not table.has_primary_key:
+                    altered.add(name)
+        effect.altered = sorted(altered)
+        effect.same_tables = before == after and not (vacuumed or self._redefined)
+
     def _add_table(self, effect: Effect, name: str) -> list[Row]:
         """Add one table to the effect, and return its changes."""
         try:
             if name not in self._known:
-                self._known[name] = _owner(self._db, name) or Table.of(self._db, name)
+                self._known[name] = tables.owner(self._db, name) or Table.of(self._db, name)
             table = self._known[name]
-            if isinstance(table, _Virtual):
+            if isinstance(table, Virtual):
                 listed = effect.indexes if table.is_index else effect.reload
                 listed += [] if table.name in listed else [table.name]
                 return []
             if table is None or name in self._lost:
                 raise Unrecordable
-            changes = self._changes(table)
+            if name in self._selected and "_rowid_" in table.sql.lower():
+                raise Unrecordable  # A column may have that name.
+            changes, moved = self._changes(table)
         except (Unrecordable, *_FAULTS):
             effect.tables[name] = Counts(*self._counts[name])
             effect.reload.append(name)
@@ -288,56 +279,85 @@ class Effects:
         if changes:
             ops = [change["op"] for change in changes]
             inserted, updated, deleted = map(ops.count, _OPS)
-            effect.tables[name] = Counts(inserted, updated, deleted, table.definition)
+            effect.tables[name] = Counts(inserted, updated, deleted, moved)
         return changes
 
-    def _changes(self, table: Table) -> list[Row]:
-        """Compare the touched rows of a table with what they were. Raises :class:`Unrecordable`."""
-        before = self._before(table)
+    def _changes(self, table: Table) -> tuple[list[Row], int]:
+        """Compare the touched rows of a table with what they were. Returns the changes, and how
+        many rows have got another key. Raises :class:`Unrecordable`."""
+        touched = self._touched(table)
         by = (table.rowid,) if table.rowid else table.key
-        places = [[value for _, value in place] for place in before]
-        for place in places if self._large else ():
-            self._held += table.size(self._db, by, place)
-            if self._held > _HELD_BYTES:
+        places = {place: [value for _, value in place] for place in touched.before}
+        for values in places.values() if self._large else ():
+            self._held += table.size(self._db, by, values)
+            if self._held > self._max_held:
                 raise Unrecordable
-        after = [table.read(self._db, by, place) for place in places]
-        old, new = _by_key(table, before.values()), _by_key(table, after)
-        changes = [_change(table, old.get(key), new.get(key)) for key in old | new]
-        return [change for change in changes if change is not None]
+        after = {place: table.read(self._db, by, values) for place, values in places.items()}
+        old_places, new_places = _places_by_key(table, touched.before), _places_by_key(table, after)
+        changes, moved = list[Row](), 0
+        for key in old_places | new_places:
+            old_place, new_place = old_places.get(key, ()), new_places.get(key, ())
+            old, new = touched.before.get(old_place), after.get(new_place)
+            change = _change(table, old, new)
+            if old_place == new_place and not change["row"]:
+                continue
+            changes.append(change)
+            if old_place == new_place and old_place not in touched.vacated:
+                continue
+            moved += new is not None and new_place not in touched.inserted
+            if old is not None and table.has_separate_rowid:
+                change["rowid"] = places[old_place][0]
+            if old is not None and new is not None:
+                equal = [column for column in table.places if column not in change["old"]]
+                change["replaced"] = {column: to_json(old[column]) for column in equal}
+        return changes, moved
 
-    def _before(self, table: Table) -> dict[tuple[Any, ...], Row | None]:
-        """Return what each touched place had before its first event, or None if it was free. A
-        place is a row id, or the key in a table that has none."""
-
-        def place(rowid: int, values: Sequence[Any]) -> tuple[Any, ...]:
+    def _touched(self, table: Table) -> _Touched:
+        def place(rowid: int, values: Sequence[Any]) -> _Place:
             if table.rowid:
                 return exact([rowid])
             return exact(values[table.places[column]] for column in table.key)
 
-        before: dict[tuple[Any, ...], Row | None] = {}
+        touched = _Touched({}, set(), set())
         for opcode, rowid, new_rowid, old, new in self._events[table.name]:
+            new_place = None if opcode == apsw.SQLITE_DELETE else place(new_rowid, new or ())
             if old is not None:
-                row = {table.key[0]: rowid} | {name: old[at] for name, at in table.places.items()}
-                before.setdefault(place(rowid, old), row)
-            if opcode != apsw.SQLITE_DELETE:
-                before.setdefault(place(new_rowid, new or ()), None)
-        return before
+                old_place = place(rowid, old)
+                if old_place not in touched.before:
+                    touched.before[old_place] = _old_row(table, rowid, old)
+                if old_place != new_place:
+                    touched.vacated.add(old_place)
+            if new_place is not None:
+                touched.before.setdefault(new_place, None)
+                if old is None:
+                    touched.inserted.add(new_place)
+        return touched
 
 
-def _by_key(table: Table, rows: Iterable[Row | None]) -> dict[tuple[Any, ...], Row]:
+def _old_row(table: Table, rowid: int, values: Sequence[Any]) -> Row:
+    row = {table.key[0]: rowid} | {name: values[at] for name, at in table.places.items()}
+    # For a row that is older than its column, the hook gives a default of 0.0 as an integer.
+    for name in table.reals:
+        if type(row.get(name)) is int:
+            row[name] = float(row[name])
+    return row
+
+
+def _places_by_key(table: Table, rows: dict[_Place, Row | None]) -> dict[tuple[Any, ...], _Place]:
     """Raises :class:`Unrecordable` if a key has NULL, which SQLite allows in several rows."""
-    found: dict[tuple[Any, ...], Row] = {}
-    for row in filter(None, rows):
-        key = [row[column] for column in table.key]
-        if None in key:
-            raise Unrecordable
-        found[exact(key)] = row
-    return found
+    places: dict[tuple[Any, ...], _Place] = {}
+    for place, row in rows.items():
+        if row is not None:
+            key = [row[column] for column in table.key]
+            if None in key:
+                raise Unrecordable
+            places[exact(key)] = place
+    return places
 
 
-def _change(table: Table, old: Row | None, new: Row | None) -> Row | None:
-    """Return the JSON of :class:`runtime.changes.operations.Change`, or None if the rows are
-    equal. An update has only the columns that differ."""
+def _change(table: Table, old: Row | None, new: Row | None) -> Row:
+    """Return the JSON of :class:`runtime.changes.operations.Change`. An update has only the columns
+    that differ, which may be none."""
     either = old or new
     assert either is not None
     key = {column: to_json(either[column]) for column in table.key}
@@ -349,4 +369,4 @@ def _change(table: Table, old: Row | None, new: Row | None) -> Row | None:
     for member, row in (("row", new), ("old", old)):
         if row is not None:
             change[member] = {column: to_json(row[column]) for column in columns}
-    return change if columns else None
+    return change

@@ -12,7 +12,7 @@ import socket
 import sys
 import time
 from functools import partial
-from typing import Final
+from typing import Final, Literal
 
 import apsw
 import msgspec
@@ -78,14 +78,16 @@ class _Sandbox:
             if self._runner is None:
                 if job.session == "resume":
                     sys.exit(1)  # its transaction is lost, which the worker has to notice
-                send(self._channel, encode(Reply("files")))
-                files = socket.recv_fds(self._channel, 1, _FILES)[1]
-                connection = self._connect(files, self._limits)
+                connection = self._connect(self._request_files("files"), self._limits)
                 self._runner = Runner(connection, self._limits, self._send_stage)
             try:
-                return self._runner.run(job)
+                return self._runner.run(job, self._request_files("past") if job.past else ())
             except FilesReplaced:
                 self._close()
+
+    def _request_files(self, which: Literal["files", "past"]) -> list[int]:
+        send(self._channel, encode(Reply(which)))
+        return socket.recv_fds(self._channel, 1, _FILES)[1]
 
     def _send_stage(self, edits: Edits) -> None:
         send(self._channel, encode(Reply("stage", stage=encode(edits))))

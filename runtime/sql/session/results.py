@@ -16,7 +16,8 @@ from typing import Any, Final
 
 import orjson
 
-from runtime.sql.messages import Form
+from runtime.sql.columns import distinct
+from runtime.sql.messages import SAFE_INTEGER, Form
 from runtime.sql.session.errors import Failed
 
 Description = tuple[tuple[str, str | None], ...]
@@ -28,8 +29,6 @@ _DESCRIPTIONS: Final = 32
 """How many descriptions are cached. Few are needed, because a process serves only one database."""
 _CHUNK_BYTES: Final = 1 << 18
 _CHUNK_ROWS: Final = 256
-_EXACT: Final = 2**53 - 1
-"""A JavaScript number holds every integer up to this one."""
 _INFINITE: Final = {math.inf: orjson.Fragment(b"9e999"), -math.inf: orjson.Fragment(b"-9e999")}
 """As in SQLite's own JSON. JavaScript and Python read these as infinity, so programs need no case
 for them. A parser that rejects them gives an error, never another value."""
@@ -44,7 +43,7 @@ class Cursor:
         self._rows: Iterator[Any] = cursor
         self.description = description
         self._columns, self._described = _columns_of(description)
-        self._names = None if form.rows else _distinct(self._columns)
+        self._names = None if form.rows else distinct(self._columns)
         self._hash = hashlib.sha256() if compared else None
         self.count = 0
         """How many rows have been read."""
@@ -112,7 +111,9 @@ class Cursor:
         if self._form.hrana:
             return orjson.dumps([[*map(_typed, row)] for row in rows])
         if self._form.big_integers_as_text:
-            rows = [[str(v) if type(v) is int and abs(v) > _EXACT else v for v in r] for r in rows]
+            rows = [
+                [str(v) if type(v) is int and abs(v) > SAFE_INTEGER else v for v in r] for r in rows
+            ]
         written = self._dumps(rows)
         # orjson writes an infinite number as null.
         if b"null" in written and any(math.inf in row or -math.inf in row for row in rows):
@@ -160,22 +161,3 @@ def hrana_columns(description: Description) -> bytes:
 
 def _spelled(value: Any) -> Any:
     return _INFINITE.get(value, value) if type(value) is float else value
-
-
-def _distinct(columns: list[str]) -> list[str]:
-    """Return distinct keys for the columns. The second column with a name gets the suffix ``:1``,
-    the third ``:2``, and so on."""
-    taken = set(columns)
-    if len(taken) == len(columns):
-        return columns
-    following: dict[str, int] = {}
-    names: list[str] = []
-    for column in columns:
-        name, n = column, following.get(column, 0)
-        if n:
-            while (name := f"{column}:{n}") in taken:
-                n += 1
-            taken.add(name)
-        following[column] = n + 1
-        names.append(name)
-    return names

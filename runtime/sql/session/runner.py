@@ -19,17 +19,21 @@ import math
 import sys
 import time
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final
 
+import msgspec
 from msgspec import Struct
 
+from runtime.changes.operations import Preview
 from runtime.channel.sql_limits import Limits
 from runtime.pages.layout import Edits
 from runtime.pages.outer import Damaged
 from runtime.pages.vfs import NoRoom
 from runtime.pages.wal_view import FilesReplaced, ViewLost
+from runtime.requests.operations import RowCounts
 from runtime.sql import lexer
+from runtime.sql.changed import listed_changes, with_text_integers
 from runtime.sql.messages import (
     FORBIDDEN,
     QUICK_S,
@@ -77,14 +81,32 @@ def _fatal(error: Exception) -> Failure:
     return Failure("internal-error", f"{type(error).__name__} in {place}; nothing was changed")
 
 
+def _preview(effect: Effect, form: Form) -> bytes:
+    """Return the JSON of :attr:`Outcome.preview`."""
+    tables = {
+        name: RowCounts(counts.inserted, counts.updated, counts.deleted)
+        for name, counts in effect.tables.items()
+    }
+    changes = listed_changes(effect)
+    if form.big_integers_as_text:
+        changes = [*map(with_text_integers, changes)]
+    return msgspec.json.encode(Preview(changes, tables, effect.schema, effect.altered))
+
+
 def _only_selects(request: Request) -> bool:
     has_pragmas = request.state is not None and request.state.pragmas
-    return not has_pragmas and {*map(verb_of, request.statements)} == {"select"}
+    return not (has_pragmas or request.dry_run) and {*map(verb_of, request.statements)} == {
+        "select"
+    }
 
 
 class _NotYet(Exception):
     def __init__(self, status: Status) -> None:
         self.status: Status = status
+
+
+class _NeedsOwnBatch(Exception):
+    """The last request must be run again, in a batch of its own."""
 
 
 class _Seen(Struct, frozen=True):
@@ -113,10 +135,12 @@ class Runner:
         self._bytes_left = 0
         self.broken = False
 
-    def run(self, job: SandboxJob) -> Reply:
-        """Run the worker's requests, and return the reply. If this raises :class:`FilesReplaced`,
-        nothing has taken effect, and the run has to be repeated on a new connection."""
+    def run(self, job: SandboxJob, past: Sequence[int] = ()) -> Reply:
+        """Run the worker's requests, and return the reply. ``past`` has the files for
+        :attr:`SandboxJob.past`. If this raises :class:`FilesReplaced`, nothing has taken effect,
+        and the run has to be repeated on a new connection."""
         began = time.monotonic()
+        self._connection.past_files = past
         self._connection.cpu_deadline = time.thread_time() + QUICK_S if job.quick else math.inf
         while True:
             outcomes = [Outcome([])]
@@ -150,6 +174,8 @@ class Runner:
                             ),
                         )
                     ]
+            except _NeedsOwnBatch:
+                outcomes[-1].error = None
             except Failed as error:
                 self._abort()
                 slow = len(outcomes) > 1 and error.failure.type == "query-timeout"
@@ -237,6 +263,11 @@ class Runner:
             if connection.file.writable:
                 effects.append(connection.effect())
                 effect_bytes += len(effects[-1].rows)
+                # A revert finds these rows by comparing the states before and after the batch.
+                if effects[-1].unrecorded:
+                    if n:
+                        raise _NeedsOwnBatch
+                    break
 
     def _is_full(self, seconds: float) -> bool:
         """Whether a group that has run for so long takes no further request."""
@@ -258,6 +289,9 @@ class Runner:
             outcome.error = pragmas.forgotten(request, connection.foreign_keys)
             if outcome.error is not None:
                 return
+        dry_run = request.dry_run and not request.read_only
+        if dry_run:
+            connection.begin_dry_run()
         try:
             for statement in request.statements:
                 # Only a session can keep a cursor, so more rows are an error here.
@@ -274,13 +308,18 @@ class Runner:
             outcome.error = error.failure
             outcome.left_no_transaction = not connection.in_transaction
         connection.rollback()
+        connection.check_row_limit()  # It forgets what was rolled back.
         outcome.state = connection.state()
+        if dry_run:
+            outcome.preview = _preview(connection.end_dry_run(), request.form)
+            self._bytes_left -= len(outcome.preview)
 
     def _admit(self, request: Request, outcome: Outcome) -> bool:
         """Prepare for a request, and return whether it should run. If not, ``outcome`` has the
         stored result of its idempotency key, or an error."""
         connection = self._connection
         connection.implicit, connection.read_only = request.implicit, request.read_only
+        connection.limit_rows(request.row_limit)
         self._bytes_left = self._limits.result_bytes
         if request.key and connection.file.writable:
             outcome.stored = connection.stored(request.key)
@@ -311,6 +350,12 @@ class Runner:
             if request.read_only:
                 raise Failed(FORBIDDEN, _READ_ONLY, "SQLITE_READONLY") from None
             raise
+        except Failed as error:
+            # With OR FAIL, a statement keeps what it has changed. A timeout keeps nothing.
+            if not isinstance(error, Aborted) and error.failure.type != "query-timeout":
+                connection.check_row_limit()
+            raise
+        connection.check_row_limit()
         self._bytes_left -= len(rows)
         if cursor is not None and not cursor.done:
             self._cursor = cursor

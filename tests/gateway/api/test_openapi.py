@@ -54,7 +54,7 @@ async def test_every_endpoint_is_described_with_its_problems() -> None:
         ),
         *(f"get {below}{name}" for name in ("schema", "settings", "list", "export", "info")),
         *(f"get {below}{name}" for name in ("history", "resolve", "bookmarks")),
-        *(f"get {below}{name}" for name in ("history-rows", "changes")),
+        *(f"get {below}{name}" for name in ("history-rows", "changes", "revert-progress")),
         *(
             f"{operation.method.lower()} /v1/admin/{operation.path}"
             for operation in OPERATIONS.values()

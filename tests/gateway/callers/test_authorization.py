@@ -112,7 +112,7 @@ CASES = [
     Case(READERS, "GET /db/NAME/dump"),
     Case(CREATORS, "POST /v1/database/fork"),
     # Its past, its settings and its tokens.
-    *cases(ADMINS, "GET /v1/database/", "history history-rows resolve bookmarks"),
+    *cases(ADMINS, "GET /v1/database/", "history history-rows resolve bookmarks revert-progress"),
     *cases(ADMINS, "POST /v1/database/", "query fork", {"at": "1.1"}),
     Case(ADMINS, "GET /v1/database/export", {"at": "1.1"}),
     Case(ADMINS, "POST /v1/database/settings", {"foreign_keys": False}),

@@ -343,6 +343,18 @@ def test_a_request_that_names_two_applications_is_refused() -> None:
             check_application(headers, Caller("shop"))
 
 
+def test_request_may_name_its_own_application_or_none() -> None:
+    for headers in ({}, {b"x-torpor-application": b"shop"}):
+        check_application(headers, Caller("shop"))
+
+
+def test_row_limit_of_a_token_is_a_number_and_excludes_the_scope_admin() -> None:
+    tokens = Tokens((SHARED,), Clock())
+    assert tokens.verified(token(row_limit=5)).caller.row_limit == 5
+    for wrong in (token(row_limit="5"), token(row_limit=-1), token(row_limit=5, scope="admin")):
+        assert "row_limit" in problem(lambda wrong=wrong: tokens.verified(wrong))
+
+
 def test_R36_remembered_caller_ends_with_its_expiry_or_revocation() -> None:
     (text, digest), clock = new_key(), Clock()
     key = api_key(bytes.fromhex(digest), "shop", "read", expires=int(NOW) + 60)

@@ -366,6 +366,10 @@ class Stream:
             if has_session and verb in ("savepoint", "release"):
                 break
         del answers[first:]
+        # A transaction over the row limit discards its whole request. Only a session keeps the
+        # earlier steps, and reports the error for the step that has caused it.
+        if self._call.caller.row_limit and len(run) > 1:
+            has_session = has_session or any(_may_write(steps[n]) for n in run)
         if has_session or not is_open:
             return run, has_session
         return (run[:begin], False) if begin else (run, True)
@@ -574,3 +578,7 @@ def _entries(answers: list[Answer]) -> Iterator[bytes]:
                 yield b'{"type":"row","row":%b}' % row
             counts = parts.affected_row_count, parts.last_insert_rowid
             yield b'{"type":"step_end","affected_row_count":%d,"last_insert_rowid":%b}' % counts
+
+
+def _may_write(step: Step) -> bool:
+    return isinstance(step.statement, Statement) and step.statement.verb in lexer.WRITES

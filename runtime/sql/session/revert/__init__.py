@@ -1,0 +1,13 @@
+"""Undoes one request and keeps all later writes, or changes nothing.
+
+A revert runs in the sandbox of a session, and keeps its rows in temporary tables. So one path
+serves one row and millions, and memory does not grow with their number.
+
+- ``steps`` takes the messages of :mod:`runtime.sql.reverts`. Start here.
+- ``changes`` stores what the request and the later writes have changed in one table.
+- ``conflicts`` finds the rows that cannot be put back.
+- ``writes`` puts the others back.
+- ``triggers`` decides how search indexes follow them.
+
+See ``specs/design/history.md#reverts``.
+"""

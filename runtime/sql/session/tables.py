@@ -1,0 +1,158 @@
+"""Reads the definitions of tables, as far as they say how rows are told apart."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Sequence
+from typing import Any, Final, NamedTuple
+
+from attrs import frozen
+
+from runtime.sql import lexer
+from runtime.sql.lexer import quoted
+
+VECTOR_CHUNKS: Final = re.compile(r"_vector_chunks\d\d\Z", re.IGNORECASE)
+"""Shadow tables that sqlite-vec does not declare as such, so SQLite would not protect them."""
+_EXTERNAL_CONTENT: Final = re.compile(
+    r"""\bUSING\s+fts[45]\b.*[(,]\s*content\s*=\s*['"`\[]?[^\s'"`\],)]""",
+    re.IGNORECASE | re.DOTALL,
+)
+_REAL: Final = re.compile(
+    r"(?!.*(INT|CHAR|CLOB|TEXT|BLOB)).*(REAL|FLOA|DOUB)", re.IGNORECASE | re.DOTALL
+)
+"""The declared types that have the affinity REAL (https://sqlite.org/datatype3.html, 3.1)."""
+
+Row = dict[str, Any]
+"""The values of a row, by the names of their columns."""
+
+
+class Unrecordable(Exception):
+    """The rows of a table cannot be told apart."""
+
+
+@frozen
+class Table:
+    """An ordinary table."""
+
+    name: str
+    sql: str
+    """The statement that creates it."""
+    places: dict[str, int]
+    """The columns that are not generated, each with its place in a row of the preupdate hook."""
+    key: tuple[str, ...]
+    """The columns of its primary key. Without one, this is a name of its row id."""
+    rowid: str
+    """A name of its row id, or an empty string if it has none."""
+    collations: dict[str, str]
+    """Those of the primary key's index, which may differ from those of its columns."""
+    reals: frozenset[str]
+    """The columns that have the affinity REAL."""
+
+    @classmethod
+    def of(cls, db: Any, name: str, schema: str = "main") -> Table | None:
+        """Read a table's definition. Returns None if there is no such table. Raises
+        :class:`Unrecordable`."""
+        find = (
+            f"SELECT name, sql FROM {schema}.sqlite_schema "
+            "WHERE type = 'table' AND rootpage AND name = ? COLLATE NOCASE"
+        )
+        if not (found := db.execute(find, (name,)).fetchall()):
+            return None
+        ((name, sql),) = found
+
+        def pragma(which: str, of: str) -> list[tuple[Any, ...]]:
+            return db.execute(f"PRAGMA {schema}.{which}({quoted(of)})").fetchall()
+
+        columns = pragma("table_xinfo", name)
+        ((*_, without_rowid, _strict),) = pragma("table_list", name)
+        taken = {column[1].lower() for column in columns}
+        rowid = next((alias for alias in lexer.ROWIDS if alias not in taken), "")
+        if not (rowid or without_rowid):
+            raise Unrecordable
+        places = {column[1]: column[0] for column in columns if not column[6]}
+        key = tuple(column[1] for column in sorted(columns, key=lambda c: c[5]) if column[5])
+        collations = {
+            column[2]: column[4]
+            for index in pragma("index_list", name)
+            if index[3] == "pk"
+            for column in pragma("index_xinfo", index[1])
+            if column[5]
+        }
+        reals = frozenset(column[1] for column in columns if _REAL.match(column[2]))
+        rowid_name = "" if without_rowid else rowid
+        return cls(name, sql, places, key or (rowid,), rowid_name, collations, reals)
+
+    @property
+    def has_separate_rowid(self) -> bool:
+        """Whether its rows have a row id that is not their key."""
+        return bool(self.rowid and self.collations)
+
+    @property
+    def has_primary_key(self) -> bool:
+        return self.key[0] in self.places
+
+    @property
+    def columns(self) -> list[str]:
+        """The columns that :meth:`read` returns. The row id is among them if it is the key."""
+        return [*dict.fromkeys((*self.key, *self.places))]
+
+    def collate(self, column: str) -> str:
+        """Return the clause with which a column is compared as the primary key's index does it, so
+        that a key finds one row, and by that index."""
+        return f" COLLATE {quoted(self.collations[column])}" if column in self.collations else ""
+
+    def read(self, db: Any, by: Sequence[str], values: Sequence[Any]) -> Row | None:
+        """Return the row whose columns ``by`` have these values, or None if there is none."""
+        columns = self.columns
+        found = self._select(db, map(quoted, columns), by, values)
+        return dict(zip(columns, found[0], strict=True)) if found else None
+
+    def size(self, db: Any, by: Sequence[str], values: Sequence[Any]) -> int:
+        """Return about how many bytes :meth:`read` would return, without reading them."""
+        lengths = (f"octet_length({quoted(column)})" for column in self.columns)
+        return sum(n or 0 for row in self._select(db, lengths, by, values) for n in row)
+
+    def _select(
+        self, db: Any, terms: Iterable[str], by: Sequence[str], values: Sequence[Any]
+    ) -> list[tuple[Any, ...]]:
+        select = f"SELECT {', '.join(terms)} FROM main.{quoted(self.name)}"
+        condition = " AND ".join(f"{quoted(name)} = ?{self.collate(name)}" for name in by)
+        return db.execute(f"{select} WHERE {condition}", values).fetchall()
+
+
+class Virtual(NamedTuple):
+    """The virtual table that keeps its contents in a shadow table."""
+
+    name: str
+    is_index: bool
+    """It is a full-text index of another table, and has no rows of its own."""
+
+
+def definitions(db: Any) -> dict[str, str]:
+    """Return the statement that creates each table of the main schema, except SQLite's own."""
+    select = "SELECT name, sql FROM main.sqlite_schema WHERE type = 'table'"
+    return {name: sql for name, sql in db.execute(select) if not is_internal(name)}
+
+
+def is_internal(name: str) -> bool:
+    """Return whether a table is one of SQLite's own, such as ``sqlite_sequence``."""
+    return name[:7].lower() == "sqlite_"
+
+
+def virtual_tables(db: Any) -> dict[str, str]:
+    """Return the statement that creates each virtual table of the main schema."""
+    select = "SELECT name, sql FROM main.sqlite_schema WHERE type = 'table' AND rootpage = 0"
+    return dict(db.execute(select).fetchall())
+
+
+def owner(db: Any, name: str) -> Virtual | None:
+    """Return the virtual table of a shadow table, or None for any other table."""
+    kinds = [row[2] for row in db.execute(f"PRAGMA main.table_list({quoted(name)})")]
+    if not VECTOR_CHUNKS.search(name) and kinds != ["shadow"]:
+        return None
+    virtual = virtual_tables(db)
+    owners = [table for table in virtual if name.lower().startswith(f"{table.lower()}_")]
+    if not owners:
+        return None
+    longest = max(owners, key=len)
+    return Virtual(longest, _EXTERNAL_CONTENT.search(virtual[longest]) is not None)

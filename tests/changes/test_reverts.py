@@ -1,0 +1,338 @@
+"""Reverts on a file without a cluster. After one, a query has to give what it gives in plain SQLite
+if the wrong write has never run. Each case runs with recorded rows, and with rows from past
+states."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing
+from typing import NamedTuple
+
+import msgspec
+import pytest
+
+from runtime.sql.session import effects
+from tests.changes.logged import Logged, Rejected, logged, numbers
+from tests.sql.database import plain
+
+USERS = """CREATE TABLE users (id INTEGER PRIMARY KEY, name UNIQUE, role, seen);
+    CREATE TABLE cards (id INTEGER PRIMARY KEY, user REFERENCES users ON DELETE CASCADE);
+    INSERT INTO users VALUES (1, 'ada', 'user', 0), (2, 'bo', 'admin', 0);
+    INSERT INTO cards VALUES (1, 2)"""
+EVERYONE = "SELECT * FROM users LEFT JOIN cards ON user = users.id"
+DEMOTE = "UPDATE users SET role = 'user'"
+NEW_USER = "DELETE FROM users WHERE id = 2; INSERT INTO users (name, role) VALUES ('eve', 'user')"
+DOCS = "CREATE TABLE docs (id INTEGER PRIMARY KEY, body, live);"
+VECTORS = """CREATE VIRTUAL TABLE e USING vec0(v float[2], chunk_size=8);
+    INSERT INTO e (rowid, v) VALUES (2, '[1,0]'), (3, '[0,1]');"""
+TEA = "SELECT rowid FROM search('tea') ORDER BY 1"
+
+
+def indexed(options: str = ", content=docs", value: str = "{}.body", when: str = "") -> str:
+    """Return a schema in which triggers keep a full-text index. The order of the two triggers
+    after an update matters: the newer one fires first."""
+    add = f"INSERT INTO search (rowid, body) VALUES (new.id, {value.format('new')})"
+    remove = f"INSERT INTO search (search, rowid, body) VALUES ('delete', old.id, {value})"
+    remove = remove.format("old") if options else "DELETE FROM search WHERE rowid = old.id"
+    triggers = [("INSERT", "new", add), ("DELETE", "old", remove)]
+    triggers += [("UPDATE", "new", add), ("UPDATE", "old", remove)]
+    return f"{DOCS} CREATE VIRTUAL TABLE search USING fts5(body{options});" + "".join(
+        f"CREATE TRIGGER t{n} AFTER {event} ON docs {when.format(row)} BEGIN {body}; END;"
+        for n, (event, row, body) in enumerate(triggers)
+    )
+
+
+ONLY_DELETE_TRIGGER = f"""{DOCS} CREATE VIRTUAL TABLE search USING fts5(body, content=docs);
+    CREATE TRIGGER gone AFTER DELETE ON docs BEGIN
+      INSERT INTO search (search, rowid, body) VALUES ('delete', old.id, old.body); END;
+    INSERT INTO docs VALUES (1, 'tea', 1); INSERT INTO search (search) VALUES ('rebuild')"""
+
+
+class Case(NamedTuple):
+    setup: str
+    wrong: str
+    later: list[str]
+    expected: str
+    """A query that must agree with SQLite, or a part of the error."""
+
+
+EXACT = {
+    "later write to another column": Case(USERS, DEMOTE, ["UPDATE users SET seen = 5"], EVERYONE),
+    "cascade": Case(USERS, "DELETE FROM users", ["INSERT INTO users (id) VALUES (9)"], EVERYONE),
+    "replaced parent": Case(USERS, NEW_USER, ["UPDATE users SET seen = 1 WHERE id = 1"], EVERYONE),
+    "changed keys": Case(USERS, "DELETE FROM cards; UPDATE users SET id = id - 1", [], EVERYONE),
+    "swap in a unique index": Case(
+        USERS,
+        "UPDATE users SET name = id; UPDATE users SET name = iif(id = 1, 'bo', 'ada')",
+        ["UPDATE users SET seen = id"],
+        EVERYONE,
+    ),
+    "added column": Case(
+        USERS,
+        "DELETE FROM users WHERE id = 2; UPDATE users SET seen = 1",
+        ["ALTER TABLE users ADD age DEFAULT 7; UPDATE users SET age = 8 WHERE id = 1"],
+        EVERYONE,
+    ),
+    "new index, statistics and VACUUM": Case(
+        USERS,
+        "DELETE FROM users",
+        ["CREATE INDEX i ON users (role)", "ANALYZE", "VACUUM"],
+        EVERYONE,
+    ),
+    "large later insert": Case(
+        USERS,
+        f"{DEMOTE}; DELETE FROM cards",
+        [f"{numbers(8000)} INSERT INTO users (name) SELECT 'new' || i FROM n"],
+        EVERYONE,
+    ),
+    "2,000 rows": Case(
+        f"""CREATE TABLE orders (id TEXT PRIMARY KEY, customer, status, cents, created); {numbers(2000)}
+        INSERT INTO orders SELECT printf('%036d', i), printf('%036d', i), 'paid', i,
+          printf('%0200d', i) FROM n""",
+        "DELETE FROM orders",
+        [],
+        "SELECT rowid, * FROM orders",
+    ),
+    "row ids": Case(
+        f"""CREATE TABLE docs (id TEXT PRIMARY KEY); {VECTORS}
+        INSERT INTO docs VALUES ('gone'), ('cats'), ('dogs'); DELETE FROM docs WHERE id = 'gone'""",
+        "DELETE FROM docs",
+        [],
+        "SELECT id FROM e JOIN docs ON docs.rowid = e.rowid WHERE v MATCH '[1,0]' AND k = 1",
+    ),
+    "keys with NULL, and a text that is not UTF-8": Case(
+        """CREATE TABLE t (k TEXT PRIMARY KEY, v);
+        INSERT INTO t VALUES (NULL, 1), (NULL, CAST(x'ff' AS TEXT)), (NULL, 3)""",
+        "DELETE FROM t WHERE rowid = 2; UPDATE t SET v = 1.0 WHERE v = 1",
+        ["UPDATE t SET v = 4 WHERE v = 3"],
+        "SELECT rowid, hex(v), typeof(v) FROM t",
+    ),
+    "collation of the key": Case(
+        """CREATE TABLE t (k TEXT COLLATE NOCASE, v, PRIMARY KEY (k COLLATE BINARY)) WITHOUT ROWID;
+        INSERT INTO t VALUES ('A', 1), ('b', 2)""",
+        "INSERT INTO t VALUES ('a', 3), ('B', 4); UPDATE t SET v = 5 WHERE v = 1",
+        [],
+        "SELECT * FROM t",
+    ),
+    "CHECK that no longer holds": Case(
+        """CREATE TABLE t (n CHECK (n > 0)); PRAGMA ignore_check_constraints = ON;
+        INSERT INTO t VALUES (0)""",
+        "DELETE FROM t",
+        [],
+        "SELECT * FROM t",
+    ),
+    "ordinary full-text table": Case(
+        indexed(options="") + "INSERT INTO docs (body) VALUES ('tea'), ('rice')",
+        "DELETE FROM docs WHERE id = 1",
+        ["INSERT INTO docs (body) VALUES ('green tea')"],
+        TEA,
+    ),
+    "two triggers after an update": Case(
+        indexed(options="") + "INSERT INTO docs (body) VALUES ('tea'), ('rice')",
+        "UPDATE docs SET body = 'oops'",
+        ["INSERT INTO docs (body) VALUES ('green tea')"],
+        TEA,
+    ),
+    "index of an expression": Case(
+        indexed(value="{}.body ->> 'title'")
+        + """INSERT INTO docs (body) VALUES ('{"title":"rice","private":"tea"}'), ('{"title":"tea"}')""",
+        "DELETE FROM docs WHERE id = 2",
+        [],
+        TEA,
+    ),
+    "draft that was indexed later": Case(
+        indexed(when="WHEN {}.live") + "INSERT INTO docs VALUES (1, 'tea', 0), (2, 'tea', 0)",
+        "UPDATE docs SET body = 'oops'",
+        ["UPDATE docs SET live = 1 WHERE id = 1"],
+        TEA,
+    ),
+    "index with only a delete trigger": Case(ONLY_DELETE_TRIGGER, "DELETE FROM docs", [], TEA),
+    "index that the request and a trigger have written": Case(
+        indexed(options="") + "INSERT INTO docs (body) VALUES ('tea'), ('tea')",
+        "DELETE FROM docs WHERE id = 1; DELETE FROM search WHERE rowid = 2",
+        [],
+        TEA,
+    ),
+    "vectors": Case(
+        VECTORS,
+        "DELETE FROM e WHERE rowid = 2; UPDATE e SET v = '[5,5]' WHERE rowid = 3",
+        [],
+        "SELECT rowid, distance FROM e WHERE v MATCH '[1,0]' AND k = 2",
+    ),
+}
+
+CONFLICTS = {
+    "id that one transaction has reused": Case(
+        USERS,
+        DEMOTE,
+        [f"BEGIN; {NEW_USER}; COMMIT"],
+        'users {"id":2} was inserted again by the later write at 1.2',
+    ),
+    "id that another row has got by an update": Case(
+        USERS,
+        DEMOTE,
+        [
+            "DELETE FROM cards; UPDATE users SET id = 3 WHERE id = 2; UPDATE users SET id = 2 WHERE id = 1"
+        ],
+        'users {"id":2} was inserted again',
+    ),
+    "parent whose id a large insert has reused": Case(
+        USERS,
+        "DELETE FROM cards",
+        [
+            "DELETE FROM users WHERE id = 2",
+            f"{numbers(8000)} INSERT INTO users (name) SELECT i FROM n",
+        ],
+        'cards {"id":1} would get another parent in users',
+    ),
+    "parent that was deleted": Case(
+        USERS, "DELETE FROM cards", ["DELETE FROM users"], "would have no parent in users"
+    ),
+    "parent table that was created anew": Case(
+        USERS,
+        "DELETE FROM cards",
+        [
+            "DROP TABLE users",
+            "CREATE TABLE users (id INTEGER PRIMARY KEY); INSERT INTO users VALUES (2)",
+        ],
+        "refers to users, which the later write at 1.2 has altered",
+    ),
+    "later child of a new row": Case(
+        USERS, NEW_USER, ["INSERT INTO cards VALUES (7, 2)"], "is the parent of a row of cards"
+    ),
+    "value that was set again on purpose": Case(
+        USERS,
+        DEMOTE,
+        [f"UPDATE users SET role = '{role}' WHERE id = 2" for role in ("admin", "user")],
+        'users {"id":2} was updated by the later write at 1.3',
+    ),
+    "row that was added and removed again": Case(
+        USERS,
+        "DELETE FROM cards",
+        ["INSERT INTO cards VALUES (1, 2)", "DELETE FROM cards"],
+        'cards {"id":1} was deleted by the later write at 1.3',
+    ),
+    "trigger that has seen the wrong value": Case(
+        f"""{USERS}; CREATE TABLE audit (role);
+        CREATE TRIGGER t AFTER UPDATE OF seen ON users BEGIN INSERT INTO audit VALUES (new.role); END""",
+        DEMOTE,
+        ["UPDATE users SET seen = 1"],
+        "was updated by the later write",
+    ),
+    "unique value that a later row has": Case(
+        "CREATE TABLE t (id INTEGER PRIMARY KEY, v UNIQUE ON CONFLICT REPLACE); INSERT INTO t VALUES (1, 1)",
+        "DELETE FROM t",
+        ["INSERT INTO t VALUES (2, 1)"],
+        "UNIQUE constraint failed: t.v",
+    ),
+    "row ids that VACUUM has changed": Case(
+        "CREATE TABLE t (v); INSERT INTO t VALUES (1), (2), (0)",
+        "UPDATE t SET v = 0 WHERE v = 2",
+        ["DELETE FROM t WHERE v = 1", "VACUUM"],
+        "the later write at 1.3 has altered or dropped the table t",
+    ),
+    "column that was dropped and added again": Case(
+        USERS, DEMOTE, ["ALTER TABLE users DROP role; ALTER TABLE users ADD role"], "has altered"
+    ),
+    "new trigger": Case(
+        USERS, DEMOTE, ["CREATE TRIGGER t AFTER INSERT ON users BEGIN SELECT 1; END"], "has altered"
+    ),
+    "index without triggers that was written since": Case(
+        ONLY_DELETE_TRIGGER,
+        "DELETE FROM docs",
+        ["INSERT INTO search (rowid, body) VALUES (5, 'tea')"],
+        "triggers do not maintain its changes of the virtual table search",
+    ),
+}
+
+
+@pytest.fixture(params=["recorded", "compared"])
+def db(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[Logged]:
+    if request.param == "compared":
+        monkeypatch.setattr(effects, "_EVENTS", 0)
+    with logged() as database:
+        yield database
+
+
+def play(db: Logged, case: Case) -> int:
+    """Return the index of the wrong write."""
+    for script in (case.setup, case.wrong, *case.later):
+        db.write(script)
+        assert db.error is None
+    return 1
+
+
+@pytest.mark.parametrize("case", EXACT.values(), ids=EXACT)
+def test_revert_leaves_what_the_other_writes_have_made(db: Logged, case: Case) -> None:
+    wrong = play(db, case)
+    with_wrong_write = db.select(case.expected)
+    assert db.revert(wrong, dry_run=True) == db.revert(wrong)
+    with closing(plain()) as oracle:
+        oracle.execute(";".join((case.setup, *case.later))).fetchall()
+        assert db.select(case.expected) == oracle.execute(case.expected).fetchall()
+    db.revert(len(db.effects) - 1)
+    assert db.select(case.expected) == with_wrong_write
+
+
+@pytest.mark.parametrize("case", CONFLICTS.values(), ids=CONFLICTS)
+def test_revert_names_the_later_write_that_is_in_its_way(db: Logged, case: Case) -> None:
+    wrong = play(db, case)
+    with pytest.raises(Rejected) as rejected:
+        db.revert(wrong)
+    assert (rejected.value.type, case.expected in str(rejected.value)) == ("conflict", True)
+
+
+def test_write_and_its_revert_cancel_each_other(db: Logged) -> None:
+    first, second = play(db, Case(USERS, DEMOTE, ["DELETE FROM users"], "")), 2
+    db.revert(second)
+    db.revert(3)
+    with pytest.raises(Rejected, match=r"deleted by the later write at 1\.4"):
+        db.revert(first)
+    db.revert(4)
+    db.revert(first)
+    assert db.select("SELECT name FROM users WHERE role = 'admin'") == [("bo",)]
+    with pytest.raises(Rejected, match=r"already reverted, by the one at 1\.6"):
+        db.revert(first)
+
+
+def test_skipped_row_takes_its_children_with_it_and_all_are_listed(db: Logged) -> None:
+    later = "INSERT INTO users VALUES (2, 'eve', 'user', 0)"
+    reverted = db.revert(play(db, Case(USERS, "DELETE FROM users", [later], "")), skip=True)
+    assert db.select(
+        "SELECT name, cards.id FROM users LEFT JOIN cards ON user = users.id ORDER BY 1"
+    ) == [
+        ("ada", None),
+        ("eve", None),
+    ]
+    assert (reverted.rows, reverted.skipped_rows) == (1, 2)
+    assert [(row.table, row.old) for row in reverted.skipped] == [
+        ("users", {"id": 2, "name": "bo", "role": "admin", "seen": 0}),
+        ("cards", {"id": 1, "user": 2}),
+    ]
+
+
+def test_row_whose_key_was_changed_is_not_lost_if_its_old_key_is_taken(db: Logged) -> None:
+    wrong = "UPDATE users SET id = 5, name = NULL WHERE id = 1"
+    db.revert(play(db, Case(USERS, wrong, ["INSERT INTO users (id) VALUES (1)"], "")), skip=True)
+    assert db.select("SELECT id FROM users ORDER BY 1") == [(1,), (2,), (5,)]
+
+
+def test_result_counts_the_rows_whose_row_ids_were_taken(db: Logged) -> None:
+    setup = "CREATE TABLE t (k TEXT PRIMARY KEY); INSERT INTO t VALUES ('a'), ('b')"
+    reverted = db.revert(play(db, Case(setup, "DELETE FROM t", ["INSERT INTO t VALUES ('c')"], "")))
+    assert (reverted.rows, reverted.renumbered) == (2, 1)
+    assert db.select("SELECT rowid, k FROM t ORDER BY 1") == [(1, "c"), (2, "b"), (3, "a")]
+
+
+def test_effects_of_the_previous_release_are_not_trusted_to_show_a_replaced_row() -> None:
+    """Torpor 0.3.0 has logged a delete and an insert of one key as an update."""
+    with logged() as db:
+        wrong = play(db, Case(USERS, f"{DEMOTE}; DELETE FROM cards", [], ""))
+        db.effects[wrong] = msgspec.structs.replace(db.effects[wrong], version=0)
+        assert db.revert(wrong, dry_run=True).rows == 2
+        later = db.effects[db.write(NEW_USER)]
+        db.effects[-1] = msgspec.structs.replace(
+            later, version=0, rows=later.rows.replace('"replaced"', '"ignored"')
+        )
+        with pytest.raises(Rejected, match="was updated by the later write"):
+            db.revert(wrong)
