@@ -114,12 +114,21 @@ class Control:
             return json.dumps({"error": str(rejected), "problem": rejected.problem}).encode()
 
     def from_gateway(self, frame: frames.Operate | frames.Audited) -> None:
-        """Take a worker's request, or its report of a change that it has made itself."""
+        """Take a worker's request, or its entry for the audit log."""
         if isinstance(frame, frames.Operate):
             self._frames[0].send_nowait(frame)
         else:
             caller, given = Identity(*frame.caller), msgspec.json.decode(frame.arguments)  # pyright: ignore[reportArgumentType]
-            self._audit.record(caller, frame.operation, given, frame.outcome, frame.request_id)
+            self._audit.record(
+                caller,
+                frame.operation,
+                given,
+                frame.outcome,
+                frame.request_id,
+                address=frame.address,
+                count=frame.count,
+                is_change=frame.is_change,
+            )
 
     async def _respond(self, frame: frames.Operate) -> None:
         operation, caller = OPERATIONS[frame.operation], Identity(*frame.caller)  # pyright: ignore[reportArgumentType]
@@ -127,7 +136,7 @@ class Control:
         with trio.move_on_after(operation.timeout_s):
             try:
                 given = msgspec.json.decode(frame.arguments)
-                request = Request(caller, frame.request_id, frame.sent_at)
+                request = Request(caller, frame.request_id, frame.sent_at, frame.address)
                 answer = await self._perform(operation, given, request)
                 responses = _in_frames(frame, _body(operation, caller, answer))
             except Exception as error:  # noqa: BLE001 (logged there)
@@ -172,9 +181,15 @@ class Control:
             outcome = "unknown" if rejected.problem == "members-unheard" else rejected.problem
             raise
         finally:
-            if operation.changes and operation.audited is not None:
+            if (operation.changes or operation.reveals_data) and operation.audited is not None:
                 self._audit.record(
-                    request.caller, operation.name, request.audited, outcome, request.id
+                    request.caller,
+                    operation.name,
+                    request.audited,
+                    outcome,
+                    request.id,
+                    address=request.address,
+                    is_change=not operation.reveals_data,
                 )
                 with trio.move_on_after(_AUDITED_S):
                     await self._audit.stored()

@@ -609,9 +609,10 @@ class ReadAudit(Arguments, frozen=True, kw_only=True):
 
 
 class AuditEntry(Struct, frozen=True):
-    """One change, or an attempt. `time`: Unix seconds, when the `node` received it.
+    """A change, an access to data, or an attempt. `time`: Unix seconds, when the `node` logged it.
     `key`: the caller's key id, or `local`. `app`: the application that it concerns. `outcome`:
-    `ok`, `unknown`, or a problem type."""
+    `ok`, `unknown`, or a problem type. `address`: the IP address from which the connection came,
+    which may be a proxy's. `count`: how many equal events the entry stands for."""
 
     time: float
     node: str
@@ -622,11 +623,13 @@ class AuditEntry(Struct, frozen=True):
     arguments: dict[str, Any]
     outcome: str
     request_id: str
+    address: str = ""
+    count: int = 1
 
 
 class AuditPage(Struct, frozen=True):
-    """Entries, newest first. `missing`: the nodes that did not respond, whose entries are not
-    here."""
+    """Entries, newest first. `missing`: the nodes that did not respond, whose entries are here
+    only as far as the bucket has them, and `the bucket` if that could not be read."""
 
     entries: list[AuditEntry]
     missing: list[str]

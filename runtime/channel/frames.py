@@ -293,12 +293,14 @@ class Operate:
     request_id: str
     sent_at: float
     """By the machine's monotonic clock."""
+    address: str = ""
+    """The IP address of the client."""
 
 
 @frozen
 class Audited:
-    """The worker has made or tried a change that belongs in the audit log. It is only for the
-    host."""
+    """An entry for the audit log; see :meth:`runtime.services.audit.AuditLog.record`. It is only
+    for the host."""
 
     worker: int
     operation: str
@@ -307,6 +309,9 @@ class Audited:
     caller: Who
     request_id: str
     outcome: str
+    address: str = ""
+    count: int = 1
+    is_change: bool = True
 
 
 @frozen

@@ -1,4 +1,4 @@
-"""``torpor audit``: who has changed what (R70)."""
+"""``torpor audit``: who has changed or accessed what (R70)."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from runtime.cli.admin import Admin, new_table, pass_admin
 
 
 @click.command()
-@click.option("--app", help="List only changes to this application.")
-@click.option("--key-id", metavar="ID", help="List only changes by this key, or by `local`.")
+@click.option("--app", help="List only entries about this application.")
+@click.option("--key-id", metavar="ID", help="List only entries of this key, or of `local`.")
 @click.option(
     "--limit",
     type=click.IntRange(1),
@@ -23,7 +23,7 @@ from runtime.cli.admin import Admin, new_table, pass_admin
 )
 @pass_admin
 def audit(admin: Admin, app: str | None, key_id: str | None, limit: int) -> None:
-    """Show the audit log of all nodes, newest first: each change, its key and its outcome."""
+    """Show the audit log of all nodes, newest first: changes, accesses and rejected keys."""
     entries, missing, cursor = list[Any](), set[str](), ""
     while cursor is not None and len(entries) < limit:
         page = admin.request(
@@ -32,7 +32,7 @@ def audit(admin: Admin, app: str | None, key_id: str | None, limit: int) -> None
         entries += page["entries"]
         missing.update(page["missing"])
         cursor = page["next_cursor"]
-    table = new_table("time (UTC)", "node", "key", "application", "operation", "outcome")
+    table = new_table("time (UTC)", "node", "key", "address", "application", "operation", "outcome")
     for entry in entries:
         # Print the values as JSON, because a caller chooses them, and they must not control the
         # terminal.
@@ -40,10 +40,13 @@ def audit(admin: Admin, app: str | None, key_id: str | None, limit: int) -> None
         table.add_row(
             f"{datetime.fromtimestamp(entry['time'], UTC):%Y-%m-%d %H:%M:%S}",
             entry["node"],
-            entry["key"],
+            entry["key"] or "-",
+            entry["address"] or "-",
             json.dumps(entry["app"])[1:-1] or "-",
             " ".join([entry["operation"], *given]),
-            entry["outcome"],
+            entry["outcome"] + (f" ({entry['count']} times)" if entry["count"] > 1 else ""),
         )
-    gaps = [f"! the entries of {name} are missing: it did not respond" for name in sorted(missing)]
+    gaps = [
+        f"! entries may be missing, because {name} could not be read" for name in sorted(missing)
+    ]
     admin.show({"entries": entries, "missing": sorted(missing)}, table, *gaps)

@@ -56,6 +56,8 @@ QUERY_ALL: Final = Operation(
     summary="One query on all databases that match a pattern, without waking them",
     example={"match": "docs-*", "sql": "SELECT count(*) FROM sqlite_schema"},
     body_bytes=256 << 10,
-    audited=lambda given: {"app": given.app, "match": given.match, "sql": given.sql[:200]},
+    reveals_data=True,
+    audited=lambda given: {"app": given.app, "match": given.match},
 )
-"""It changes nothing, but is audited like a change, because it reads the data of all tenants."""
+"""It changes nothing, and has ``changes`` only to be a POST. Its handler adds the shape of the SQL
+to the audit entry. The text would outlive the erasure of a tenant whose values it has."""

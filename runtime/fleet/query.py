@@ -24,9 +24,12 @@ from runtime.migrations.store import SetStore
 from runtime.requests.operations import Rejected
 from runtime.scans.scanner import Scanner
 from runtime.services.local_node import LocalNode
-from runtime.services.service import Service, handles
+from runtime.services.service import Request, Service, handles
+from runtime.sql import lexer
+from runtime.sql.messages import Statement
 from runtime.sql.plans import Plan
 from runtime.sql.sets import MigrationSet, set_of
+from runtime.statistics.normalization import normalized
 
 AT_A_TIME: Final = 50
 """The most databases that are read together. Their results are held in memory."""
@@ -56,7 +59,8 @@ class FleetQuery(Service):
         self._max_result = max_result
 
     @handles(operations.QUERY_ALL)
-    async def query_all(self, given: operations.QueryAll) -> operations.Results:
+    async def query_all(self, given: operations.QueryAll, request: Request) -> operations.Results:
+        request.audited["sql"] = normalized([Statement(given.sql, lexer.verb(given.sql))]).shape
         state = self._node.state
         if not given.app:
             raise Rejected("an operator key has no application: name one as `app`", "bad-request")

@@ -289,6 +289,7 @@ class Worker:
             await server.stopped()
             await parts.siblings.end()
             parts.metrics.report()
+            parts.gateway.auditor.flush()
             for helper in helpers:
                 helper.cancel()
             await parts.sandboxes.end()

@@ -11,8 +11,10 @@ from attrs import frozen
 from protocol.cluster import quotas
 from protocol.inputs import Archived
 from protocol.state.node import NodeState
+from runtime.history.bucket.audit import AuditArchive
 from runtime.history.bucket.catalog import Profile
 from runtime.history.bucket.objects import Objects
+from runtime.history.bucket.rotation import SecretRotation
 from runtime.history.bucket.service import DIRECTORY, Bucket, Schedule
 from runtime.history.bucket.witness import Witness
 from runtime.history.handlers.backups import Backups
@@ -113,7 +115,12 @@ def add_history(
             tasks=tasks,
         )
         histories.sources.append(bucket.source)
-        node.add(bucket, Successors(objects()))
+        node.add(
+            bucket,
+            Successors(objects()),
+            SecretRotation(node, bucket),
+            AuditArchive(node.peer, audit, bucket, history.lag),
+        )
         if history.evict_after:
             node.add(LastUse(node))
 

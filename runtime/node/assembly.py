@@ -534,7 +534,7 @@ async def _join_server(
             keyring.text(),
             list(config.addresses),
             saved.inherited(settings),
-            means.history_secret.key if means.history_secret else b"",
+            means.history_secret.joined if means.history_secret else b"",
             engine.state.versions,
         )
 

@@ -20,7 +20,7 @@ from protocol.state.founding import Founding
 from runtime.admin.rotation import credentials
 from runtime.history.bucket import backup
 from runtime.history.bucket.catalog import Catalog, Profile
-from runtime.history.bucket.encryption import Secret
+from runtime.history.bucket.encryption import KEY_BYTES, Secret
 from runtime.history.bucket.objects import Objects
 from runtime.history.bucket.prefix import Prefix
 from runtime.history.errors import HistoryError
@@ -186,7 +186,7 @@ class _Founder:
             if file is None:
                 raise NotFounded("--bucket needs --secret-file, which is created if it is missing")
             if not old_url and not file.exists():
-                _write_secret(file, secrets.token_bytes(32))
+                _write_secret(file, secrets.token_bytes(KEY_BYTES))
             secret, cluster = Secret.read(file), identity.cluster_id(identity.load(data_dir).secret)
             prefix = Prefix(Objects(url, cluster, secret))
             self.report.append(f"this cluster backs itself up to {url}/{cluster}")
@@ -194,7 +194,8 @@ class _Founder:
             # Keep a copy in the data directory, because the operator may move the secret's file to
             # a safe place.
             if history.secret_file is None:
-                _write_secret(file := data_dir / identity.DIRECTORY / HISTORY_SECRET, secret.key)
+                file = data_dir / identity.DIRECTORY / HISTORY_SECRET
+                _write_secret(file, secret.joined)
             if old_url or options.bucket:
                 learned += [f"history.url={url}", f"history.secret_file={file}"]
         if self.config is None:
@@ -208,8 +209,9 @@ class _Founder:
         return prefix
 
 
-def _write_secret(file: Path, key: bytes) -> None:
-    write_atomic(file, f"{key.hex()}\n".encode(), durable=True, private=True)
+def _write_secret(file: Path, joined_keys: bytes) -> None:
+    lines = joined_keys.hex("\n", KEY_BYTES)
+    write_atomic(file, f"{lines}\n".encode(), durable=True, private=True)
 
 
 def join(config: Path | None, changes: Sequence[str], url: str, text: str) -> str:

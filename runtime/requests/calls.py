@@ -129,6 +129,16 @@ class Doubt:
     """One of its attempts has committed, or may have."""
 
 
+class Access(msgspec.Struct, frozen=True):
+    """An access to a database's data that belongs in the audit log."""
+
+    operation: str
+    arguments: Mapping[str, str | None]
+    """It has the database's ``name``, and neither a secret nor a tenant's value."""
+    outcome: str = ""
+    """``ok`` or a problem type. If it is empty, the outcome is that of the call."""
+
+
 class Call(msgspec.Struct, frozen=True):
     """One request."""
 
@@ -174,6 +184,10 @@ class Call(msgspec.Struct, frozen=True):
 
     changes: list[tuple[str, dict[str, Any]]] = msgspec.field(default_factory=list)  # pyright: ignore[reportUnknownVariableType]
     """See :meth:`audit`."""
+    accesses: list[Access] = msgspec.field(default_factory=list)  # pyright: ignore[reportUnknownVariableType]
+    """The accesses that the gateway writes to the audit log when the call ends."""
+    address: str = ""
+    """The IP address of the client, if the call has not been forwarded."""
 
     def audit(self, operation: str, **arguments: str | float | None) -> None:
         """Note a change that this call is about to make. When the call ends, the gateway that has

@@ -155,6 +155,9 @@ class Operation(Struct, Generic[A], frozen=True, kw_only=True):
     changes: bool = False
     """Whether the operation changes something. If so, it is audited and is a POST. Otherwise it is
     a GET."""
+    reveals_data: bool = False
+    """Whether the operation returns tenants' data and changes nothing. If so, it is audited as an
+    access."""
     timeout_s: float = 30.0
     """The node gives up after this time. For access ``database``, the client's request is also
     bounded by ``gateway.transfer_timeout``."""

@@ -75,6 +75,8 @@ class Request:
     sent_at: float = 0.0
     """When the request was sent, in seconds on this machine's monotonic clock, or 0 if that is
     unknown."""
+    address: str = ""
+    """The IP address of the HTTP client, or empty on the control socket."""
     idempotency_key: str = ""
     audited: dict[str, Any] = attrs.field(factory=dict[str, Any])
     """The arguments of the request's entry in the audit log. A handler may add to them."""

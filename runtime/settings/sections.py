@@ -511,7 +511,8 @@ class HistorySettings:
         PATH_OR_NOTHING,
         None,
         "The file with the secret that encrypts the bucket: 64 hex digits, mode 0600, the same on "
-        "all nodes. Keep a copy elsewhere, since the bucket cannot be read without it.",
+        "all nodes. Keep a copy elsewhere, since the bucket cannot be read without it. During a "
+        "rotation it has one line for each key, the new one first.",
     )
     lag: float = setting(
         duration(0.1, 3600.0),

@@ -180,9 +180,8 @@ def test_R70_cluster_is_managed_from_a_remote_machine_after_login(
     torpor("profile", "--use", "localhost")
 
     entries = json.loads(torpor("audit", "--app", "laptop", "--json").stdout)["entries"]
-    assert [
-        (entry["operation"], entry["key"], entry["outcome"]) for entry in reversed(entries)
-    ] == [
+    changes = [entry for entry in reversed(entries) if entry["operation"] not in ("sql", "export")]
+    assert [(entry["operation"], entry["key"], entry["outcome"]) for entry in changes] == [
         *((do, id_of(three.operator), "ok") for do in ("create", "import", "settings")),
         *((do, id_of(three.operator), "ok") for do in ("token create", "token revoke")),
         *((do, id_of(three.operator), "ok") for do in ("set", "app set", "key create", "drop")),
@@ -212,7 +211,9 @@ def test_R70_on_a_node_with_tls_commands_need_no_url_no_ca_and_no_key(
     local("create", "onnode/c", env=reader, code=2)
     with three.admin() as operator:
         entries = operator.audit(app="onnode", key="local").entries
-    assert [entry.operation for entry in entries] == ["drop", "import", "create"]
+    operations = [entry.operation for entry in entries]
+    assert [name for name in operations if name != "sql"] == ["drop", "import", "export", "create"]
+    assert {"name": "a", "sql": "CREATE"} in [entry.arguments for entry in entries]
     assert {entry.node for entry in entries} == {"node2"}
     own = blocking(node_rpc, three.shared[2], "gateway")["key"]
     assert [three.send(own, "nodes", node).status_code for node in range(3)] == [401, 401, 200]
@@ -275,6 +276,32 @@ def test_R70_malformed_requests_change_nothing(three: Cluster) -> None:
             "/v1/database/list", headers={"Authorization": f"Bearer {three.operator}"}
         )
         assert (unnamed.status_code, "X-Torpor-Application" in unnamed.text) == (403, True)
+
+
+def test_R70_audit_log_has_accesses_and_rejected_keys_with_the_address_of_the_connection(
+    three: Cluster,
+) -> None:
+    key = three.key("accessed")
+    three.create("accessed", "a")
+    headers = {"Authorization": f"Bearer {key}", "X-Forwarded-For": "192.0.2.1"}
+    url = three.urls[0].replace("localhost", "127.0.0.1")
+    transport = httpx.HTTPTransport(verify=False, local_address="127.0.0.7")
+    with httpx.Client(base_url=url, headers=headers, transport=transport, timeout=40) as client:
+        query = {"database": "a", "sql": "SELECT 1"}
+        client.post("/v1/database/query", json=query).raise_for_status()
+        client.post("/v1/database/query", json=query | {"at": "now"}).raise_for_status()
+        for path in ("/v1/database/export?database=a", "/v1/database/history?database=a"):
+            client.get(path).raise_for_status()
+        client.get("/db/a/dump").raise_for_status()
+        for _ in range(5):
+            assert client.get("/db/a/dump", headers={"Authorization": "Bearer x"}).is_client_error
+
+    def logged() -> list[str]:
+        with three.admin() as operator:
+            entries = operator.audit().entries
+        return sorted(entry.operation for entry in entries if entry.address == "127.0.0.7")
+
+    until(lambda: logged() == ["authenticate", "dump", "export", "history", "query at"])
 
 
 def test_R70_audit_log_merges_all_nodes_in_order_and_contains_no_secret(three: Cluster) -> None:

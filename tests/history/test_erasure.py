@@ -145,6 +145,11 @@ async def test_no_log_audit_entry_or_statistic_keeps_a_value_of_an_erased_databa
         with trio.fail_after(60):
             while canary not in str(await node_rpc(nodes[2], "top", limit=100)):  # noqa: ASYNC110
                 await trio.sleep(0.1)
+        lookup = {"match": "t-1", "sql": f"SELECT a FROM t WHERE a = '{canary}'"}
+        async with nodes[0].client() as client:
+            (await client.post("/v1/admin/database/query-all", json=lookup)).raise_for_status()
+        await node_rpc(nodes[0], "history", app=APP, database="t-1", grep=canary)
+        assert "SELECT _ FROM _ WHERE _ = ?" in str(await node_rpc(nodes[2], "audit"))
         prefix = opened(tmp_path, str(bucket))
         await until(lambda: holders(nodes, canary) == nodes and in_bucket(prefix, canary))
         for name in ("t-1", "t-2"):

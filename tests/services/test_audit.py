@@ -32,6 +32,26 @@ async def test_R70_flood_of_audit_entries_evicts_only_those_of_its_own_applicati
     assert [entry.arguments["name"] for entry in entries[:3]] == [9, 8, 7]
 
 
+async def test_R70_flood_of_accesses_evicts_no_change_and_no_other_kind_of_access(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(audit, "KEPT", 2)
+    monkeypatch.setattr(audit, "PENDING", 5)
+    log = log_in(tmp_path)
+    log.record(OPERATOR, "export", {}, "ok", is_change=False)
+    await log.store()
+    log.record(OPERATOR, "drop", {}, "ok")
+    for _ in range(10):
+        log.record(OPERATOR, "sql", {}, "ok", is_change=False)
+        log.record(OPERATOR, "export", {}, "no-such-database", is_change=False)
+    entries = (await log.read(ReadAudit())).entries
+    assert len(entries) == 6
+    assert [(entry.operation, entry.outcome) for entry in entries[-2:]] == [
+        ("drop", "ok"),
+        ("export", "ok"),
+    ]
+
+
 async def test_R70_entries_that_cannot_be_written_are_reported_and_written_later(
     tmp_path: Path,
 ) -> None:

@@ -171,8 +171,9 @@ class Finding:
 
 @frozen
 class AuditEntry:
-    """One change, or an attempt. ``key`` is the caller's key id, or ``"local"``. ``outcome`` is
-    ``"ok"``, ``"unknown"`` or a problem type."""
+    """A change, an access to data, or an attempt. ``key`` is the caller's key id, or ``"local"``.
+    ``outcome`` is ``"ok"``, ``"unknown"`` or a problem type. ``address`` is the IP address from
+    which the connection came. ``count`` is the number of equal events that the entry stands for."""
 
     time: float
     node: str
@@ -183,6 +184,8 @@ class AuditEntry:
     arguments: dict[str, Any]
     outcome: str
     request_id: str
+    address: str
+    count: int
 
 
 @frozen

@@ -25,6 +25,7 @@ from starlette.routing import Route, Router
 from runtime.channel.frames import Audited, Submit, Submitted
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.api import bodies, console, platform
+from runtime.gateway.api.auditing import Auditor
 from runtime.gateway.api.endpoint import Bounds, Endpoint, Identify, SendError, error_headers
 from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.api.hrana import http as hrana
@@ -68,7 +69,7 @@ class Gateway:
         send: Callable[[Audited], None],
     ) -> None:
         self._worker = config.worker
-        self._send = send
+        self.auditor = Auditor(config.worker, send)
         self._sql = sql
         self._callers = callers
         self._rate_limits = rate_limits
@@ -120,7 +121,9 @@ class Gateway:
             by_path["export"], run=sql.exports.dump, file_type="text/plain; charset=utf-8"
         )
         self._hrana = hrana.Http(runs, callers, upload, dump)
-        self.sockets = Sockets(runs, callers, self.serve, Slots(config.of_one_application))
+        self.sockets = Sockets(
+            runs, callers, self.serve, self.auditor, Slots(config.of_one_application)
+        )
         self._paths = {*self._open, *hrana.PATHS}
         self._paths |= {path for _, path in self._at}
 
@@ -176,8 +179,10 @@ class Gateway:
         except Exception as error:  # noqa: BLE001 (the last resort of a server)
             problem = self._bug(request.id, request.call, error)
         call = request.call
-        if call is not None and call.changes:
-            self._audit(call, problem)
+        if call is not None and (call.changes or call.accesses):
+            self.auditor.ended(call, problem)
+        if problem is not None and problem.type == "unauthorized":
+            self.auditor.rejected(request.address)
         # When a response has already begun, nothing is added: the connection ends, so that the
         # client does not take the response for complete.
         if problem is not None and not request.response_started:
@@ -268,16 +273,6 @@ class Gateway:
             f"{request_id}",
             writes,
         )
-
-    def _audit(self, call: Call, problem: ApiError | None) -> None:
-        outcome = "ok"
-        if problem is not None:
-            outcome = "unknown" if call.failure(problem).may_have_committed else problem.type
-        for operation, arguments in call.changes:
-            given = msgspec.json.encode({"app": call.app} | arguments)
-            self._send(
-                Audited(self._worker, operation, given, call.caller.who, call.request_id, outcome)
-            )
 
     async def _identify(self, exchange: Exchange) -> tuple[Caller, Handler]:
         if (handler := self._open.get(exchange.path)) is not None:

@@ -207,6 +207,7 @@ def begin_call(
         writes,
         idempotency_key,
         creates=creates,
+        address=request.address,
     )
     request.call = call.with_headers(request.headers)
     return request.call

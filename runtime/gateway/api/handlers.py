@@ -25,7 +25,7 @@ from runtime.gateway.callers.tokens import DROPPED, unauthorized
 from runtime.gateway.routing.executor import Executor
 from runtime.gateway.routing.messages import Ping, SetForeignKeys
 from runtime.gateway.routing.queues import Queues
-from runtime.requests.calls import Call, checked
+from runtime.requests.calls import Access, Call, checked
 from runtime.requests.operations import OneDatabase
 from runtime.requests.problems import ApiError
 from runtime.sql import lexer
@@ -78,6 +78,7 @@ class Handlers:
         checked(call, body.database)
         request = _request_of(call.endpoint, body, await self.parse(call, [(body.sql, body.args)]))
         if isinstance(body, bodies.Query) and body.at is not None:
+            call.accesses.append(Access("query at", {"name": body.database, "at": body.at}))
             source = await self.past.source(call, body.database, body.at)
             outcome = await self.executor.execute(call, request, source)
         else:

@@ -24,7 +24,7 @@ from runtime.gateway.api import bodies, statements
 from runtime.gateway.api.past import Past
 from runtime.gateway.routing.messages import Revert, RevertProgress
 from runtime.gateway.routing.router import Local, Router
-from runtime.requests.calls import Call, checked
+from runtime.requests.calls import Access, Call, checked
 from runtime.requests.problems import ApiError, Retry
 from runtime.sql import lexer, reverts
 from runtime.sql.gates import Permit
@@ -64,7 +64,11 @@ class Reverts:
         name = checked(call, body.database)
         key = "" if body.dry_run else call.idempotency_key
         work = Revert(name, body.position, body.request, body.skip_conflicts, body.dry_run, key)
-        if not body.dry_run:
+        if body.dry_run:
+            call.accesses.append(
+                Access("revert dry run", {"name": name, "position": body.position})
+            )
+        else:
             call.audit("revert", name=name, position=body.position, request=body.request)
         return msgspec.json.encode(await self.serve(replace(call, writes=not body.dry_run), work))
 

@@ -19,7 +19,7 @@ from runtime.gateway.callers.scheduler import Slots
 from runtime.gateway.routing.messages import Export
 from runtime.gateway.routing.router import Local, Router
 from runtime.gateway.routing.sealed import SealedReader
-from runtime.requests.calls import Call, checked
+from runtime.requests.calls import Access, Call, checked
 from runtime.requests.problems import ApiError, Retry
 from runtime.sql.gates import Permit
 from runtime.sql.messages import Request, Statement
@@ -46,12 +46,14 @@ class Exports:
         """Export a database for a client."""
         body = bodies.decode(call.body, bodies.Export)
         at = body.at if isinstance(body.at, str) else None
+        call.accesses.append(Access("export", {"name": body.database, "at": at}))
         await self._export(call, Export(checked(call, body.database)), at)
         return b""
 
     async def dump(self, call: Call) -> bytes:
         """Export a database as SQL for a client."""
         body = bodies.decode(call.body, bodies.Named)
+        call.accesses.append(Access("dump", {"name": body.database}))
         await self._export(call, Export(checked(call, body.database), as_sql=True), None)
         return b""
 

@@ -412,6 +412,7 @@ class Connection(Accepted):
             return  # the head comes again, without the upgrade
         exchange = Exchange(parser.get_method().decode(), *_target(self._url), self._headers)
         exchange.flow = self._input
+        exchange.address = self._input.address
         exchange.keep_alive = (
             not self.leaving and parser.get_http_version() != "1.0" and parser.should_keep_alive()
         )

@@ -64,6 +64,9 @@ class ClientRequest:
 
     caller: Caller = Caller("")
     """Its application is empty until a key or token has been accepted."""
+    address: str = ""
+    """The IP address from which its connection came. No header changes it, because any client could
+    send that header."""
     database: str = ""
     """The database that its address or its credentials name, if its body does not."""
     in_transaction: bool = False

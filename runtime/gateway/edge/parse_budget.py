@@ -79,6 +79,9 @@ class InputBuffer:
     def __init__(self, transport: asyncio.Transport, reader: Reader, budget: ParseBudget) -> None:
         self.transport = transport
         self.encrypted = transport.get_extra_info("ssl_object") is not None
+        peer = transport.get_extra_info("peername")
+        self.address: str = peer[0] if isinstance(peer, tuple) else ""
+        """The IP address of the client."""
         self.read_paused = self.write_paused = False
         self._writable = asyncio.Event()
         self.unparsed = _NOTHING

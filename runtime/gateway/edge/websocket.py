@@ -97,6 +97,7 @@ class WebSocket(Accepted):
         self._message = bytearray()
         self._sending = asyncio.Lock()
         self._input = InputBuffer(transport, self, owner.budget)
+        self.address = self._input.address
         _keep_alive(transport)
         transport.set_protocol(self)
         transport.write(response)

@@ -27,11 +27,12 @@ from runtime.gateway.routing.schema_gate import SchemaGate
 from runtime.gateway.routing.sealed import SealedReader
 from runtime.gateway.routing.sessions import Sessions
 from runtime.machine import clock
-from runtime.requests.calls import Call
+from runtime.requests.calls import Access, Call
 from runtime.requests.problems import ApiError, Retry
 from runtime.sql.gates import Permit
 from runtime.sql.messages import ExpireKeys, Outcome, Request, Statement, writes
 from runtime.sql.sandboxes import Sandboxes, Source
+from runtime.statistics.normalization import normalized
 
 
 @frozen
@@ -78,6 +79,9 @@ class Executor:
             error = problem.type
             raise
         finally:
+            if call.caller.operator and request.statements:
+                shown = {"name": request.database, "sql": normalized(request.statements).shape}
+                call.accesses.append(Access("sql", shown, error or "ok"))
             self.record(
                 call, request.database, request.statements, clock.monotonic() - began, error
             )

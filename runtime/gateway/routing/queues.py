@@ -227,7 +227,7 @@ class Queues:
         :class:`ApiError`."""
         call.caller.check()
         what = (operation.name, arguments, call.caller.who, call.request_id)
-        order = Operate(self._config.worker, self._next(), *what, clock.monotonic())
+        order = Operate(self._config.worker, self._next(), *what, clock.monotonic(), call.address)
         try:
             return (await self._answer(order, call.deadline)).body
         except ApiError as problem:

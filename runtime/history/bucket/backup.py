@@ -32,12 +32,13 @@ class Address(msgspec.Struct, frozen=True):
     url: str
     cluster: str
     secret: bytes
+    """See :attr:`Secret.joined`."""
 
     def __repr__(self) -> str:
         return f"{self.url}/{self.cluster}"
 
     def open(self) -> Prefix:
-        return Prefix(Objects(self.url, self.cluster, Secret(self.secret)))
+        return Prefix(Objects(self.url, self.cluster, Secret.split(self.secret)))
 
 
 class Survey(msgspec.Struct):
@@ -64,9 +65,9 @@ def locate(url: str, secret: Secret) -> Address:
     :class:`BucketError`."""
     clusters = _backups(Objects(url, "", secret))
     if not clusters and (named := _WITH_CLUSTER.fullmatch(url)):
-        return Address(named[1], named[2], secret.key)
+        return Address(named[1], named[2], secret.joined)
     if len(clusters) == 1:
-        return Address(url, clusters[0], secret.key)
+        return Address(url, clusters[0], secret.joined)
     if not clusters:
         raise BucketError(f"no cluster has a backup in {url}; give the history.url that it had")
 

@@ -23,6 +23,7 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from runtime.history.errors import HistoryError
 
 BLOCK: Final = 1 << 20
+KEY_BYTES: Final = 32
 _MAGIC: Final = b"torpor\x00\x02"
 _MAGIC_OF_0_2_0: Final = b"torpor\x00\x01"
 """That release replicated rows instead of pages, so its histories cannot be replayed."""
@@ -51,32 +52,50 @@ class WrongRelease(WrongSecret):
 
 @frozen
 class Secret:
-    """The history secret, 32 bytes. Unlike the cluster's secret, it lets nobody join."""
+    """The history secret. Unlike the cluster's secret, it lets nobody join. ``key`` encrypts and
+    decrypts, and ``others`` only decrypt. Each has 32 bytes."""
 
     key: bytes = field(repr=False)
+    others: tuple[bytes, ...] = field(default=(), repr=False)
 
     @classmethod
     def read(cls, path: Path) -> Secret:
-        """Read 64 hex digits from a file of mode 0600. Raises :class:`WrongSecret`."""
+        """Read a file of mode 0600 that has a line of 64 hex digits for each key. Raises
+        :class:`WrongSecret`."""
         try:
             text = path.read_text(errors="replace")
             if path.stat().st_mode & 0o077:
                 raise WrongSecret(f"{path} can be read by other users; run: chmod 600 {path}")
-            key = bytes.fromhex(text)
+            joined = bytes.fromhex(text)
         except OSError as error:
             raise WrongSecret(f"cannot read the history secret {path}: {error.strerror}") from None
         except ValueError:
-            key = b""
-        if len(key) != 32:
+            joined = b""
+        if not joined or len(joined) % KEY_BYTES:
             raise WrongSecret(
-                f"{path} is not a history secret, which has 64 hex digits (openssl rand -hex 32)"
+                f"{path} is not a history secret, which has 64 hex digits on each line "
+                "(openssl rand -hex 32)"
             )
-        return cls(key)
+        return cls.split(joined)
+
+    @classmethod
+    def split(cls, joined: bytes) -> Secret:
+        """Return the secret whose :attr:`joined` keys these are."""
+        keys = [joined[at : at + KEY_BYTES] for at in range(0, len(joined), KEY_BYTES)]
+        return cls(keys[0], tuple(keys[1:]))
+
+    @property
+    def keys(self) -> tuple[bytes, ...]:
+        return self.key, *self.others
+
+    @property
+    def joined(self) -> bytes:
+        return b"".join(self.keys)
 
     @property
     def id(self) -> bytes:
-        """An id of the secret, which distinguishes a wrong secret from a damaged object. It reveals
-        nothing of the secret."""
+        """An id of ``key``, which distinguishes a wrong secret from a damaged object. It reveals
+        nothing of the key."""
         return hmac.digest(self.key, b"torpor history key id 1", "sha256")[:_ID]
 
     def encrypt(self, name: str, chunks: Iterable[bytes]) -> Iterator[bytes]:
@@ -103,13 +122,14 @@ class Secret:
             raise Damaged(f"the object {name} is damaged")
         # Try to decrypt even if the key id differs. The tag decides, so that a damaged key id is
         # not taken for another secret.
-        ours = head[len(_MAGIC) : len(_MAGIC) + _ID] == self.id
-        cipher = self._cipher(name, head[HEAD - _SALT : HEAD])
+        key_id = head[len(_MAGIC) : len(_MAGIC) + _ID]
+        secret = next((single for single in map(Secret, self.keys) if single.id == key_id), self)
+        cipher = secret._cipher(name, head[HEAD - _SALT : HEAD])
         for nonce, block in _blocks(rest, BLOCK + _TAG, head[HEAD:]):
             try:
                 yield cipher.decrypt(nonce, block, None)
             except InvalidTag:
-                if ours:
+                if secret.id == key_id:
                     raise Damaged(f"the object {name} is damaged") from None
                 raise WrongSecret(
                     f"the object {name} was encrypted with another history secret; "

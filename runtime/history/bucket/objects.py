@@ -54,6 +54,12 @@ class Stored(NamedTuple):
         """The last part of the name that :meth:`Objects.put` was given."""
         return self.name.rpartition("/")[2].rpartition("~")[0]
 
+    @property
+    def key_id(self) -> str:
+        """The id of the key that has encrypted the object, so that a listing shows it. It is empty
+        for an object of 0.3.0."""
+        return self.name.rpartition("~")[2].partition("-")[2]
+
 
 def timestamp() -> str:
     """A name that sorts by time, for people who look into the bucket. No rule relies on it."""
@@ -90,16 +96,40 @@ class Objects:
         """Calls so far, by ``put``, ``get``, ``list`` and ``delete``."""
         self._timeout = timedelta(seconds=timeout)
         self._given_store = store
+        self._uploading: list[str] = []
+        """The key id of each put that is in progress."""
         self._directory = Path(url) if url.startswith("/") else None
 
     def of_cluster(self, cluster: str) -> Objects:
         """Return the objects of another cluster in the same bucket."""
         return Objects(self.url, cluster, self.secret, store=self._given_store)
 
+    def with_secret(self, secret: Secret) -> Objects:
+        """Return the same objects, as another secret opens them."""
+        return Objects(self.url, self.cluster, secret, store=self._given_store)
+
+    def encrypting(self) -> Sequence[str]:
+        """Return the ids of the keys of the next put, and of those that are in progress."""
+        return sorted({self.secret.id.hex(), *self._uploading})
+
     def put(self, stem: str, chunks: Iterable[bytes], *, read_back: bool = False) -> str:
-        """Store a new object durably, and return its name: ``stem``, ``~`` and a random part.
-        With ``read_back``, it is then downloaded and authenticated by :meth:`get`."""
-        name = f"{stem}~{randomness.name()}"
+        """Store a new object durably, and return its name, ``STEM~RANDOM-KEY_ID``. With
+        ``read_back``, it is then downloaded and authenticated by :meth:`get`."""
+        secret = self.secret
+        key_id = secret.id.hex()
+        name = f"{stem}~{randomness.name()}-{key_id}"
+        self._uploading.append(key_id)
+        try:
+            size = self._put(name, secret, chunks)
+        finally:
+            self._uploading.remove(key_id)
+        if read_back:
+            for _ in self.get(Stored(name, size, 0.0)):
+                pass
+        return name
+
+    def _put(self, name: str, secret: Secret, chunks: Iterable[bytes]) -> int:
+        """Encrypt and store an object, and return its size as stored."""
         path = self._path(name)
         size = 0
 
@@ -108,7 +138,7 @@ class Objects:
             size += len(block)
             return block
 
-        blocks = map(counted, self.secret.encrypt(path, chunks))
+        blocks = map(counted, secret.encrypt(path, chunks))
         first = list(islice(blocks, _PART // BLOCK))
         with self._request("put"):
             if len(first) < _PART // BLOCK:
@@ -123,10 +153,7 @@ class Objects:
                     os.fsync(opened.fileno())
                 for parent in file.parents[: path.count("/") + 1]:
                     sync_directory(parent)
-        if read_back:
-            for _ in self.get(Stored(name, size, 0.0)):
-                pass
-        return name
+        return size
 
     def get(self, stored: Stored) -> Iterator[bytes]:
         """An object's contents, in blocks. They are complete only if the iterator ends without an

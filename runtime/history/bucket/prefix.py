@@ -21,7 +21,7 @@ import zstandard
 from protocol.wire.records import Origin, Position
 from runtime.encoding.compression import decompress
 from runtime.history.bucket.catalog import Catalog
-from runtime.history.bucket.encryption import BLOCK, Damaged, WrongSecret
+from runtime.history.bucket.encryption import BLOCK, Damaged, Secret, WrongSecret
 from runtime.history.bucket.objects import Missing, Objects, Stored, Unavailable, timestamp
 from runtime.history.compaction import Growth
 from runtime.history.errors import Gap
@@ -148,7 +148,7 @@ class Prefix:
     def append(self, node: str, entry: Entry, count: int = 0) -> None:
         """Add an object to the journal. Its name repeats the sender's ``count`` from the entry's
         catalog, so that a node need not read the whole journal before it starts."""
-        self.objects.put(f"journal/{timestamp()}-{count}-{node}", [_pack(entry)])
+        self.objects.put(f"journal/{timestamp()}-{count}-{node}", [pack(entry)])
 
     def count_above(self, node: str, store: str, known: int) -> int | None:
         """Return a count of this node's store that is higher than ``known``, or None if the bucket
@@ -229,7 +229,7 @@ class Prefix:
             with suppress(Missing):
                 for stored in self.objects.list("catalog"):
                     try:
-                        found.merge(_unpack(self.objects.read(stored), Catalog, stored))
+                        found.merge(unpack(self.objects.read(stored), Catalog, stored))
                         read.append(stored)
                     except (Damaged, WrongSecret) as error:
                         self.unreadable[stored.name] = str(error)
@@ -238,6 +238,17 @@ class Prefix:
                     raise foreign
                 return found, read
         raise Unavailable(f"the catalog in {self.objects.url} changes too fast to be read")
+
+    def use_key_of_catalog(self) -> None:
+        """Encrypt with the first of the secret's keys that opens a catalog. During a rotation,
+        other nodes may still lack the keys before it."""
+        secret = self.objects.secret
+        for key in secret.keys if secret.others else ():
+            with suppress(WrongSecret):
+                Prefix(self.objects.with_secret(Secret(key))).catalog()
+                others = tuple(other for other in secret.keys if other != key)
+                self.objects.secret = Secret(key, others)
+                return
 
     def update(self, changes: Catalog, forget: Collection[str] = ()) -> Catalog:
         """Replace the catalogs by their join with ``changes``, and return it. ``forget``: dropped
@@ -249,7 +260,7 @@ class Prefix:
             found.dropped.pop(incarnation) for incarnation in forget if incarnation in found.dropped
         ]
         if changed or forgotten or len(read) != 1:
-            self.objects.put(f"catalog/{timestamp()}", [_pack(found)])
+            self.objects.put(f"catalog/{timestamp()}", [pack(found)])
             self._delete(stored.name for stored in read)
         return found
 
@@ -262,7 +273,7 @@ class Prefix:
 
     def _read(self, stored: Stored, kind: type[T]) -> T | None:
         try:
-            return _unpack(self.objects.read(stored), kind, stored)
+            return unpack(self.objects.read(stored), kind, stored)
         except (Damaged, WrongSecret) as error:
             self.unreadable[stored.name] = str(error)
             return None
@@ -273,11 +284,13 @@ class Prefix:
             self.unreadable.pop(name, None)
 
 
-def _pack(value: object) -> bytes:
+def pack(value: object) -> bytes:
+    """Return the contents of an object that holds this value."""
     return zstandard.compress(msgspec.msgpack.encode(value), 1)
 
 
-def _unpack(data: bytes, kind: type[T], stored: Stored) -> T:
+def unpack(data: bytes, kind: type[T], stored: Stored) -> T:
+    """Decode the contents of an object. Raises :class:`Damaged`."""
     try:
         return msgspec.msgpack.decode(decompress(data, "zstd", _LARGEST), type=kind)
     except (msgspec.MsgspecError, ValueError) as error:

@@ -1,4 +1,5 @@
-"""Replaces objects of a history by others that restore the same positions (H8, H9).
+"""Replaces objects of a history by others that restore the same positions (H8, H9), and objects of
+an older key by copies.
 
 The new objects are made from the bucket's own, and not from a member's files: members cut their
 segments at other indexes, and have none of an evicted database. A new object is read back before
@@ -13,10 +14,13 @@ from __future__ import annotations
 import tempfile
 from collections.abc import Generator, Sequence
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from protocol.wire.records import Origin, Position
+from runtime.history.bucket.encryption import BLOCK
+from runtime.history.bucket.objects import Objects, Stored
 from runtime.history.bucket.prefix import Listing, Prefix
 from runtime.history.compaction import Merge
 from runtime.history.directory import History
@@ -25,7 +29,7 @@ from runtime.history.segment import Segment
 from runtime.history.timeline import Timeline
 
 SCRATCH: Final = "rewriting"
-_SHORT: Final = "this node has too little free disk space to compact a history in the bucket"
+_SHORT: Final = "this node has too little free disk space to rewrite objects of the bucket"
 
 
 def merge(
@@ -51,6 +55,19 @@ def rebase(
             raise HistoryError(_SHORT)
         if (checkpoint := copy.compact(position, cutoff, lambda: None)) is not None:
             prefix.put(history, checkpoint, copy.file(checkpoint), read_back=True)
+
+
+def reencrypt(objects: Objects, stored: Stored, scratch: Path, spare: int) -> None:
+    """Replace an object by a copy that is encrypted with the present key."""
+    if stored.size > spare:
+        raise HistoryError(_SHORT)
+    scratch.mkdir(mode=0o700, parents=True, exist_ok=True)
+    with tempfile.TemporaryFile(dir=scratch) as file:
+        file.writelines(objects.get(stored))
+        file.seek(0)
+        stem = stored.name.rpartition("~")[0]
+        objects.put(stem, iter(partial(file.read, BLOCK), b""), read_back=True)
+    objects.delete([stored.name])
 
 
 @contextmanager

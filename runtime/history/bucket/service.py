@@ -12,6 +12,7 @@ import math
 import re
 import shutil
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from contextlib import nullcontext
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeVar
@@ -25,12 +26,12 @@ from protocol.effects import Upload
 from protocol.report.advice import Finding
 from protocol.wire.records import Origin, Position
 from runtime.history import compaction
-from runtime.history.bucket import backup, restore_test, rewriting
+from runtime.history.bucket import backup, encryption, restore_test, rewriting
 from runtime.history.bucket.catalog import Catalog, Profile
 from runtime.history.bucket.encryption import BucketError
 from runtime.history.bucket.journal import Journal
 from runtime.history.bucket.lag import NOTHING, Lag
-from runtime.history.bucket.objects import Missing, Objects
+from runtime.history.bucket.objects import Missing, Objects, Stored
 from runtime.history.bucket.prefix import Listing, Prefix, lacking
 from runtime.history.bucket.source import BucketSource, thread
 from runtime.history.bucket.witness import Witness
@@ -148,6 +149,9 @@ class Bucket(Service):
         self._witness = witness
         self._rolled_back = rolled_back
         self._store_checked = False
+        self.objects: Final = objects
+        self.opened: Final = trio.Event()
+        """Is set once this node may write to the bucket."""
         self.source: Final = BucketSource(self._prefix)
         self._journal = Journal(
             state,
@@ -161,7 +165,7 @@ class Bucket(Service):
         self._journal.changes.profile = profile
         self._lag = Lag(state, histories.archiver, self._journal, self._uploaded_through, node.live)
         self._age = min(JOURNAL_S, max(schedule.keep, schedule.lag))
-        self._tried, self._open, self._compared = trio.Event(), False, False
+        self._tried, self._compared = trio.Event(), False
         self._unknown_since: float | None = clock.now()
         self._errors: dict[str, str] = {}
         """The error of each task whose last attempt has failed. The key of an upload is the id of
@@ -197,7 +201,7 @@ class Bucket(Service):
         while not (await self.check_store() and await self._try("catalog", self._begin)):
             self._tried.set()
             await trio.sleep(backoff := min(2 * backoff, _BACKOFF_MAX_S / 3))
-        self._open = True
+        self.opened.set()
         self._tried.set()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._journal.run, self._schedule.lag)
@@ -227,6 +231,7 @@ class Bucket(Service):
         may be written until this node's secret is known to be that of the other nodes."""
         for scratch in (restore_test.SCRATCH, rewriting.SCRATCH, _SURVEY):
             shutil.rmtree(self._directory / scratch, ignore_errors=True)
+        self._prefix.use_key_of_catalog()
         known = self._journal.changes.known = self._prefix.update(Catalog())
         try:
             stored = msgspec.json.decode(self._file.read_bytes(), type=dict[str, _Uploaded])
@@ -239,7 +244,7 @@ class Bucket(Service):
 
     async def flush(self) -> None:
         """Send the last writes, before the node stops."""
-        if self._open:
+        if self.opened.is_set():
             await self._journal.flush()
             await self._save()
 
@@ -264,7 +269,7 @@ class Bucket(Service):
 
     async def _opened(self) -> None:
         await self._tried.wait()
-        if not self._open:
+        if not self.opened.is_set():
             raise BucketError(self._errors.get("catalog", "the bucket has not been read yet"))
 
     # What the operator sees.
@@ -594,6 +599,28 @@ class Bucket(Service):
                 spare = self._spare()
                 await locked(rewriting.merge, prefix, history, listing, merge, scratch, spare)
         await locked(thin)
+
+    async def reencrypt(self, stored: Stored) -> None:
+        """Replace an object of an older key. This takes the locks of an erasure and of the expiry
+        of a dropped database, so that it never puts back what those have deleted."""
+        folder, _, rest = stored.name.partition("/")
+        scratch = self._directory / rewriting.SCRATCH
+        replace = partial(rewriting.reencrypt, self.objects, stored, scratch, self._spare())
+        if folder == "db":
+            history = rest.partition("/")[0]
+            is_dropped = history not in self._state.records
+            async with self._locks(history), self._compacting if is_dropped else nullcontext():
+                await thread(replace)
+            return
+        async with self._compacting:
+            if folder != "journal":
+                await thread(replace)
+                return
+            # Compact a journal object instead of copying it, because a reader that misses one
+            # looks for its writes only in the segments.
+            await thread(lambda: self._expire_again(self._prefix.compact([stored], self._erased)))
+            if because := self._prefix.unreadable.get(stored.name):
+                raise encryption.Damaged(because)
 
     # The journal.
 

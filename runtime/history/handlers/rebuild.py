@@ -28,7 +28,7 @@ from protocol.report.advice import Finding
 from protocol.state.founding import Founding
 from protocol.state.node import NodeState
 from protocol.wire.records import Record
-from runtime.history.bucket import backup
+from runtime.history.bucket import audit, backup
 from runtime.history.bucket.backup import Survey
 from runtime.history.bucket.catalog import Catalog, Database, Profile
 from runtime.history.bucket.copying import Copier
@@ -123,6 +123,9 @@ def prepare(
     limits = tuple(limit for limit in survey.limits if limit.key != WAIVER.key)
     founding = Founding(records, tuple(survey.keys), limits)
     if new.prefix is not None:
+        # An unreadable part of the audit log is reported, but does not prevent a restore.
+        errors = audit.copy(source.objects, new.prefix.objects)
+        losses += [f"the audit log is incomplete: {error}" for error in errors]
         backup.mark_restored(new.prefix.objects, source.objects.cluster)
         # Write the catalog last, because it is what makes this prefix a backup.
         new.prefix.update(_catalog(founding, survey.profile))

@@ -54,7 +54,7 @@ class Welcome(msgspec.Struct, frozen=True):
     settings: list[str]
     """The settings that all nodes should share, in the form that ``--set`` takes."""
     history_secret: bytes
-    """The secret of the history bucket. It is empty if the cluster has no bucket."""
+    """The keys of the history secret, joined. It is empty if the cluster has no bucket."""
     versions: Versions
     """The versions of the responding node. Later releases may only add fields to this message."""
 

@@ -15,16 +15,19 @@ from runtime.history.bucket.catalog import Catalog, Profile
 from runtime.history.bucket.encryption import Secret
 from runtime.history.bucket.objects import Objects
 from runtime.history.bucket.prefix import Entry, Prefix
+from runtime.history.bucket.rotation import SecretRotation
 from runtime.history.bucket.service import Bucket, Schedule
 from runtime.history.bucket.witness import Witness
 from runtime.machine import clock, threads
 from runtime.trust.credentials import Credentials
 from tests.history.places import Cluster, cluster
+from tests.services.local_node import lone_node
 
 __all__ = ["cluster"]
 
 NODE = "c"
 STORE = "store"
+SECRET = Secret(b"a" * 32)
 HOUR_S = 3600.0
 DAY_S = 24 * HOUR_S
 
@@ -41,17 +44,23 @@ def without_threads(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def objects(directory: str) -> Objects:
-    return Objects(directory, "c" * 32, Secret(b"a" * 32))
+    return Objects(directory, "c" * 32, SECRET)
 
 
-def start(cluster: Cluster, directory: str, tasks: trio.Nursery, evidence: list[str]) -> Bucket:
+def start(
+    cluster: Cluster,
+    directory: str,
+    tasks: trio.Nursery,
+    evidence: list[str],
+    secret: Secret = SECRET,
+) -> Bucket:
     """Run the service of a node that has no replica. It reports a rollback to ``evidence``."""
     place = cluster.places[NODE]
     place.engine.state.syncing = False
     place.engine.state.records.clear()
     node = SimpleNamespace(state=place.engine.state, live=lambda: {NODE})
     bucket = Bucket(
-        objects(directory),
+        objects(directory).with_secret(secret),
         Schedule(lag=10, keep=DAY_S, test_every=0),
         cast("Any", node),
         place.histories,
@@ -112,3 +121,35 @@ async def test_warning_about_failed_maintenance_ends_soon_after_the_outage(
     await trio.sleep(35)
     assert bucket.problems() == []
     assert prefix.update(Catalog()).dropped == {}
+
+
+async def test_rotation_rewrites_objects_of_0_3_0_and_does_not_end_while_one_is_unreadable(
+    cluster: Cluster, directory: str, nursery: trio.Nursery, autojump_clock: MockClock
+) -> None:
+    old = objects(directory)
+    Prefix(old).update(Catalog())
+    name = f"{old.cluster}/db/s1-9-ff/segment~0123456789abcdef"
+    file = trio.Path(directory, name)
+    await file.parent.mkdir(parents=True)
+    await file.write_bytes(b"".join(SECRET.encrypt(name, [b"rows"])))
+    foreign = old.with_secret(Secret(b"x" * 32)).put("db/s1-9-ff/foreign", [])
+
+    new = Secret(b"b" * 32)
+    bucket = start(cluster, directory, nursery, [], Secret(new.key, SECRET.keys))
+    node = lone_node(cluster.directory)
+    node.state.syncing = False
+    rotation = SecretRotation(node, bucket)
+    nursery.start_soon(rotation.run)
+    await trio.sleep(HOUR_S)
+    (problem,) = rotation.problems()
+    assert "1 objects cannot be rewritten" in problem.summary
+    assert foreign in problem.summary
+
+    old.delete([foreign])
+    await trio.sleep(HOUR_S)
+    assert rotation.problems()[0].summary == "No object of the backup needs an older key"
+    assert [old.with_secret(new).read(stored) for stored in old.list("db")] == [b"rows"]
+    requests = bucket.objects.requests.total()
+    await trio.sleep(HOUR_S)
+    # Only the journal is still listed, every five minutes.
+    assert bucket.objects.requests.total() - requests <= 12

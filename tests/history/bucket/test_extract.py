@@ -156,8 +156,11 @@ def test_extract_commands_of_the_guide_give_current_rows_and_leave_the_source_un
             assert code == 0, said
             printed += said
     assert extracted(tmp_path / "from-disk" / APP) == EXPECTED
-    assert extracted(tmp_path / "from-bucket") == EXPECTED
+    assert extracted(tmp_path / "from-bucket" / APP) == EXPECTED
     assert extracted(tmp_path / "earlier") == {"users": [1]}
+    only_log = "extract", bucket, tmp_path / "log", "--match=audit.jsonl"
+    assert run(*only_log, "--secret-file", values["history.secret"])[0] == 0
+    assert [file.name for file in (tmp_path / "log").iterdir()] == ["audit.jsonl"]
     assert printed.count("from history") == 3  # the fork, the import and the restore never woke
     for text in ("never acknowledged", "Its last write is of", "users-fork was created after"):
         assert text in printed

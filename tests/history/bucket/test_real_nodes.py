@@ -224,6 +224,7 @@ async def test_cluster_restored_twice_from_its_bucket_keeps_rows_keys_and_tokens
         assert code == 0, said
         files = (tmp_path / "out" / APP).iterdir()
         assert {file.stem: rows_of(file) for file in files} == {"asleep": [1, 2], "crashed": [3, 4]}
+        assert '"operation":"key revoke"' in (tmp_path / "out" / "audit.jsonl").read_text()
         first, printed = await site.machine("b", restore)
         assert "2 databases and 1 API keys" in printed
         assert "history.keep=30d" in printed
@@ -269,6 +270,8 @@ async def test_cluster_restored_twice_from_its_bucket_keeps_rows_keys_and_tokens
         assert await read(token, "asleep") == [1, 5]
         assert await read(key["key"], "asleep", at="one") == [1]
         assert await read(key["key"], "crashed") == [3, 4]
+        entries = (await node_rpc(last, "audit"))["entries"]
+        assert {"key revoke", "fork"} <= {entry["operation"] for entry in entries}
 
 
 async def test_restore_rehearsal_does_not_write_to_the_bucket_and_a_real_restore_warns_the_old_cluster(
@@ -460,6 +463,44 @@ def contents(prefix: Prefix) -> bytes:
     found = [prefix.objects.list(folder) for folder in ("journal", "catalog", "db")]
     plain = [zstandard.decompress(prefix.objects.read(stored)) for stored in (*found[0], *found[1])]
     return b"".join([*plain, *(stored.name.encode() for stored in found[2])])
+
+
+async def test_secret_is_rotated_once_every_node_has_the_new_key(
+    tmp_path: Path, directory: str
+) -> None:
+    history = settings(tmp_path, directory)
+    file, new = trio.Path(history["secret_file"]), f"{'ab' * 32}\n"
+    async with cluster(tmp_path, history=history) as nodes:
+
+        async def restart_until(text: str, *restarted: Node) -> None:
+            async def is_reported() -> bool:
+                found = (await node_rpc(nodes[0], "cluster status"))["problems"]
+                return any(text in problem["text"] for problem in found)
+
+            for node in restarted:
+                await node.stop()
+                await node.start()
+            await eventually(is_reported)
+
+        await fill(nodes[0], "users", 1)
+        await node_rpc(nodes[0], "app set", app=APP, databases=9)
+        await sleep(nodes, "users")
+        await until_backed_up(tmp_path, directory, users=[1])
+        old = opened(tmp_path, directory).objects
+
+        await file.write_text(new + await file.read_text())
+        await restart_until("has started with another first key", nodes[0])
+        await fill(nodes[0], "users", 2)
+        await until_backed_up(tmp_path, directory, users=[1, 2])
+        assert {stored.key_id for stored in old.list("")} == {old.secret.id.hex()}
+
+        await restart_until("No object of the backup needs an older key", *nodes[1:])
+        await file.write_text(new)
+        await until_backed_up(tmp_path, directory, users=[1, 2])
+        objects = opened(tmp_path, directory).objects
+        assert objects.list("audit")
+        for stored in objects.list(""):
+            objects.read(stored)
 
 
 async def test_node_repairs_damaged_objects_in_the_bucket_and_erases_a_tenant_there(

@@ -25,6 +25,7 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 from wsproto.frame_protocol import CloseReason
 
+from runtime.gateway.api.auditing import Auditor
 from runtime.gateway.api.endpoint import Identify, SendError
 from runtime.gateway.api.hrana import http, messages
 from runtime.gateway.api.hrana.messages import Error, Id, decode, violation
@@ -132,6 +133,7 @@ class Sockets:
     runs: Runs
     callers: Callers
     serve: Serve
+    auditor: Auditor
     slots: Slots
 
     def handler(self, path: str, headers: ByName) -> Socket | None:
@@ -272,6 +274,8 @@ class Socket:
                 self._scheduler.release(self.application, self._arriving)
                 self.application, self._arriving = caller.app, 0
         except ApiError as problem:
+            if problem.type == "unauthorized":
+                self._shared.auditor.rejected(self._socket.address)
             error = messages.error_of(problem).json()
             await self._socket.send(b'{"type":"hello_error","error":%b}' % error)
             self._end(CloseReason.POLICY_VIOLATION, problem.detail)
@@ -391,6 +395,7 @@ class Socket:
             opened.entries = iter([error_entry(error)])
 
         request = ClientRequest("SOCKET", http.SOCKET, b"", self._headers)
+        request.address = self._socket.address
         request.in_transaction = opened.stream.saved.session is not None
         await shared.serve(request, identify, send_error)
         if isinstance(answers[0], Exception):

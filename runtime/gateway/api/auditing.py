@@ -1,0 +1,106 @@
+"""Sends a worker's entries to its node's audit log (:mod:`runtime.services.audit`).
+
+Each change is sent at once. Accesses to data and rejected credentials can come by the thousand, so
+they are bounded here, before they cost the node anything. Within one interval:
+
+- The first of equal events is sent at once. Its repetitions become one more entry, with a count.
+- A caller gets :data:`DETAILED` different entries for each operation and outcome. Further events
+  are counted without their address and arguments. Successful ones keep their database, so that no
+  flood can hide whose data was read.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Callable
+from typing import Final
+
+import msgspec
+from attrs import evolve
+
+from runtime.channel.frames import Audited, Who
+from runtime.requests.calls import Call
+from runtime.requests.problems import ApiError
+
+INTERVAL_S: Final = 60.0
+DETAILED: Final = 100
+_LONGEST: Final = 1_000
+"""An argument is cut off at this many characters, because a client chooses it."""
+_NOBODY: Final[Who] = ("", "", "", "*")
+
+
+class Auditor:
+    """The entries of the worker with the number ``worker``."""
+
+    def __init__(self, worker: int, send: Callable[[Audited], None]) -> None:
+        self._worker = worker
+        self._send = send
+        self._unsent = Counter[Audited]()
+        """The events of this interval, each with the number of occurrences that were not sent."""
+        self._detailed = Counter[tuple[Who, str, str]]()
+        """How many entries were sent in this interval, by caller, operation and outcome."""
+
+    def ended(self, call: Call, problem: ApiError | None) -> None:
+        """Report the changes and accesses of a call that has ended, with ``problem`` if it has
+        failed."""
+        outcome = "ok"
+        if problem is not None:
+            outcome = "unknown" if call.failure(problem).may_have_committed else problem.type
+        common = Audited(self._worker, "", b"", call.caller.who, "", outcome, call.address)
+        for operation, arguments in call.changes:
+            given = msgspec.json.encode({"app": call.app} | arguments)
+            self._send(
+                evolve(common, operation=operation, arguments=given, request_id=call.request_id)
+            )
+        for access in call.accesses:
+            arguments = {
+                name: value[:_LONGEST] for name, value in access.arguments.items() if value
+            }
+            event = evolve(
+                common,
+                operation=access.operation,
+                arguments=msgspec.json.encode({"app": call.app} | arguments),
+                outcome=access.outcome or outcome,
+                is_change=False,
+            )
+            summary = {"app": call.app}
+            if event.outcome == "ok":
+                summary["name"] = arguments.get("name", "")
+            self._count(event, call.request_id, msgspec.json.encode(summary))
+
+    def rejected(self, address: str) -> None:
+        """Count a request from this address whose credential was missing or invalid."""
+        event = Audited(
+            self._worker,
+            "authenticate",
+            b"{}",
+            _NOBODY,
+            "",
+            "unauthorized",
+            address,
+            is_change=False,
+        )
+        self._count(event, "", event.arguments)
+
+    def _count(self, event: Audited, request_id: str, summary: bytes) -> None:
+        """Send or count an event. ``summary`` replaces its arguments beyond :data:`DETAILED`."""
+        if not self._unsent:
+            asyncio.get_running_loop().call_later(INTERVAL_S, self.flush)
+        kind = event.caller, event.operation, event.outcome
+        if event in self._unsent:
+            self._unsent[event] += 1
+        elif self._detailed[kind] < DETAILED:
+            self._detailed[kind] += 1
+            self._unsent[event] = 0
+            self._send(evolve(event, request_id=request_id))
+        else:
+            self._unsent[evolve(event, arguments=summary, address="")] += 1
+
+    def flush(self) -> None:
+        """Send the counts, and end the interval."""
+        for event, count in self._unsent.items():
+            if count:
+                self._send(evolve(event, count=count))
+        self._unsent.clear()
+        self._detailed.clear()
