@@ -10,6 +10,7 @@ Start with ``torpor``, which collects the commands. Most are in a file whose nam
   cluster and the key from them. ``profiles`` has the saved logins.
 - ``admin`` sends an operation to a node's control socket, or through ``remote`` to a gateway.
 - ``target`` is a command's database, and ``errors`` has the exit codes.
+- ``output`` and ``screen`` print text and tables, and escape them. ``webhooks`` posts changes.
 - ``session`` is the SQL shell, ``statements`` splits its input, and ``results`` prints its rows.
 - ``transfers`` exports a database, ``importing/`` imports one, and ``extracting/`` makes SQLite
   files with no node running. ``progress`` draws their progress bars.

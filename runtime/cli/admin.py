@@ -19,6 +19,7 @@ import click
 
 from runtime.admin import rpc
 from runtime.cli.errors import NodeRejected, Unusable
+from runtime.cli.output import echo
 from runtime.cli.resolver import Local, Options, Remote, resolve
 from runtime.requests.registry import OPERATIONS
 
@@ -85,7 +86,7 @@ class Admin:
     def name_cluster(self) -> None:
         """Print on standard error which cluster is about to be changed. A command that destroys
         something calls either this or :meth:`confirm` first."""
-        click.echo(f"On {self.cluster}:", err=True)
+        echo(f"On {self.cluster}:", err=True)
 
     def confirm(self, question: str, *, yes: bool) -> None:
         """Name the cluster. Then, unless ``yes`` is true, prompt the user, and end the command if
@@ -106,11 +107,11 @@ class Admin:
     def show(self, answer: Answered, *tables: Table | str) -> None:
         """Print the answer as JSON if that is wanted, otherwise the tables."""
         if self.as_json:
-            click.echo(json.dumps(answer, indent=2))
+            echo(json.dumps(answer, indent=2))
             return
-        from rich.console import Console
+        from runtime.cli.screen import Screen
 
-        console = Console(highlight=False, width=None if sys.stdout.isatty() else 160, markup=False)
+        console = Screen(width=None if sys.stdout.isatty() else 160)
         for table in tables:
             console.print(table, soft_wrap=isinstance(table, str))
 

@@ -2,37 +2,29 @@
 
 from __future__ import annotations
 
-import base64
-import hashlib
-import hmac
 import json
-import os
 import threading
 import time
-from collections.abc import Callable, Generator, Iterable
+from collections.abc import Generator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import attrs
 import click
-import httpx
 
-from runtime.cli import changed_rows
+from runtime.cli import changed_rows, webhooks
 from runtime.cli.admin import Admin, pass_admin
-from runtime.cli.changed_rows import members
+from runtime.cli.changed_rows import about, members
 from runtime.cli.errors import Failed
-from runtime.cli.history_commands import line
+from runtime.cli.output import echo, line
 from runtime.cli.target import LATE_S, Target, pattern_target, target
-from runtime.machine import clock
-from torpor import Batch, Changes, Reverted, TorporError
+from runtime.cli.webhooks import SECRET
+from torpor import Changes, Reverted, TorporError
 
-SECRET: Final = "TORPOR_WEBHOOK_SECRET"
 _PROGRESS_S: Final = 1.0
 _SAVE_S: Final = 1.0
 """The cursors are saved at most this often, and at the end."""
-_POST_S: Final = 30.0
-_LONGEST_BACKOFF_S: Final = 60.0
 
 
 @click.command()
@@ -68,7 +60,7 @@ def revert(
     with where.opened() as handle:
         written = handle.written_rows(position, request=request, timeout=LATE_S)
         if not admin.as_json:
-            click.echo(f"The write at {position} made these changes, which a revert undoes:")
+            echo(f"The write at {position} made these changes, which a revert undoes:")
             admin.show(None, *changed_rows.shown(written.changes))
 
         def run(*, dry_run: bool) -> Reverted:
@@ -118,7 +110,7 @@ def _showing_progress(where: Target) -> Generator[None]:
             with suppress(TorporError):
                 doing = client.database(where.database).revert_progress()
                 if doing not in ("", last) and not ended.is_set():
-                    click.echo(f"{time.monotonic() - began:.0f} s: {line(doing)}", err=True)
+                    echo(f"{time.monotonic() - began:.0f} s: {line(doing)}", err=True)
                 last = doing
         client.disconnect()
 
@@ -147,20 +139,27 @@ def changes(
     if not follow and cursors is None:
         raise click.UsageError("give --follow, or --cursors to get the changes since the last run")
     where, known = pattern_target(pattern, admin), _load(cursors)
-    with where.connected() as client, httpx.Client(timeout=_POST_S) as http:
-        deliver = _print if post is None else _webhook(http, post)
-        save_at = 0.0
-        try:
-            for found in client.follow(where.database, known, forever=follow):
-                for batch in found.batches:
-                    deliver(found, batch)
-                known.pop(found.database, None)
-                known |= {found.database: found.cursor} if found.cursor else {}
-                if time.monotonic() >= save_at:
-                    _save(cursors, known)
-                    save_at = time.monotonic() + _SAVE_S
-        finally:
+    save_at = 0.0
+
+    def advance(page: Changes) -> None:
+        nonlocal save_at
+        known.pop(page.database, None)
+        if page.cursor:
+            known[page.database] = page.cursor
+        if time.monotonic() >= save_at:
             _save(cursors, known)
+            save_at = time.monotonic() + _SAVE_S
+
+    try:
+        if post is not None:
+            webhooks.send(where, post, known, advance, forever=follow)
+            return
+        with where.connected() as client:
+            for page in client.follow(where.database, known, forever=follow):
+                _print(page)
+                advance(page)
+    finally:
+        _save(cursors, known)
 
 
 def _load(file: Path | None) -> dict[str, str]:
@@ -180,55 +179,7 @@ def _save(file: Path | None, cursors: dict[str, str]) -> None:
             raise Failed(f"{file}: {error.strerror}") from None
 
 
-def _about(found: Changes, batch: Batch) -> dict[str, Any]:
-    return {"database": found.database, "position": batch.position, "time": batch.time}
-
-
-def _print(found: Changes, batch: Batch) -> None:
-    for change in batch.changes:
-        click.echo(json.dumps(_about(found, batch) | members(change)))
-
-
-def signature(secret: bytes, message_id: str, timestamp: int, body: bytes) -> str:
-    """Return the header ``webhook-signature`` of https://www.standardwebhooks.com."""
-    signed = hmac.digest(secret, f"{message_id}.{timestamp}.".encode() + body, "sha256")
-    return f"v1,{base64.b64encode(signed).decode()}"
-
-
-def _webhook(http: httpx.Client, url: str) -> Callable[[Changes, Batch], None]:
-    """Return a function that posts one batch, and repeats that until the receiver accepts it."""
-    try:
-        secret = base64.b64decode(os.environ.get(SECRET, "").removeprefix("whsec_"), validate=True)
-    except ValueError:
-        secret = b""
-    if not secret or not url.startswith(("http://", "https://")):
-        raise click.UsageError(f"--post needs an HTTP URL, and a secret in base64 in {SECRET}")
-
-    def post(found: Changes, batch: Batch) -> None:
-        about = _about(found, batch)
-        body = json.dumps(about | {"changes": [*map(members, batch.changes)]}).encode()
-        # A batch that is delivered again has the same id, so that its receiver can skip it.
-        unique = json.dumps(about).encode() if batch.position else os.urandom(16)
-        message_id = f"msg_{hashlib.sha256(unique).hexdigest()[:32]}"
-        for pause in _backoff():
-            now = int(clock.wall())
-            headers = {"content-type": "application/json", "webhook-id": message_id}
-            headers["webhook-timestamp"] = str(now)
-            headers["webhook-signature"] = signature(secret, message_id, now, body)
-            try:
-                http.post(url, content=body, headers=headers).raise_for_status()
-            except httpx.HTTPError as error:
-                because = str(error).partition("\n")[0]
-                click.echo(f"the webhook is repeated in {pause:g} s: {because}", err=True)
-                time.sleep(pause)
-            else:
-                return
-
-    return post
-
-
-def _backoff() -> Iterable[float]:
-    pause = 0.5
-    while True:
-        yield pause
-        pause = min(2 * pause, _LONGEST_BACKOFF_S)
+def _print(page: Changes) -> None:
+    for batch in page.batches:
+        for change in batch.changes:
+            echo(json.dumps(about(page, batch) | members(change)))

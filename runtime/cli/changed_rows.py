@@ -9,8 +9,8 @@ from typing import Any, Final
 from rich.table import Table
 
 from runtime.cli.admin import new_table
-from runtime.cli.history_commands import line
-from torpor import Change, Preview, Skipped
+from runtime.cli.output import line
+from torpor import Batch, Change, Changes, Preview, Skipped
 from torpor.values import json_value
 
 _SHOWN_ROWS: Final = 20
@@ -22,6 +22,11 @@ def members(change: Change) -> dict[str, Any]:
     rows = {"key": change.key, "row": change.row, "old": change.old}
     named: dict[str, Any] = {"op": change.op, "table": change.table}
     return named | {name: _row(row) for name, row in rows.items() if row is not None}
+
+
+def about(page: Changes, batch: Batch) -> dict[str, Any]:
+    """Return the database, the position and the time of a batch as JSON."""
+    return {"database": page.database, "position": batch.position, "time": batch.time}
 
 
 def shown(changes: Sequence[Change]) -> list[Table | str]:

@@ -15,12 +15,13 @@ from pathlib import Path
 
 import click
 from attrs import asdict, evolve
-from rich.console import Console
 
 from runtime.cli import changed_rows, fleet
 from runtime.cli.admin import Admin, pass_admin
 from runtime.cli.errors import Failed
+from runtime.cli.output import echo
 from runtime.cli.results import MODES
+from runtime.cli.screen import Screen
 from runtime.cli.session import Quit, Session
 from runtime.cli.statements import joined, statements
 from runtime.cli.target import (
@@ -80,7 +81,7 @@ def sql(
 
     With --match, run one SELECT on many databases instead, and wake none. Each row then begins with
     the column database. --then runs on your machine, and finds those rows in the table results."""
-    console = Console(highlight=False, soft_wrap=not sys.stdout.isatty())
+    console = Screen(soft_wrap=not sys.stdout.isatty())
     if admin.as_json:
         if mode not in (None, "json"):
             raise click.UsageError("give either --json or --mode")
@@ -137,7 +138,7 @@ def _dry_run(admin: Admin, where: Target, texts: list[str], *, as_json: bool) ->
         preview = handle.dry_run("\n;".join(texts), timeout=LATE_S)
     if as_json:
         changes = [*map(changed_rows.members, preview.changes)]
-        click.echo(json.dumps(asdict(preview, recurse=False) | {"changes": changes}))
+        echo(json.dumps(asdict(preview, recurse=False) | {"changes": changes}))
     else:
         admin.show(None, *changed_rows.shown_preview(preview))
 
@@ -183,7 +184,7 @@ def export_(
         raise click.UsageError("give APP/NAME and FILE, or --match and a folder")
     file = Path(arguments[-1])
     if match is None:
-        click.echo(f"{file}: {export(target(arguments[0], admin), file, at)} bytes")
+        echo(f"{file}: {export(target(arguments[0], admin), file, at)} bytes")
         return
     where = pattern_target(match, admin)
     at = same_for_all(where, at)
@@ -198,5 +199,5 @@ def export_(
         with failures.of(name):
             # The present is read as a point in history, because that wakes nothing.
             size = export(evolve(where, database=name), file / f"{name}.db", at or "now")
-            click.echo(f"{file / name}.db: {size} bytes")
+            echo(f"{file / name}.db: {size} bytes")
     failures.check()

@@ -2,22 +2,27 @@
 
 A database that fails is always named, and the exit code is then 1 unless the user has accepted a
 partial result. A total over the other databases is not printed either, because it would be wrong.
+
+The result has the columns that most databases have, so that one tenant cannot exclude the others by
+renaming a column. Those are known only at the end, so the rows wait in a temporary file.
 """
 
 from __future__ import annotations
 
+import pickle
+import tempfile
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing
-from itertools import chain
-from typing import Any, Final
+from typing import IO, Any, Final
 
 import apsw
 from attrs import Factory, define
-from rich.console import Console
 
 from runtime.cli import results
 from runtime.cli.errors import Failed
 from runtime.cli.progress import progress
+from runtime.cli.screen import Screen
 from runtime.cli.target import LATE_S, Failures, Target
 from runtime.sql.lexer import quoted, split
 from torpor import Client, DatabaseRows, Value, calls
@@ -28,37 +33,53 @@ _COLLATIONS: Final = ("binary", "nocase", "rtrim")
 
 @define
 class _Results:
-    """The rows of all databases, each with its database's name first."""
+    """The rows of the databases that have the most common columns."""
 
+    spool: IO[bytes]
+    """A temporary file with the rows of all databases."""
     failures: Failures = Factory(Failures)
     columns: tuple[str, ...] = ()
+    """The column ``database``, and those of the query. It is empty if all databases have failed."""
     types: tuple[str, ...] = ()
     """The declared types of the columns in the first database that has rows."""
     collations: set[tuple[str, ...]] = Factory(set[tuple[str, ...]])
     """The collations of the columns, in each variant that a database with rows has."""
+    _received: int = 0
+    """The number of results in the file."""
 
-    def rows(self, items: Iterable[DatabaseRows]) -> Iterator[Sequence[Value]]:
+    def receive(self, items: Iterable[DatabaseRows]) -> None:
+        """Store the results, and choose the columns. In a tie, the first database decides."""
+        databases = defaultdict[tuple[str, ...], list[str]](list)
         for item in items:
             if item.rows is None:
                 self.failures.add(item.database, item.error or "")
                 continue
-            columns = ("database", *item.rows.columns)
-            self.columns = self.columns or columns
-            if columns != self.columns:
-                differs = f"its columns differ from those before it: {', '.join(columns[1:])}"
-                self.failures.add(item.database, differs)
-                continue
-            if item.rows:
+            databases["database", *item.rows.columns].append(item.database)
+            pickle.dump(item, self.spool)
+            self._received += 1
+        self.columns = max(databases, key=lambda columns: len(databases[columns]), default=())
+        databases.pop(self.columns, None)
+        for columns, names in databases.items():
+            differs = f"its columns differ from those of the result: {', '.join(columns[1:])}"
+            for name in names:
+                self.failures.add(name, differs)
+
+    def rows(self) -> Iterator[Sequence[Value]]:
+        """Yield the rows, each with its database's name first, and note types and collations."""
+        self.spool.seek(0)
+        for _ in range(self._received):
+            item: DatabaseRows = pickle.load(self.spool)  # noqa: S301 (this process wrote it)
+            if item.rows and ("database", *item.rows.columns) == self.columns:
                 self.types = self.types or ("text", *item.rows.types)
                 self.collations.add(("binary", *item.collations))
-            for row in item.rows:
-                yield item.database, *row
+                for row in item.rows:
+                    yield item.database, *row
 
 
 def query(
     where: Target,
     sql: str,
-    console: Console,
+    console: Screen,
     *,
     mode: str,
     then: str | None,
@@ -66,16 +87,15 @@ def query(
     partial: bool,
 ) -> None:
     """Print the rows of all databases that match ``where.database``. Raises :class:`Failed`."""
-    found = _Results()
-    with where.connected() as client:
-        rows = found.rows(_items(client, where.database, sql, timeout))
-        first = [*filter(None, [next(rows, None)])]  # The columns are known only after that.
+    with tempfile.TemporaryFile() as spool:
+        found = _Results(spool)
+        with where.connected() as client:
+            found.receive(_items(client, where.database, sql, timeout))
         if then is None and found.columns:
-            results.write(console, mode, found.columns, chain(first, rows))
-        elif found.columns:
-            with closing(_table(found, chain(first, rows))) as db:
-                if partial or not found.failures:
-                    _run_second(db, then or "", console, mode)
+            results.write(console, mode, found.columns, found.rows())
+        elif found.columns and (partial or not found.failures):
+            with closing(_table(found)) as db:
+                _run_second(db, then or "", console, mode)
     if not (partial and found.columns):
         found.failures.check("--partial accepts the results of the others")
 
@@ -94,7 +114,7 @@ def _items(client: Client, match: str, sql: str, timeout: float) -> Iterator[Dat
             page = client.request(call, LATE_S)
 
 
-def _table(found: _Results, rows: Iterable[Sequence[Value]]) -> Any:
+def _table(found: _Results) -> Any:
     """Return a temporary database whose table ``results`` has the rows. Raises :class:`Failed`."""
     db: Any = apsw.Connection("")
     db.config(apsw.SQLITE_DBCONFIG_DQS_DML, 0)  # Otherwise a misspelled "column" is a string.
@@ -104,7 +124,7 @@ def _table(found: _Results, rows: Iterable[Sequence[Value]]) -> Any:
         with db:
             # The types are known to suit the values only when all rows have arrived.
             db.execute(f"CREATE TABLE received ({names})")
-            db.executemany(f"INSERT INTO received VALUES ({placeholders})", rows)
+            db.executemany(f"INSERT INTO received VALUES ({placeholders})", found.rows())
             definitions = [_definition(db, found, index) for index in range(len(found.columns))]
             db.execute(f"CREATE TABLE results ({', '.join(definitions)})")
             db.execute("INSERT INTO results SELECT * FROM received; DROP TABLE received")
@@ -141,7 +161,7 @@ def _converts(db: Any, column: str, declared: str) -> bool:
     return has_converted
 
 
-def _run_second(db: Any, sql: str, console: Console, mode: str) -> None:
+def _run_second(db: Any, sql: str, console: Screen, mode: str) -> None:
     """Print the result of the query of ``--then``. Raises :class:`Failed`."""
     if len(split(sql, 1)) > 1:
         raise Failed("--then takes one statement")

@@ -10,6 +10,7 @@ import click
 from attrs import asdict
 
 from runtime.cli.admin import Admin, new_table, pass_admin
+from runtime.cli.output import echo, line
 from runtime.cli.progress import progress
 from runtime.cli.target import (
     LATE_S,
@@ -257,7 +258,7 @@ def _restore_many(admin: Admin, where: Target, at: str, *, yes: bool) -> None:
                     if undo is not None and not admin.as_json:
                         # This is printed at once, so that an interruption does not lose it.
                         again = admin.command_line("restore", f"{where.app}/{name}", "--at", undo)
-                        click.echo(f"{name} is restored to {position}; to undo this: {again}")
+                        echo(f"{name} is restored to {position}; to undo this: {again}")
     summary = f"{len(found)} of {len(names)} databases were written after {at}"
     if yes:
         admin.show(found, f"{summary}, and are restored")
@@ -292,9 +293,3 @@ def _exact_time(seconds: float) -> str:
     """Return the time of an entry, rounded up so that ``--at`` includes that entry."""
     moment = datetime.fromtimestamp(seconds, UTC) + timedelta(microseconds=1)
     return moment.astimezone().isoformat(timespec="microseconds")
-
-
-def line(text: str) -> str:
-    """Return the text on one line, with unprintable characters escaped. A client has written it, so
-    it must not be able to control the terminal."""
-    return "".join(c if c.isprintable() else repr(c)[1:-1] for c in " ".join(text.split()))

@@ -8,6 +8,7 @@ from typing import get_args
 import click
 
 from runtime.cli.admin import Admin, Answered, new_table, pass_admin, seconds_of
+from runtime.cli.output import echo
 from runtime.cli.target import cluster_time, row_limit_option
 from runtime.requests.operations import KeyScope
 
@@ -77,7 +78,7 @@ def create(
     )
     admin.show(answer, answer["key"])
     if not admin.as_json:
-        click.echo(f"{answer['detail']}; it is not shown again", err=True)
+        echo(f"{answer['detail']}; it is not shown again", err=True)
 
 
 @key.command("list")

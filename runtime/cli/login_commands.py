@@ -11,6 +11,7 @@ import click
 from runtime.cli import profiles, remote
 from runtime.cli.admin import Admin, new_table, pass_admin
 from runtime.cli.errors import Unusable
+from runtime.cli.output import echo
 from runtime.cli.profiles import Profile
 from runtime.cli.resolver import Options, Remote, resolve
 from runtime.trust import pins
@@ -71,7 +72,7 @@ def login(
     )
     if not _is_selected(profile):
         note = "a node of this machine, or a TORPOR_ variable, takes precedence over this login"
-        click.echo(f"{note}: use torpor --profile {saved.current}", err=True)
+        echo(f"{note}: use torpor --profile {saved.current}", err=True)
 
 
 def _read_key() -> str:
@@ -179,7 +180,7 @@ def profile_(admin: Admin, use: str | None, delete: str | None, *, ca: bool, ca_
             # Select no other profile, or the next command would reach another cluster unnoticed.
             saved.current = ""
         profiles.save(saved)
-        click.echo(f"the profile {delete} is deleted", err=True)
+        echo(f"the profile {delete} is deleted", err=True)
     table = new_table("profile", "gateways", "current")
     rows: list[dict[str, object]] = []
     for name, profile in sorted(saved.profiles.items()):

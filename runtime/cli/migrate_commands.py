@@ -10,6 +10,7 @@ from typing import Any, Final
 import click
 
 from runtime.cli.admin import Admin, Answered, new_table, pass_admin
+from runtime.cli.output import echo, line
 from runtime.cli.progress import progress
 from torpor.managed import migration_files
 
@@ -211,7 +212,7 @@ def _current(admin: Admin, which: dict[str, str]) -> Answered:
     try:
         found = admin.request("migrate status", **which)
     except click.ClickException:
-        click.echo("The cluster goes on without this command: see torpor migrate status.", err=True)
+        echo("The cluster goes on without this command: see torpor migrate status.", err=True)
         raise
     for migration_set in found:
         return migration_set
@@ -239,10 +240,10 @@ def _rehearsal(found: Answered) -> list[str]:
             f"{found['adopted']} had some of the migrations already, which do not run again"
         )
     if found["new_database"]:
-        lines.append(f"! a new database: {found['new_database']}")
-    lines += [f"! {failure['database']}: {failure['error']}" for failure in found["failures"]]
+        lines.append(f"! a new database: {line(found['new_database'])}")
+    lines += [f"! {failure['database']}: {line(failure['error'])}" for failure in found["failures"]]
     return lines + [
-        f"{drifted['database']} has drifted: {drifted['error']}" for drifted in found["drift"]
+        f"{drifted['database']} has drifted: {line(drifted['error'])}" for drifted in found["drift"]
     ]
 
 
@@ -253,7 +254,8 @@ def _status(migration_set: Answered) -> list[Any]:
         name = names.get(schema["number"], "(none)")
         table.add_row(str(schema["number"]), name, str(schema["databases"]))
     failures = [
-        f"! {failure['database']}: {failure['error']}" for failure in migration_set["failures"]
+        f"! {failure['database']}: {line(failure['error'])}"
+        for failure in migration_set["failures"]
     ]
     heading = (
         f"{migration_set['app']}/{migration_set['match']} "

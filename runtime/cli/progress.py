@@ -11,6 +11,8 @@ from collections.abc import Callable, Generator
 from contextlib import contextmanager
 from typing import Literal
 
+from runtime.cli.output import line
+
 
 @contextmanager
 def progress(
@@ -31,16 +33,17 @@ def progress(
         return
     # rich is imported only here, so that scripts do not wait for it to load.
     from rich import progress as bars
-    from rich.console import Console
+
+    from runtime.cli.screen import Screen
 
     amount = {"": [], "bytes": [bars.DownloadColumn()], "items": [bars.MofNCompleteColumn()]}[unit]
     columns = [bars.TextColumn("{task.description}", markup=False), bars.BarColumn(), *amount]
     with bars.Progress(
         *columns,
         bars.TimeElapsedColumn(),
-        console=Console(stderr=True),
+        console=Screen(stderr=True),
         transient=True,
         redirect_stdout=False,
     ) as bar:
-        task = bar.add_task(label, total=total)
+        task = bar.add_task(line(label), total=total)
         yield lambda done: bar.advance(task, done)

@@ -26,6 +26,7 @@ import msgspec
 from runtime.admin import rpc
 from runtime.cli import profiles
 from runtime.cli.errors import Unusable
+from runtime.cli.output import echo
 
 HOME: Final = Path(os.environ.get("XDG_DATA_HOME") or Path.home() / ".local" / "share") / "torpor"
 """Where ``torpor up`` keeps its data, by default."""
@@ -142,7 +143,7 @@ def _default(key: str) -> Local | Remote:
     if _has_node(directory):
         node = _of_node(directory, key)
         if profiles.path().exists():
-            click.echo(f"using the node in {node.data_dir}; --profile names another", err=True)
+            echo(f"using the node in {node.data_dir}; --profile names another", err=True)
         return node
     if not (current := profiles.load().current):
         return _of_node(directory, key)

@@ -1,67 +1,87 @@
 """Prints results as ``table``, ``csv``, ``json``, ``ndjson`` or ``line``.
 
 Programs get exact values: in JSON, NULL and an empty text differ, and blobs and infinity are
-objects, as from the gateway. A second column with the same name gets the key ``name:1``. A terminal
-gets no control characters from the data. Only ``table`` holds all rows in memory.
+objects, as from the gateway. A second column with the same name gets the key ``name:1``. Only
+``table`` holds all rows in memory.
+
+Unprintable characters in names and values are escaped, in JSON by its own rules. The exception is
+CSV in a file or a pipe, which has no escapes and must be exact. So it also keeps texts that a
+spreadsheet would take for formulas.
 """
 
 from __future__ import annotations
 
 import base64
-import csv
 import json
+import re
 from collections.abc import Iterable, Sequence
+from itertools import chain
 from typing import Final
 
 from rich import box
-from rich.console import Console
 from rich.table import Table
 
+from runtime.cli.output import escaped, line
+from runtime.cli.screen import Screen
 from runtime.sql.columns import distinct
 from torpor.values import Value, json_value
 
 MODES: Final = ("table", "csv", "json", "ndjson", "line")
+_NEEDS_QUOTES: Final = re.compile(r'[",\r\n]')
+"""Before Python 3.13, the module csv would not quote a carriage return here, so that a value could
+begin a row of its own."""
 
 
 def write(
-    console: Console, mode: str, columns: Sequence[str], rows: Iterable[Sequence[Value]]
+    console: Screen, mode: str, columns: Sequence[str], rows: Iterable[Sequence[Value]]
 ) -> None:
     out = console.file
     keys = distinct(columns)
+    headings = [*map(line, columns)]
     if mode == "table":
-        table = Table(*columns, box=box.SIMPLE_HEAD, pad_edge=False)
+        table = Table(*headings, box=box.SIMPLE_HEAD, pad_edge=False)
         for column in table.columns:
             column.overflow = "fold"
         for row in rows:
             table.add_row(*map(_shown, row))
-        console.print(table, markup=False, highlight=False)
+        console.print(table)
     elif mode == "csv":
-        writer = csv.writer(out, lineterminator="\n")
-        writer.writerow(columns)
-        writer.writerows(["" if value is None else _text(value) for value in row] for row in rows)
+        for row in chain([columns], rows):
+            # A row with one empty field is quoted, because readers skip an empty line.
+            record = ",".join(map(_csv_field, row)) or '""'
+            out.write((escaped(record) if console.is_terminal else record) + "\n")
     elif mode == "json":
         out.write("[")
         for number, row in enumerate(rows):
-            item = dict(zip(keys, map(json_value, row), strict=True))
-            out.write((", " if number else "") + json.dumps(item, ensure_ascii=False))
+            out.write((", " if number else "") + _json_object(keys, row))
         out.write("]\n")
     elif mode == "ndjson":
         for row in rows:
-            item = dict(zip(keys, map(json_value, row), strict=True))
-            out.write(json.dumps(item, ensure_ascii=False) + "\n")
+            out.write(_json_object(keys, row) + "\n")
     else:
-        width = max(map(len, columns), default=0)
+        width = max(map(len, headings), default=0)
         for row in rows:
             lines = (
                 f"{name:>{width}} = {_shown(value)}"
-                for name, value in zip(columns, row, strict=True)
+                for name, value in zip(headings, row, strict=True)
             )
             out.write("\n".join(lines) + "\n\n")
     out.flush()
 
 
-def _text(value: Value) -> str:
-    return base64.b64encode(value).decode() if isinstance(value, bytes) else str(value)
+def _csv_field(value: Value) -> str:
+    if value is None:
+        return ""
+    text = base64.b64encode(value).decode() if isinstance(value, bytes) else str(value)
+    return '"{}"'.format(text.replace('"', '""')) if _NEEDS_QUOTES.search(text) else text
+
+
+def _json_object(keys: Sequence[str], row: Sequence[Value]) -> str:
+    text = json.dumps(dict(zip(keys, map(json_value, row), strict=True)), ensure_ascii=False)
+    if text.isprintable():
+        return text
+    # JSON allows the control characters from U+007F on, which terminals obey too.
+    return "".join(c if c.isprintable() else json.dumps(c)[1:-1] for c in text)
 
 
 def _shown(value: Value) -> str:
@@ -69,4 +89,4 @@ def _shown(value: Value) -> str:
         return "NULL"
     if isinstance(value, bytes):
         return f"x'{value[:32].hex()}'" + (f"… {len(value)} bytes" if len(value) > 32 else "")
-    return "".join(c if c.isprintable() or c == "\n" else repr(c)[1:-1] for c in str(value))
+    return escaped(str(value)).replace("\t", "\\t")

@@ -11,11 +11,12 @@ from contextlib import closing
 from typing import Final
 
 from attrs import define
-from rich.console import Console
 
 from runtime.cli import results
 from runtime.cli.errors import Failed
+from runtime.cli.output import line
 from runtime.cli.progress import progress
+from runtime.cli.screen import Screen
 from runtime.cli.target import LATE_S, Target, failed
 from torpor import Client, Rows, TorporError
 from torpor.dbapi_connection import Connection
@@ -49,7 +50,7 @@ class Session:
     target: Target
     client: Client
     connection: Connection
-    console: Console
+    console: Screen
     mode: str = "table"
     """One of :data:`runtime.cli.results.MODES`."""
     timing: bool = False
@@ -68,7 +69,7 @@ class Session:
                 self._statement(text)
         except Error as error:
             if error.problem is None:
-                raise Failed(str(error)) from None
+                raise Failed(line(str(error))) from None
             raise failed(error_of(error.problem)) from None
         except TorporError as error:
             raise failed(error) from None
@@ -93,26 +94,26 @@ class Session:
                 columns = [column[0] for column in cursor.description]
                 results.write(self.console, self.mode, columns, cursor)
             elif cursor.rowcount >= 0 and self.mode == "table" and self.console.is_terminal:
-                self.console.print(f"{cursor.rowcount} rows affected", highlight=False)
+                self.console.print(f"{cursor.rowcount} rows affected")
         self._timed(took)
 
     def _timed(self, took: float) -> None:
         if self.timing:
-            self.console.print(f"{took * 1000:.1f} ms", highlight=False)
+            self.console.print(f"{took * 1000:.1f} ms")
 
     def _command(self, name: str = "", *words: str) -> None:
         match (name, *words):
             case ("quit",) | ("exit",):
                 raise Quit
             case ("help",):
-                self.console.print(HELP, markup=False, highlight=False)
+                self.console.print(HELP)
             case ("tables",):
                 for table in self._schema():
-                    self.console.print(table, markup=False, highlight=False)
+                    self.console.print(line(table))
             case ("schema", *wanted) if len(wanted) < 2:
                 for table, sql in self._schema().items():
                     if not wanted or table == wanted[0]:
-                        self.console.print(f"{sql};", markup=False, highlight=False, soft_wrap=True)
+                        self.console.print(sql.replace("\r\n", "\n") + ";", soft_wrap=True)
             case ("mode", mode) if mode in results.MODES:
                 self.mode = mode
             case ("timing", "on" | "off" as switch):

@@ -11,6 +11,7 @@ from typing import Any, NoReturn
 
 import click
 
+from runtime.cli.output import echo
 from runtime.cli.progress import progress
 from runtime.cli.resolver import HOME, Options
 from runtime.machine.system import require_linux
@@ -40,7 +41,7 @@ def up(nodes: int | None, directory: Path | None, *, fresh: bool) -> None:
     if fresh and directory is not None:
         raise click.UsageError("--fresh makes a directory of its own: leave out --dir")
     try:
-        up.run(None if fresh else (directory or HOME).absolute(), nodes, click.echo)
+        up.run(None if fresh else (directory or HOME).absolute(), nodes, echo)
     except NodeDidNotStart as error:
         raise click.ClickException(str(error)) from None
 
@@ -171,12 +172,12 @@ def _set_up(
             "with --config, write node.advertise_host and gateway.tls_names into that file"
         )
     try:
-        click.echo(do(config, changes), nl=False)
+        echo(do(config, changes), nl=False)
     except WILL_NOT_START as error:
         sys.exit(refuse(error))
     if config is None and not no_start:
         _become_node(None, changes, *arguments)
-    click.echo(f"\nNow run `torpor start{f' --config {config}' if config else ''}`.")
+    echo(f"\nNow run `torpor start{f' --config {config}' if config else ''}`.")
 
 
 @click.command()

@@ -15,6 +15,7 @@ from attrs import evolve, frozen
 from protocol.ids import DatabaseName, InvalidName
 from runtime.cli.admin import Admin
 from runtime.cli.errors import Failed, Unusable
+from runtime.cli.output import echo, line
 from runtime.cli.remote import Gateways
 from runtime.encoding import durations
 from torpor import (
@@ -89,10 +90,7 @@ class Failures:
 
     def add(self, name: str, error: str) -> None:
         self._count += 1
-        shown = "".join(
-            c if c.isprintable() else " " for c in error
-        )  # A tenant may have chosen it.
-        click.echo(f"{name}: {shown}", err=True)
+        echo(f"{name}: {line(error)}", err=True)
 
     @contextmanager
     def of(self, name: str) -> Generator[None]:
@@ -194,4 +192,4 @@ def failed(error: TorporError) -> Failed:
     """Convert a client's error into the exception that ends the command with the right exit
     code."""
     kind = Unusable if isinstance(error, Unreachable | Unauthorized | Forbidden) else Failed
-    return kind(str(error))
+    return kind(line(str(error)))

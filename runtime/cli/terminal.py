@@ -96,7 +96,7 @@ class Words(Completer):
             known = (*self.names, *_KEYWORDS)
             word = document.get_word_before_cursor()
         for candidate in known if word else ():
-            if candidate.lower().startswith(word.lower()):
+            if candidate.isprintable() and candidate.lower().startswith(word.lower()):
                 yield Completion(candidate, -len(word))
 
 
@@ -149,9 +149,7 @@ def talk(session: Session, prompt: PromptSession[str], words: Words) -> None:
                 if statement.split(maxsplit=1)[0].upper() in ("CREATE", "DROP", "ALTER"):
                     words.names = ()
         except Failed as error:
-            session.console.print(
-                f"Error: {error.message}", markup=False, highlight=False, style="red"
-            )
+            session.console.print(f"Error: {error.message}", style="red")
         except KeyboardInterrupt:  # Ctrl-C discards the line.
             continue
         except (EOFError, Quit):

@@ -9,6 +9,8 @@ Exit codes: 0 answered; 1 the node refused; 2 no node is reachable.
 
 from __future__ import annotations
 
+import sys
+import traceback
 from importlib import import_module
 from typing import Final
 
@@ -16,6 +18,7 @@ import click
 
 from runtime import __version__
 from runtime.cli import global_options
+from runtime.cli.output import echo, escaped
 
 SECTIONS: Final = {
     "Run": {
@@ -64,7 +67,7 @@ SECTIONS: Final = {
     },
     "Machines": {
         "status": ("node_commands:status", "Show what is wrong, the backup and this node."),
-        "audit": ("audit_command:audit", "Show who has changed what."),
+        "audit": ("audit_command:audit", "Show who has changed or accessed what."),
         "console": ("node_commands:console", "Print the link to the console."),
         "nodes": ("node_commands:nodes", "List all nodes."),
         "node": ("node_commands:node", "Make a join token; decommission or retire a node."),
@@ -90,8 +93,21 @@ _REPLACED: Final = {
 """The commands of 0.3.0 that are gone, each with the command that does its work now."""
 
 
+def _print_traceback(_kind: object, error: BaseException, _traceback: object) -> None:
+    echo("".join(traceback.format_exception(error)), err=True, nl=False)
+
+
 class _Commands(click.Group):
-    """Loads a command when it is named."""
+    """Loads a command when it is named, and escapes its errors."""
+
+    def invoke(self, ctx: click.Context) -> object:
+        """Run the command. Click and Python print its errors, which may quote a tenant's text."""
+        sys.excepthook = _print_traceback
+        try:
+            return super().invoke(ctx)
+        except click.ClickException as error:
+            error.message = escaped(error.message)  # pyright: ignore[reportAttributeAccessIssue]
+            raise
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]

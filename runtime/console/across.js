@@ -1,30 +1,28 @@
 // One query on many databases of an application, which wakes none of them.
 import { admin, useLoad, viewer } from "./api.js";
 import { Result, visible } from "./grid.js";
+import { combined } from "./sql.js";
 import { Button, count, counted, Empty, Failure, Field, Icon, Notice, Page } from "./ui.js";
 import { html, useState } from "./vendor/core.js";
 
 const MOST_ROWS = 100_000; // What a tab can hold. The command line has no limit.
 const NAMED = 20;
 
-/** Follows the cursor to its end. Resolves to {columns, rows, failures, read, total}, and reports that after each page. */
+/** Follows the cursor to its end. Resolves to {columns, rows, failures, total}, and reports {read, total} after each page. */
 async function queryAll(given, signal, progress) {
-  const found = { columns: null, rows: [], failures: [], read: 0 };
+  const results = [];
+  let total = 0;
+  let rowCount = 0;
   for (let cursor = ""; cursor !== null; ) {
     const page = await admin.queryAll({ ...given, cursor }, signal);
-    found.total = found.read + Number(page.total.value);
-    for (const { database, columns, rows, error } of page.items) {
-      if (!error) found.columns ??= columns;
-      const differs = !error && JSON.stringify(columns) !== JSON.stringify(found.columns);
-      if (error || differs) found.failures.push(`${database}: ${error ?? "its columns differ from those before it"}`);
-      else for (const row of rows) found.rows.push([database, ...row]);
-    }
-    if (found.rows.length > MOST_ROWS) throw new Error(`The result has over ${count(MOST_ROWS)} rows. Aggregate them, or use torpor sql --match.`);
-    found.read += page.items.length;
+    total = results.length + Number(page.total.value);
+    results.push(...page.items);
+    for (const { rows, error } of page.items) rowCount += error ? 0 : rows.length;
+    if (rowCount > MOST_ROWS) throw new Error(`The result has over ${count(MOST_ROWS)} rows. Aggregate them, or use torpor sql --match.`);
     cursor = page.next_cursor;
-    progress({ ...found });
+    progress({ read: results.length, total });
   }
-  return found;
+  return { ...combined(results), total };
 }
 
 export function Across() {

@@ -28,10 +28,41 @@ export function cell(value, most = Infinity) {
   return { type: "blob", text: toHex(bytes), size, cut: bytes.length < size };
 }
 
-/** Returns the rows of a response as CSV. NULL is an empty field, an empty text is "", and a blob is in hex. */
+// The places at which a spreadsheet would begin a formula. Where its separator is the semicolon, it
+// ignores our quotes, so that a cell may also begin within a text.
+const FORMULA = /^(?=[\t\r])|(?<=^|[;\t\r\n])(?=(?:"|[^\S\t\r\n])*[=+\-@＝＋－＠])/g;
+
+/**
+ * Returns the rows of a response as CSV for a spreadsheet. NULL is an empty field, an empty text is "", and a blob is in hex.
+ * A text or a name that would be a formula gets an apostrophe first, because the formula could send other tenants' rows away.
+ */
 export function csv(columns, rows) {
-  const field = ({ type, text }) => (type === "null" ? "" : /^$|[",\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text);
+  function field({ type, text }) {
+    if (type === "null") return "";
+    const inert = type === "text" ? text.replace(FORMULA, "'") : text;
+    return /^$|[",;\t\r\n]/.test(inert) ? `"${inert.replaceAll('"', '""')}"` : inert;
+  }
   return [columns, ...rows].map((row) => `${row.map((value) => field(cell(value))).join(",")}\r\n`).join("");
+}
+
+/**
+ * Combines the results of many databases, each {database, columns, rows} or {database, error}, into {columns, rows, failures}.
+ * The most common columns count, so that one tenant cannot exclude the others by renaming a column. In a tie, the first do.
+ */
+export function combined(results) {
+  const counts = new Map();
+  for (const { columns, error } of results) {
+    const key = JSON.stringify(columns);
+    if (!error) counts.set(key, (counts.get(key) ?? 0) + 1);
+  }
+  const [common] = [...counts.keys()].sort((a, b) => counts.get(b) - counts.get(a));
+  const all = { columns: common ? JSON.parse(common) : null, rows: [], failures: [] };
+  for (const { database, columns, rows, error } of results) {
+    if (error) all.failures.push(`${database}: ${error}`);
+    else if (JSON.stringify(columns) !== common) all.failures.push(`${database}: its columns differ from those of the result`);
+    else for (const row of rows) all.rows.push([database, ...row]);
+  }
+  return all;
 }
 
 /** Selects at most `most` bytes of a value. As hex, since one text that is not UTF-8 would fail the whole page. */

@@ -22,7 +22,7 @@ from typing import Final
 import httpx
 import trio
 from attrs import define
-from rich.console import Console
+from rich.console import Console  # noqa: TID251 (it prints only its own data)
 
 from runtime.demo.walk import APP, DATABASE, HIBERNATION, SELECT, DidNotHold, Walk
 from runtime.gateway.callers.key_ring import new_key

@@ -15,7 +15,7 @@ import httpx
 import psutil
 import trio
 from attrs import define
-from rich.console import Console
+from rich.console import Console  # noqa: TID251 (it prints only its own data)
 
 from runtime.machine.directories import matching
 from runtime.machine.ports import can_bind

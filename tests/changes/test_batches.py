@@ -6,7 +6,7 @@ import pytest
 
 from protocol.wire.records import Position
 from runtime.changes import log
-from runtime.cli.change_commands import signature
+from runtime.cli.webhooks import signature
 from runtime.history import commands
 from runtime.history.commands import LoggedBatch
 from runtime.history.errors import Gap

@@ -18,7 +18,7 @@ from typing import Any
 import httpx
 import pytest
 
-from runtime.cli.change_commands import SECRET, signature
+from runtime.cli.webhooks import SECRET, signature
 from runtime.spawned.cluster import node_rpc
 from tests.changes.logged import numbers
 from tests.changes.mirror import Mirror
@@ -381,26 +381,31 @@ def test_command_posts_signed_webhooks_for_many_databases_until_they_are_accepte
 ) -> None:
     received: list[tuple[str, str]] = []
     statuses = itertools.chain([500], itertools.repeat(200))
+    rejected = set[tuple[str, str]]()
 
     class Receiver(BaseHTTPRequestHandler):
         def do_POST(self) -> None:
             body, status = self.rfile.read(int(self.headers["content-length"])), next(statuses)
             about = self.headers["webhook-id"], int(self.headers["webhook-timestamp"])
+            batch = json.loads(body)
+            changes = [(batch["database"], change["op"]) for change in batch["changes"]]
+            if rejected.intersection(changes):
+                status = 413
             if status == 200 and self.headers["webhook-signature"] == signature(
                 b"key", *about, body
             ):
-                batch = json.loads(body)
-                received.extend((batch["database"], change["op"]) for change in batch["changes"])
+                received.extend(changes)
             self.send_response(status)
             self.end_headers()
 
     def run() -> list[tuple[str, str]]:
+        """Return the accepted changes by database, and for each database in their order."""
         received.clear()
         given = ["--data-dir", str(nodes[0].data), "changes", f"{APP}/hook-*"]
         given += ["--cursors", str(tmp_path / "cursors"), "--post", url]
         code, _, errors = run_command(given, os.environ | {SECRET: "whsec_a2V5"})
-        assert code == 0, errors
-        return received
+        assert code == (1 if rejected else 0), errors
+        return sorted(received, key=lambda change: change[0])
 
     first, second = created(clients[0], "hook-1"), created(clients[0], "hook-2")
     with HTTPServer(("127.0.0.1", 0), Receiver) as server:
@@ -409,9 +414,14 @@ def test_command_posts_signed_webhooks_for_many_databases_until_they_are_accepte
         try:
             assert run() == [("hook-1", "reload"), ("hook-2", "reload")]
             first.execute("INSERT INTO t VALUES (1, 1)")
+            first.execute("DELETE FROM t")
             hibernate(nodes, "hook-1")
             second.drop()
-            assert run() == [("hook-1", "insert"), ("hook-2", "drop")]
+            # A rejected batch holds back the later ones of its database, and no other database.
+            rejected.add(("hook-1", "insert"))
+            assert run() == [("hook-2", "drop")]
+            rejected.clear()
+            assert run() == [("hook-1", "insert"), ("hook-1", "delete")]
             assert run() == []
         finally:
             server.shutdown()

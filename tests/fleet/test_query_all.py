@@ -140,6 +140,21 @@ def test_command_prints_no_total_that_lacks_a_database(nodes: list[Node], client
     assert (code, text.splitlines()[:2]) == (0, ["users", "3"])
 
 
+def test_renamed_column_excludes_only_its_own_database(nodes: list[Node], client: Client) -> None:
+    for name in ("column-1", "column-2", "column-3"):
+        tenant(client, name, 1)
+    client.database("column-1").execute('ALTER TABLE users RENAME name TO "\x1b[2J"')
+    query = ("sql", "--match", f"{APP}/column-*", "SELECT * FROM users", "--partial")
+    code, text = blocking(torpor, nodes[0], *query)
+    assert code == 0
+    assert text.splitlines() == [
+        "database,id,name",
+        "column-2,1,column-2",
+        "column-3,1,column-3",
+        r"column-1: its columns differ from those of the result: id, \x1b[2J",
+    ]
+
+
 def test_bad_deployment_is_found_exported_and_restored_in_all_tenants(
     nodes: list[Node], client: Client, tmp_path: Path
 ) -> None:

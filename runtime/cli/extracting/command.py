@@ -14,11 +14,14 @@ from typing import Final
 
 import apsw
 import click
+import msgspec
 
 from runtime.cli.extracting import sources
 from runtime.cli.extracting.sources import Built, Failed, Source
-from runtime.history.bucket import backup
+from runtime.cli.output import echo
+from runtime.history.bucket import audit, backup
 from runtime.history.bucket.encryption import Secret
+from runtime.history.bucket.objects import Objects
 from runtime.history.errors import HistoryError
 from runtime.machine import clock
 from runtime.machine.directories import sync_directory
@@ -31,6 +34,7 @@ from runtime.sql.sandbox.files import exported
 
 _ERRORS: Final = (Failed, HistoryError, apsw.Error, OSError)
 _SCRATCH: Final = ".extracting-"
+_AUDIT: Final = "audit.jsonl"
 
 
 @click.command()
@@ -66,7 +70,10 @@ def extract(
 
     SOURCE is a stopped node's data directory, one replica's directory, a file in a replica's
     format, or a bucket with --secret-file. It is only read, and no file is overwritten. The exit
-    code is 1 if a database could not be written; the others still are."""
+    code is 1 if a database could not be written; the others still are.
+
+    From a bucket, it also writes the audit log to OUTPUT_DIR/audit.jsonl, if --match matches that
+    name."""
     if secret_file is None and (at is not None or source.startswith("s3://")):
         raise click.UsageError("a bucket needs --secret-file, and --at needs a bucket")
     if "://" not in source:
@@ -77,12 +84,18 @@ def extract(
         output.mkdir(mode=0o700, parents=True, exist_ok=True)
         with ExitStack() as stack:
             scratch = Path(stack.enter_context(_scratch(output)))
+            audit_complete = True
             if secret_file is None:
                 found = sources.local(Path(source), scratch, stack)
             else:
                 address = backup.locate(bucket_url(source), Secret.read(secret_file))
-                found = sources.bucket(address.open(), _moment(at), scratch)
-            complete = _write_all(found, match, output, partial)
+                prefix = address.open()
+                found = sources.bucket(prefix, _moment(at), scratch)
+                if fnmatchcase(_AUDIT, match):
+                    audit_complete = _write_audit_log(prefix.objects, output / _AUDIT, scratch)
+                if match == _AUDIT:
+                    raise click.exceptions.Exit(0 if audit_complete else 1)
+            complete = _write_all(found, match, output, partial) and (audit_complete or partial)
     except (*_ERRORS, InvalidValue, WrongRelease) as error:
         raise click.ClickException(str(error)) from None
     if not complete:
@@ -108,22 +121,47 @@ def _moment(at: str | None) -> int | None:
         raise click.UsageError(f"--at takes {forms}") from None
 
 
+def _write_audit_log(objects: Objects, file: Path, scratch: Path) -> bool:
+    """Write a bucket's audit log as one JSON object on each line, and print a line about it.
+    Returns whether all is there."""
+    errors: list[str] = []
+    try:
+        with tempfile.NamedTemporaryFile(dir=scratch) as draft:
+            for entry in audit.all_entries(objects, errors):
+                draft.write(msgspec.json.encode(entry) + b"\n")
+            if draft.tell():
+                draft.flush()
+                os.fsync(draft.fileno())
+                os.link(draft.name, file)
+                sync_directory(file.parent)
+                echo(f"{file}: the audit log")
+            else:
+                echo("The bucket has no readable entry of the audit log.")
+    except FileExistsError:
+        errors.append(f"{file} already exists: move it away, or name another directory")
+    except _ERRORS as error:
+        errors.append(str(error))
+    for error in errors:
+        echo(f"Error: the audit log is not extracted completely: {error}", err=True)
+    return not errors
+
+
 def _write_all(source: Source, match: str, output: Path, partial: bool) -> bool:
     """Write the matching databases, and print a line for each. Returns whether all is there."""
     names = sorted(name for name in source.databases if fnmatchcase(name, match))
     errors = [] if names else [f"the source has no database that matches {match}"]
     for name in names:
         try:
-            click.echo(_write(source.databases[name], output, name, partial))
+            echo(_write(source.databases[name], output, name, partial))
         except Damaged as damage:
             errors.append(f"{name} is not extracted, because it is damaged: {damage}")
         except _ERRORS as error:
             errors.append(f"{name} is not extracted: {error}")
-    click.echo(source.caveat)
+    echo(source.caveat)
     for loss in source.losses:
-        click.echo(f"{'Warning' if partial else 'Error'}: {loss}", err=True)
+        echo(f"{'Warning' if partial else 'Error'}: {loss}", err=True)
     for error in errors:
-        click.echo(f"Error: {error}", err=True)
+        echo(f"Error: {error}", err=True)
     return not errors and (partial or not source.losses)
 
 

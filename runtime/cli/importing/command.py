@@ -21,6 +21,7 @@ from runtime.cli.importing import folders
 from runtime.cli.importing.download import Remote, is_url
 from runtime.cli.importing.report import ENFORCED, report
 from runtime.cli.importing.sources import Source, Trust, digest, opened
+from runtime.cli.output import echo, line
 from runtime.cli.progress import progress
 from runtime.cli.target import Failures, Target, failed, pattern_target, target
 from runtime.cli.transfers import LONGEST_S, export
@@ -152,8 +153,8 @@ class _Import:
         with opened(origin, self.trust) as source:
             result = self._run(source, where, existing)
         checked = [f"checked {check}" for check in result.findings.checked]
-        click.echo("\n".join([*result.details, *checked, *result.remarks()]))
-        click.echo(result.summary(_name(where)))
+        echo("\n".join(map(line, [*result.details, *checked, *result.remarks()])))
+        echo(result.summary(_name(where)))
         if self.dry_run and result.findings.warnings:
             raise Failed(_CORRECT)
 
@@ -166,8 +167,8 @@ class _Import:
             label = f"[{number}/{len(files)}] {_name(where)}"
             with failures.of(label):
                 result = self._tenant(file, where)
-                own = [line for line in result.remarks() if ENFORCED not in line]
-                click.echo("\n  ".join([result.summary(label), *own]))
+                own = [line(remark) for remark in result.remarks() if ENFORCED not in remark]
+                echo("\n  ".join([result.summary(label), *own]))
                 results[name] = result
         _summarize(pattern.app, results)
         failures.check("correct that and run the command again, which skips what is imported")
@@ -217,21 +218,21 @@ def _summarize(app: str, results: dict[str, _Result]) -> None:
     """Print the last lines of a folder's import, from the result for each database's name."""
     checks = Counter(check for result in results.values() for check in result.findings.checked)
     for check, databases in checks.items():
-        click.echo(f"checked {check}, databases: {databases}")
+        echo(f"checked {check}, databases: {databases}")
     outcomes = Counter(result.outcome for result in results.values())
-    click.echo("; ".join(f"{count} {outcome}" for outcome, count in outcomes.items()))
+    echo("; ".join(f"{count} {outcome}" for outcome, count in outcomes.items()))
     with_remarks: list[str] = []
     with_keys = 0
     for name, result in results.items():
-        if any(ENFORCED not in line for line in result.remarks()):
+        if any(ENFORCED not in remark for remark in result.remarks()):
             with_remarks.append(name)
-        if any(ENFORCED in line for line in result.remarks()):
+        if any(ENFORCED in remark for remark in result.remarks()):
             with_keys += 1
     if with_remarks:
-        click.echo(f"read the notes and warnings above for: {', '.join(with_remarks)}")
+        echo(f"read the notes and warnings above for: {', '.join(with_remarks)}")
     if with_keys:
         switch = f"torpor set {app}/NAME --foreign-keys off"
-        click.echo(f"the foreign keys of {with_keys} databases {ENFORCED} {switch}")
+        echo(f"the foreign keys of {with_keys} databases {ENFORCED} {switch}")
 
 
 def _name(where: Target) -> str:

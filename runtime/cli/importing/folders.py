@@ -6,10 +6,9 @@ import re
 from pathlib import Path
 from typing import Final
 
-import click
-
 from protocol.ids import DatabaseName, InvalidName
 from runtime.cli.errors import Failed
+from runtime.cli.output import echo
 
 _EXTENSIONS: Final = ("db", "db3", "sqlite", "sqlite3", "sql", "dump")
 _SOURCE: Final = re.compile(rf"(.+)\.(?:{'|'.join(_EXTENSIONS)})(?:\.gz)?", re.IGNORECASE)
@@ -31,7 +30,7 @@ def tenants(folder: Path, app: str, pattern: str) -> dict[str, Path]:
         if entry.name.startswith(".") or entry.name.endswith(_BESIDE):
             continue
         if entry.is_dir() or not (found := _SOURCE.fullmatch(entry.name)):
-            click.echo(f"skipped {entry}: it is not a file that ends with {endings}", err=True)
+            echo(f"skipped {entry}: it is not a file that ends with {endings}", err=True)
             continue
         name = pattern.replace("*", found[1])
         try:

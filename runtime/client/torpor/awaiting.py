@@ -1001,7 +1001,7 @@ class AsyncClient:
                 rests = True
             for name in sorted(due):
                 try:
-                    found = await self._changes_or_notice(name, known.get(name))
+                    found = await self.next_changes(name, known.get(name))
                 except Unavailable:
                     if not forever:
                         raise
@@ -1015,7 +1015,17 @@ class AsyncClient:
             if rests:
                 await sleep(changes.RETRY_S)
 
-    async def _changes_or_notice(self, name: str, cursor: str | None) -> Changes:
+    async def next_changes(self, name: str, cursor: str | None) -> Changes:
+        """Read one database as :meth:`follow` does, for a consumer that sets a pace for each.
+
+        Args:
+            name: The database's name.
+            cursor: Its last cursor, or None if it has none.
+
+        Returns:
+            The next changes, without waiting for any. They are a ``reload`` if there is no cursor
+            or it was reset, and a ``drop`` if the database does not exist.
+        """
         database = self.database(name)
         try:
             with contextlib.suppress(CursorReset):

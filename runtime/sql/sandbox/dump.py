@@ -2,10 +2,15 @@
 
 The ``sqlite3`` shell, libSQL and ``torpor import`` all load the result. apsw's shell could write a
 dump too, but it loses row ids, on which a full-text index may depend, and names this machine.
+
+The shell runs a line that begins with a dot as a command, such as ``.shell``, if it believes that
+the statement before it has ended. So it must never see the end of a statement where SQLite sees
+none. Names and values are quoted, and :func:`_for_shell` rewrites definitions.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from typing import Final
 
@@ -24,6 +29,16 @@ _LITERAL: Final = """CAST(iif(
     'CAST(' || quote(CAST({0} AS BLOB)) || ' AS TEXT)', quote({0})) AS BLOB)"""
 """The SQL literal of a column's value, as bytes, since a text may not be UTF-8. quote() ends a text
 at a zero byte, and the shell removes a carriage return at the end of a line."""
+_MISREAD: Final = re.compile(
+    r"""
+      '[^']*+' | "[^"]*+" | `[^`]*+` | \[[^\]]*+\] | --[^\n]*+ | /\*.*?(?:\*/|\Z)
+    | (?![$\ufeff]) [\w$\x80-\U0010ffff]++
+    | (?P<parameter> [$@:\#] (?:[\w$\x80-\U0010ffff]|::)++ (?:\([^)]*+\))? )
+    | (?P<indentation> \n [ \t\v\f\r]*+ ) (?= [^\S\n]*+ (?:go\b|/(?!\*)|\.) )
+    """,
+    re.VERBOSE | re.DOTALL | re.IGNORECASE,
+)
+"""Its groups match what the shell may misread. The rest skips quoted texts, comments and words."""
 
 
 def dump(database: Database) -> Iterator[bytes]:
@@ -46,14 +61,34 @@ def dump(database: Database) -> Iterator[bytes]:
         if name == "sqlite_sequence":
             yield from _sequences(database)
             continue
-        *_, (_, end) = lexer.spans(sql)  # a comment at the end would hide the semicolon
+        definition = _for_shell(sql)
         if kind == "table":
             # sqld writes this clause too. An import knows by it that the dump is not rqlite's.
-            yield f"CREATE TABLE IF NOT EXISTS{sql[len('CREATE TABLE') : end]};\n".encode()
+            yield f"CREATE TABLE IF NOT EXISTS{definition[len('CREATE TABLE') :]};\n".encode()
             yield from _rows(database, name)
         else:
-            yield f"{index.as_dumped(sql[:end])};\n".encode()
+            yield f"{index.as_dumped(definition)};\n".encode()
     yield b"PRAGMA writable_schema=OFF;\nCOMMIT;\n" if has_virtual_tables else b"COMMIT;\n"
+
+
+def _for_shell(sql: str) -> str:
+    """Return a definition with the same meaning, which the shell reads as one statement.
+
+    The shell takes a line with only ``go`` or ``/`` for a semicolon. So a line that begins with one
+    of these, or with a dot, gets an empty comment first.
+
+    To SQLite, ``$a(';)`` is one parameter, but the shell sees a quote and a semicolon. A definition
+    can have a parameter only where it has no effect, as in ``$a IN ()``, so it becomes NULL.
+    """
+
+    def rewritten(match: re.Match[str]) -> str:
+        if match["parameter"]:
+            return " NULL "
+        return f"{match[0]}/**/" if match["indentation"] else match[0]
+
+    (statement, _verb), *_ = lexer.split(_MISREAD.sub(rewritten, sql), 1)
+    *_, (_, end) = lexer.spans(statement)  # A comment at the end would hide the semicolon.
+    return statement[:end]
 
 
 def _sequences(database: Database) -> Iterator[bytes]:

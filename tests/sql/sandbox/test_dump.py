@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import sqlite3
+import subprocess
 from contextlib import closing
 from pathlib import Path
 
@@ -13,6 +14,7 @@ from runtime.cli.importing import scripts
 from runtime.requests.problems import ApiError
 from runtime.sql import lexer
 from runtime.sql.sandbox import files
+from runtime.sql.sandbox.dump import dump
 from tests.pages.replica import replica_with_sandbox, request, rows_of, stored
 from tests.sql.database import contents, plain
 from tests.sql.movies import MOVIES
@@ -40,8 +42,8 @@ SCHEMA = (
 
 def dumped(directory: Path, *texts: str) -> bytes:
     (file := directory / "rqlite" / "db.sqlite").parent.mkdir()
-    with asyncio.run(files.exported([str(stored(file, *texts))], as_sql=True)) as dump:
-        return dump.read()
+    with asyncio.run(files.exported([str(stored(file, *texts))], as_sql=True)) as script:
+        return script.read()
 
 
 def test_sqlite_loads_a_dump_with_all_values_and_row_ids(tmp_path: Path) -> None:
@@ -53,6 +55,49 @@ def test_sqlite_loads_a_dump_with_all_values_and_row_ids(tmp_path: Path) -> None
         expected.execute(";".join(SCHEMA))
         assert contents(copy) == contents(expected)
         assert copy.execute("SELECT text FROM search('rare')").get == "a rare word"
+
+
+COMMAND = "\n.shell 'date>marker'\n"
+TERMINATORS = (
+    "go",
+    "GO",
+    " \t\v\f\rgo",
+    "go\r",
+    "go -- a",
+    "go /* a */",
+    "-- a\n\ngo",
+    "/* ' */\ngo",
+)
+
+
+@pytest.mark.tools
+@pytest.mark.parametrize(
+    "script",
+    [
+        *(
+            f"CREATE VIEW w AS SELECT\n{terminator}{COMMAND}FROM (SELECT 1 AS shell) go"
+            for terminator in TERMINATORS
+        ),
+        f"CREATE VIEW w AS SELECT 4\n/\n/*{COMMAND}*/ 2",
+        "CREATE TABLE t (a CHECK (a\n / -- a\n.5), b AS (a\n/\n2)); INSERT INTO t VALUES (4)",
+        "CREATE TABLE t (\ngo\n); CREATE INDEX i ON t (\ngo\n)",
+        f"CREATE TABLE t (a CHECK ($a(;--) IN () /*{COMMAND}*/))",
+        "CREATE TABLE t (a DEFAULT (@a::b(') IN ())); INSERT INTO t VALUES (';\n.shell date>marker\n')",
+        f'CREATE TABLE "\ngo{COMMAND}" ([;{COMMAND}] DEFAULT "\ngo\n", `\n/\n`)',
+        "CREATE TABLE a$b(c); INSERT INTO a$b VALUES ('a'';\ngo\n.shell date>marker\n')",
+    ],
+)
+def test_shell_loads_a_hostile_dump_and_runs_no_command(script: str, tmp_path: Path) -> None:
+    tables = "SELECT name FROM sqlite_schema WHERE type != 'index'"
+    with closing(plain()) as original:
+        original.execute(script, {"a(;--)": 1, "a::b(')": 1})
+        shell = ["sqlite3", "-bail", "copy"]
+        subprocess.run(shell, input=b"".join(dump(original)), cwd=tmp_path, check=True)
+        assert not (tmp_path / "marker").exists()
+        with closing(plain(str(tmp_path / "copy"))) as copy:
+            for (table,) in original.execute(tables).fetchall():
+                rows = f"SELECT * FROM {lexer.quoted(table)}"
+                assert copy.execute(rows).fetchall() == original.execute(rows).fetchall()
 
 
 def test_vector_index_is_harmless_in_plain_sqlite_and_returns_in_torpor(tmp_path: Path) -> None:
