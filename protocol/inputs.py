@@ -256,6 +256,7 @@ class SetPreference:
     replicas: int
     inherited: bool = False
     """``replicas`` is what an existing database had, so it may be a number that is not offered."""
+    max_size: int = 0
 
 
 @frozen

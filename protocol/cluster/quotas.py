@@ -112,3 +112,9 @@ def differing(state: NodeState, theirs: bytes) -> Iterator[tuple[AppLimit, ...]]
     leaves = set(digest.differing_keys(state, theirs))
     rows = sorted(state.quotas.items()) if leaves else []
     return keys.pages([limit for _, limit in rows if digest.leaf_of(limit.app) in leaves])
+
+
+def of_database(state: NodeState, incarnation: str) -> int:
+    """Return a database's own size limit in bytes, or 0 if it has none or is unknown."""
+    record = state.records.get(incarnation)
+    return 0 if record is None else record.max_size

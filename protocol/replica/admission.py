@@ -355,7 +355,7 @@ def on_order(turn: Turn, order: PutToSleep) -> None:
 
 
 def on_preference(turn: Turn, order: SetPreference) -> None:
-    """Set a database's hibernation timeout and its number of replicas, as an operator has
+    """Set a database's hibernation timeout, number of replicas and size limit, as an operator has
     ordered."""
     record = turn.state.records.get(order.incarnation)
     if record is None:
@@ -372,7 +372,7 @@ def on_preference(turn: Turn, order: SetPreference) -> None:
         return
     number = record.preference.change + 1
     wanted = Preference(number, turn.state.store, order.sleep_after, order.replicas)
-    changed = evolve(record, preference=wanted)
+    changed = evolve(record, preference=wanted, max_size=order.max_size)
     turn.broadcast(RecordUpdate(changed))
     after = f"falls asleep {order.sleep_after / limits.SECOND:g} s after its last query"
     if order.sleep_after <= 0:
@@ -380,6 +380,8 @@ def on_preference(turn: Turn, order: SetPreference) -> None:
     replicas = "1 replica" if changed.wanted == 1 else f"{changed.wanted} replicas"
     verb = "has" if len(record.joined) == changed.wanted else "gets"
     detail = f"{record.creation.app}/{record.creation.name} {after}, and {verb} {replicas}"
+    if order.max_size:
+        detail += f". It may hold {order.max_size:,} bytes"
     turn.answer(order.request, None, detail)
 
 

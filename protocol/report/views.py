@@ -95,6 +95,7 @@ class DatabaseView:
     open: bool
     waiting: int
     sleep_after: int
+    max_size: int
     error: str
     decisions: tuple[Decided, ...]
 
@@ -267,6 +268,7 @@ def _database(record: Record, here: Replica | None) -> DatabaseView:
         open=here.gate.open if here else False,
         waiting=len(here.waiters) if here else 0,
         sleep_after=record.preference.sleep_after,
+        max_size=record.max_size,
         error=here.error if here else str(advice.quarantined(record)) if conflict else "",
         decisions=here.decisions if here else (),
     )

@@ -266,6 +266,9 @@ class Record:
     (H5)."""
     receipts: tuple[Receipt, ...] = ()
     """The receipts of the last restores and recoveries, oldest first."""
+    max_size: Annotated[int, Since(3)] = 0
+    """The database's own size limit in bytes, or 0 if only the setting applies. It changes only
+    together with ``preference``, and is merged with it."""
 
     @property
     def incarnation(self) -> str:
@@ -405,10 +408,12 @@ def join(left: Record, right: Record) -> Record:
     if left.bookmarks != right.bookmarks:
         later = evolve(later, bookmarks=join_bookmarks(left.bookmarks, right.bookmarks))
     stamped = left if left.stamp >= right.stamp else right
-    preference = max(left.preference, right.preference)
-    if (later.stamp, later.preference) == (stamped.stamp, preference):
+    preference, size = max((left.preference, left.max_size), (right.preference, right.max_size))
+    if (later.stamp, later.preference, later.max_size) == (stamped.stamp, preference, size):
         return later
-    return evolve(later, members=stamped.members, stamp=stamped.stamp, preference=preference)
+    return evolve(
+        later, members=stamped.members, stamp=stamped.stamp, preference=preference, max_size=size
+    )
 
 
 @frozen

@@ -58,6 +58,8 @@ class Control:
         self._frames = trio.open_memory_channel[frames.Operate](math.inf)
         """The requests of gateway workers. The channel needs no bound of its own, because each
         worker limits its requests to the node."""
+        self._scopes: dict[int, trio.CancelScope] = {}
+        """The cancel scope of each of those requests, until it is answered."""
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Serve until cancelled. Raises OSError when the socket cannot be made."""
@@ -113,10 +115,14 @@ class Control:
             rejected = self._rejection(error)
             return json.dumps({"error": str(rejected), "problem": rejected.problem}).encode()
 
-    def from_gateway(self, frame: frames.Operate | frames.Audited) -> None:
-        """Take a worker's request, or its entry for the audit log."""
+    def from_gateway(self, frame: frames.Operate | frames.EndPoll | frames.Audited) -> None:
+        """Take a worker's request, the end of its long poll, or its entry for the audit log."""
         if isinstance(frame, frames.Operate):
+            self._scopes[frame.request] = trio.CancelScope()
             self._frames[0].send_nowait(frame)
+        elif isinstance(frame, frames.EndPoll):
+            if scope := self._scopes.get(frame.request):
+                scope.cancel()
         else:
             caller, given = Identity(*frame.caller), msgspec.json.decode(frame.arguments)  # pyright: ignore[reportArgumentType]
             self._audit.record(
@@ -133,7 +139,7 @@ class Control:
     async def _respond(self, frame: frames.Operate) -> None:
         operation, caller = OPERATIONS[frame.operation], Identity(*frame.caller)  # pyright: ignore[reportArgumentType]
         # No response is needed after the timeout, because the worker has its own deadline.
-        with trio.move_on_after(operation.timeout_s):
+        with self._scopes[frame.request], trio.move_on_after(operation.timeout_s):
             try:
                 given = msgspec.json.decode(frame.arguments)
                 request = Request(caller, frame.request_id, frame.sent_at, frame.address)
@@ -146,6 +152,7 @@ class Control:
                 ]
             for response in responses:
                 self._send(frame.worker, response)
+        del self._scopes[frame.request]
 
     def _rejection(self, error: Exception) -> Rejected:
         """Turn any error into a rejection for the caller. An unexpected error is logged for the

@@ -22,8 +22,10 @@ _IDLE: Final = {"never": 0, "default": -1}
 
 
 class Databases(Service):
-    def __init__(self, node: LocalNode, monitor: Monitor) -> None:
+    def __init__(self, node: LocalNode, monitor: Monitor, max_size: int) -> None:
         self._node, self._monitor = node, monitor
+        self._max_size = max_size
+        """The setting ``database.max_size``."""
 
     def _record(self, given: OneDatabase | operations.Sleep) -> Record:
         return self._node.record(given.app, given.name, given.incarnation)
@@ -110,8 +112,18 @@ class Databases(Service):
             after = round(given.sleep_after * 1e6)
         if given.replicas is not msgspec.UNSET:
             replicas = given.replicas
+        size = record.max_size
+        if given.max_size is not msgspec.UNSET:
+            size = given.max_size
+            if 0 < self._max_size < size:
+                detail = (
+                    f"no database may hold more than {self._max_size} bytes (database.max_size)"
+                )
+                raise Rejected(detail, "bad-request")
         detail = await self._node.command(
-            lambda number: SetPreference(0, number, record.incarnation, after, replicas)
+            lambda number: SetPreference(
+                0, number, record.incarnation, after, replicas, max_size=size
+            )
         )
         return Changed(detail)
 
@@ -121,7 +133,13 @@ class Databases(Service):
         after, replicas = record.preference.sleep_after, given.replicas or 0
         detail = await self._node.command(
             lambda number: SetPreference(
-                0, number, record.incarnation, after, replicas, inherited=True
+                0,
+                number,
+                record.incarnation,
+                after,
+                replicas,
+                inherited=True,
+                max_size=record.max_size,
             )
         )
         return Changed(detail)

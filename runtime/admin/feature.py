@@ -12,6 +12,7 @@ from runtime.admin.monitor import Monitor
 from runtime.admin.nodes import Nodes
 from runtime.admin.redundancy import Redundancy
 from runtime.admin.status import Status
+from runtime.admin.tenants import Tenants
 from runtime.encoding.node_names import name_of
 from runtime.gateway.node_side.bind import bound
 from runtime.gateway.node_side.workers import GatewayHost
@@ -41,10 +42,11 @@ async def add_admin(
     node.add(
         monitor,
         Status(node, monitor),
-        Databases(node, monitor),
+        Databases(node, monitor, settings.database.max_size),
         Applications(node),
         Nodes(node, monitor, gateway, joins),
         Redundancy(node),
+        Tenants(node, usage, gateway),
     )
     if settings.metrics.listen is not None:
         listener = await bound(str(settings.metrics.listen), "metrics.listen")

@@ -61,7 +61,8 @@ class Paged(OfApp, frozen=True, kw_only=True):
 
 class DatabaseInfo(Struct, frozen=True):
     """A database. `size`: bytes. `last_used`: Unix seconds. `replicas`: those on nodes that are up,
-    of `replication_factor`. `health`: `degraded` if it lacks some, `unavailable` if most."""
+    of `replication_factor`. `health`: `degraded` if it lacks some, `unavailable` if most.
+    `max_size`: its own limit in bytes, or 0 if only `database.max_size` applies."""
 
     app: str
     name: str
@@ -75,6 +76,7 @@ class DatabaseInfo(Struct, frozen=True):
     replication_factor: int
     health: Literal["healthy", "degraded", "unavailable"]
     sleep_after: float | str
+    max_size: int
 
 
 LIST_DATABASES: Final = Operation(
@@ -137,9 +139,11 @@ REPLICAS: Final = Operation(
 
 
 class SetDatabase(OneDatabase, frozen=True, kw_only=True):
-    """What is left out stays. `sleep_after`: seconds without a query. `replicas`: 1, 3 or 5."""
+    """What is left out stays. `sleep_after`: seconds without a query. `replicas`: 1, 3 or 5.
+    `max_size`: bytes, at most `database.max_size`, or 0 for that setting."""
 
     sleep_after: Idle | UnsetType = UNSET
+    max_size: Annotated[int, Meta(ge=0, le=1 << 50)] | UnsetType = UNSET
     replicas: Annotated[int, Meta(ge=1, le=99)] | UnsetType = UNSET
 
 
@@ -150,7 +154,7 @@ SET: Final = Operation(
     gives=Changed,
     changes=True,
     path="database/set",
-    summary="Change when a database hibernates, or its number of replicas",
+    summary="Change when a database hibernates, its size limit, or its number of replicas",
     example=_DATABASE | {"sleep_after": 3600},
 )
 
@@ -189,6 +193,18 @@ WAKE: Final = Operation(
     changes=True,
     path="database/wake",
     summary="Wake a database before its clients come",
+    example=_DATABASE,
+)
+
+
+CANCEL: Final = Operation(
+    name="cancel",
+    access="admin",
+    takes=OneDatabase,
+    gives=Changed,
+    changes=True,
+    path="database/cancel",
+    summary="End the running statements and the sessions of a database",
     example=_DATABASE,
 )
 

@@ -14,6 +14,7 @@ import hmac
 from contextlib import suppress
 from fnmatch import fnmatchcase
 from typing import Final
+from weakref import WeakValueDictionary
 
 import msgspec
 import trio
@@ -42,6 +43,8 @@ _MEMBER_S: Final = 20.0
 """How long a member may take for one page. It may have to build the database from history."""
 _LOG_PAGE_BYTES: Final = 1 << 20
 """With the largest batch, a page of this size still fits into a frame to a worker."""
+_READERS: Final = 4
+"""How many followers of one database read at a time, so that they leave threads for others."""
 _START_AGAIN: Final = "get a new cursor, and then read the tables again"
 
 
@@ -71,6 +74,7 @@ class Feed(Service):
         self._node, self._state, self._histories = node, node.state, histories
         self._logs, self._activity = logs, activity
         self._key = hmac.digest(secret, b"torpor change feed", "sha256")
+        self._readers = WeakValueDictionary[str, trio.Semaphore]()
         node.network.serve("changes", self._serve)
         node.on_record.append(logs.forget)
 
@@ -148,9 +152,11 @@ class Feed(Service):
         cursor = self._verified(given.after, record) if given.after else None
         deadline = trio.current_time() + (given.wait if cursor else 0)
         activity.watch(record)
+        readers = self._readers.setdefault(record.incarnation, trio.Semaphore(_READERS))
         while True:
-            seen = activity.last_sign(name)
-            page = await self._read(_Read(record.incarnation, cursor, current=not given.wait))
+            async with readers:
+                seen = activity.last_sign(name)
+                page = await self._read(_Read(record.incarnation, cursor, current=not given.wait))
             batches = batches_of(page, big_integers_as_text=given.big_integers == "text")
             if batches or page.more or trio.current_time() >= deadline or self._state.stopping:
                 return operations.Changes(batches, self._signed(page.cursor), page.more)

@@ -259,6 +259,23 @@ class SetsLoaded:
 
 
 @frozen
+class MaxSize:
+    """The own size limit of an awake database, in bytes. 0 means that it has none. This comes
+    before the database's gate opens, and whenever the limit changes."""
+
+    incarnation: str
+    size: int
+
+
+@frozen
+class Cancel:
+    """End the running statements and the sessions of this database."""
+
+    app: str
+    name: str
+
+
+@frozen
 class Submit:
     """The node itself sends a request to an endpoint, with the rights of the application's admin
     key. The request triggers no migration as a side effect. The worker responds with
@@ -295,6 +312,15 @@ class Operate:
     """By the machine's monotonic clock."""
     address: str = ""
     """The IP address of the client."""
+
+
+@frozen
+class EndPoll:
+    """No client waits for this :class:`Operate` any more, which is a long poll. It is only for the
+    host."""
+
+    worker: int
+    request: Request
 
 
 @frozen
@@ -385,6 +411,9 @@ class Served:
     statements: tuple[DatabaseTallies, ...] = ()
     since: float = 0.0
     """When the worker began to count these, by the machine's monotonic clock."""
+    over_share: tuple[tuple[str, str, str, int], ...] = ()
+    """Each entry has an application, a database's name, a pool, and how often the database has
+    reached its share of that pool."""
 
 
 ToWorker = (
@@ -416,6 +445,8 @@ ToWorker = (
     | MigrationSets
     | SetsLoaded
     | Submit
+    | Cancel
+    | MaxSize
 )
 WorkerInput = (
     WorkerJoined
@@ -435,7 +466,7 @@ WorkerInput = (
 
 FromWorker = WorkerInput | ListNames | ReplicaDamaged
 
-ToHost = Alive | Unpinned | Served | Operate | Audited | Submitted
+ToHost = Alive | Unpinned | Served | Operate | EndPoll | Audited | Submitted
 
 Frame = ToWorker | FromWorker | ToHost
 

@@ -64,7 +64,7 @@ class WorkerConfig:
     waiting_per_database: int = 2_000
     waiting: int = 10_000
     in_flight: int = 4_000
-    """How many queries of one worker may be in flight. Further queries fail with `busy`."""
+    """How many requests of one worker may be in flight. Further ones fail with `busy`."""
     connections: int = 64
     """The most connections to one rqlited. Further queries wait for a free connection."""
     body_bytes: int = 2 << 20
@@ -77,8 +77,8 @@ class WorkerConfig:
     transfer_timeout_s: float = 600.0
     """How long an export or an import may take."""
     transfers: int = 4
-    """How many exports, and how many imports, one worker runs at the same time. Further ones fail
-    with `busy`."""
+    """How many exports, and how many imports, one worker runs for one database at the same time.
+    It runs four times as many in all. Further ones fail with `busy`."""
     import_bytes: int = 0
     """The largest database that an import makes; 0 means no limit."""
     uploads: str = ""
@@ -146,8 +146,7 @@ class WorkerConfig:
         return Limits(self.rows, *sizes, self.scratch, self.keep_free)
 
     @property
-    def of_one_application(self) -> int:
-        """How many requests one application may have in flight. A quarter of the worker's capacity
-        is kept for other applications."""
-        room = min(self.in_flight, self.client_connections)
-        return room - room // 4
+    def requests(self) -> int:
+        """How many requests may be in flight. A quarter of the connections is kept for essential
+        requests and for health checks."""
+        return min(self.in_flight, self.client_connections - self.client_connections // 4)

@@ -1,11 +1,11 @@
 """The commands for the lifecycle of databases: ``torpor databases``, ``inspect``,
-``sleep``, ``set`` and ``drop``."""
+``sleep``, ``cancel``, ``set`` and ``drop``."""
 
 from __future__ import annotations
 
 import time
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 import click
 from rich.table import Table
@@ -14,6 +14,11 @@ from runtime.admin.operations import Idle
 from runtime.cli.admin import Admin, name_of, new_table, pass_admin, seconds_of
 from runtime.cli.simulator_commands import timeline
 from runtime.encoding.node_names import with_names
+from runtime.settings.file import Location, Value
+from runtime.settings.kinds import InvalidValue, size
+
+_FALLS_ASLEEP_S: Final = 10.0
+"""How long ``torpor sleep`` waits."""
 
 
 @click.command()
@@ -178,15 +183,27 @@ def inspect(admin: Admin, database: str, html: Path | None, recordings: tuple[Pa
 )
 @pass_admin
 def sleep(admin: Admin, database: str | None, *, every: bool) -> None:
-    """Let a database fall asleep now, on all its nodes. The next query wakes it."""
+    """Let a database fall asleep now, on all its nodes, and wait until it has. The next query wakes
+    it. With --all, the command does not wait."""
     if every == (database is not None):
         raise click.UsageError("give either APP/NAME or --all")
-    answer = (
-        admin.request("sleep", all=True)
-        if database is None
-        else admin.request("sleep", **name_of(database))
-    )
-    admin.show(answer, answer["detail"])
+    if database is None:
+        answer = admin.request("sleep", all=True)
+        admin.show(answer, answer["detail"])
+        return
+    admin.request("sleep", **name_of(database))
+    deadline = time.monotonic() + _FALLS_ASLEEP_S
+    while not (asleep := _is_asleep(admin, database)) and time.monotonic() < deadline:
+        time.sleep(0.1)
+    detail = f"{database} hibernates"
+    if not asleep:
+        detail = f"{database} is still awake, because it is in use or a member does not respond"
+    admin.show({"detail": detail, "hibernating": asleep}, detail)
+
+
+def _is_asleep(admin: Admin, database: str) -> bool:
+    row = _listed(admin, **name_of(database))
+    return row is not None and row["cluster_state"] == "hibernating"
 
 
 @click.command()
@@ -196,6 +213,25 @@ def wake(admin: Admin, database: str) -> None:
     """Wake a database, so that its next client does not wait."""
     answer = admin.request("wake", **name_of(database))
     admin.show(answer, answer["detail"])
+
+
+@click.command()
+@click.argument("database", metavar="APP/NAME")
+@pass_admin
+def cancel(admin: Admin, database: str) -> None:
+    """End the running statements and the sessions of a database on all nodes, and roll back its
+    open transactions. A write that is being replicated already is not interrupted."""
+    answer = admin.request("cancel", **name_of(database))
+    admin.show(answer, answer["detail"])
+
+
+def _bytes(_context: click.Context, _parameter: click.Parameter, text: str | None) -> int | None:
+    if text is None or text == "default":
+        return None if text is None else 0
+    try:
+        return size(1 << 20, 1 << 50).read(Value(Location("--max-size"), text, text))
+    except InvalidValue as unfit:
+        raise click.BadParameter(f"{unfit}, or default") from None
 
 
 def _rest(_context: click.Context, _parameter: click.Parameter, text: str | None) -> Idle | None:
@@ -212,6 +248,12 @@ def _rest(_context: click.Context, _parameter: click.Parameter, text: str | None
     callback=_rest,
     help="The idle time before it hibernates, `never`, or `default` for "
     "database.hibernation_timeout.",
+)
+@click.option(
+    "--max-size",
+    metavar="100MiB",
+    callback=_bytes,
+    help="Its maximum size, at most database.max_size, or `default` for that setting.",
 )
 @click.option(
     "--replicas",
@@ -248,7 +290,9 @@ def set_(admin: Admin, database: str, foreign_keys: str | None, **wanted: Idle |
     lines = [f"{database}: foreign keys are {'on' if current.foreign_keys else 'off'}"]
     if foreign_keys is None and (row := _listed(admin, **name_of(database))):
         settings |= {"sleep_after": row["sleep_after"], "replicas": row["replication_factor"]}
+        settings["max_size"] = row["max_size"]
         lines.append(f"sleeps after: {_rests(row['sleep_after'])}")
+        lines.append(f"max size: {_size(row['max_size']) if row['max_size'] else 'default'}")
         lines.append(f"replicas: {row['replication_factor']}")
     admin.show(settings, *lines)
 

@@ -55,7 +55,11 @@ def top(admin: Admin, database: str, app: str | None, sort: str, limit: int) -> 
     gaps = [
         f"! the requests to {name} are missing: it did not respond" for name in answer["missing"]
     ]
-    admin.show(answer, databases, statements, *gaps)
+    limited = [
+        f"! {row['app']}/{row['name']} has reached its share of {', '.join(row['of'])}"
+        for row in answer["over_share"]
+    ]
+    admin.show(answer, databases, statements, *limited, *gaps)
 
 
 def _figures(row: dict[str, Any]) -> tuple[str, ...]:

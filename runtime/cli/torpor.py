@@ -61,6 +61,7 @@ SECTIONS: Final = {
         "set": ("lifecycle_commands:set_", "Show or change the settings of a database."),
         "sleep": ("lifecycle_commands:sleep", "Let a database fall asleep now."),
         "wake": ("lifecycle_commands:wake", "Wake a database before its clients come."),
+        "cancel": ("lifecycle_commands:cancel", "End the statements and sessions of a database."),
         "drop": ("lifecycle_commands:drop", "Drop a database."),
         "undrop": ("recovery:undrop", "Bring a dropped database back."),
         "recover": ("recovery:recover", "Recover databases that lost most of their machines."),

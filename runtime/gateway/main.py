@@ -37,6 +37,7 @@ from runtime.channel.frames import (
     SNAPSHOT_WAIT_S,
     Alive,
     Answer,
+    Cancel,
     ChannelBroken,
     FrameReader,
     FromWorker,
@@ -44,6 +45,7 @@ from runtime.channel.frames import (
     Hold,
     Lease,
     Leave,
+    MaxSize,
     MigrationSets,
     Names,
     NewCertificate,
@@ -71,9 +73,10 @@ from runtime.gateway.api.metrics import RequestMetrics
 from runtime.gateway.api.past import Past
 from runtime.gateway.api.revert import Reverts
 from runtime.gateway.api.transfers import Exports
+from runtime.gateway.callers.admission import Admission
 from runtime.gateway.callers.authentication import Callers
 from runtime.gateway.callers.rate_limits import RateLimits
-from runtime.gateway.callers.scheduler import Scheduler, Slots
+from runtime.gateway.callers.scheduler import Scheduler
 from runtime.gateway.edge.accepted import Owner
 from runtime.gateway.edge.asgi import with_cors
 from runtime.gateway.edge.connection import Connection
@@ -96,6 +99,7 @@ from runtime.machine import clock
 from runtime.machine.quota import AppLimits, Full
 from runtime.machine.saturation import CpuSaturation
 from runtime.requests.calls import Call
+from runtime.requests.shares import Shares
 from runtime.settings import tls_pair
 from runtime.sql.gates import REPORT_S, Gates
 from runtime.sql.sandbox.processes import Processes
@@ -145,17 +149,18 @@ class Components:
         self.member_port = MemberPort(self._forwarded)
 
         # These components run statements.
-        self.sandboxes = Sandboxes(config.of_sessions, platform.processes)
+        self.metrics = RequestMetrics(config, send, log)
+        report = self.metrics.over_share
+        self.sandboxes = Sandboxes(config.of_sessions, report, platform.processes)
         key_ttl_s = round(config.idempotency_ttl_s)
         services = Services(gates, self.sandboxes, storage, queues.others_take_writes, key_ttl_s)
         self.router = router = Router(
             config, services, queues, self.upstream, routes, self.forwarding, self.siblings, send
         )
         self.sessions = Sessions(config, services, router, self.siblings)
-        self.metrics = RequestMetrics(config, send, log)
         gate = SchemaGate(sets, router, queues, config.migration_timeout_s)
         self.callers = Callers(config, clock.now, queues.describe)
-        past = Past(Management(config, queues, storage))
+        past = Past(Management(config, queues, storage, report))
         executor = Executor(
             config,
             queues,
@@ -169,26 +174,27 @@ class Components:
         )
 
         # These components limit and answer clients.
-        self.scheduler = scheduler = Scheduler(
-            config.of_one_application, CpuSaturation(clock.monotonic).saturated, clock.monotonic
-        )
+        scheduler = Scheduler(CpuSaturation(clock.monotonic).saturated, clock.monotonic)
+        self.admission = Admission(config.requests, report)
         rate_limits = RateLimits(
             config.requests_per_second,
             config.concurrent_requests,
             clock.monotonic,
             lambda app: storage.limits.rates.get(app, 0),
         )
-        self.exports = Exports(Slots(config.transfers), router, sealed, past)
+        exports = Shares("exports", 4 * config.transfers, report, config.transfers)
+        self.exports = Exports(exports, router, sealed, past)
         reverts = Reverts(router, self.sandboxes, past)
         sql = Handlers(config, executor, queues, storage, self.exports, scheduler, past, reverts)
         self.gateway = Gateway(
-            config, gates, sql, self.callers, rate_limits, log, self.metrics, send
+            config, gates, sql, self.callers, rate_limits, self.admission, log, self.metrics, send
         )
 
     def _forwarded(self, call: Call, work: Work) -> Awaitable[object]:
         return self.gateway.forwarded(call, work)
 
 
+_CANCELLED: Final = "an operator has cancelled the statements and sessions of this database"
 _UNPIN_TRIES: Final = 200
 _ORPHANED_S = 0.3
 """How long requests in flight may take after the node has died. The next node needs the port."""
@@ -352,6 +358,8 @@ class Worker:
                 self._storage.full = frame
             case AppLimits():
                 self._storage.limits = frame
+            case MaxSize():
+                self._storage.max_sizes[frame.incarnation] = frame.size
             case NewCertificate():
                 self._public = tls_pair.context(tls_pair.Pair(frame.certificate, frame.key))
             case _ if self._parts is not None:
@@ -366,7 +374,7 @@ class Worker:
         match frame:
             case Lease():
                 parts.gates.protocol = frame.protocol
-                parts.scheduler.strained = frame.strained
+                parts.admission.strained = frame.strained
                 self._channel.send(Alive(parts.gates.worker))
             case ReadConfirmed():
                 parts.router.read_confirmed(frame)
@@ -388,6 +396,7 @@ class Worker:
             case TokenKeys():
                 parts.callers.rotated(frame.keys)
             case Forget():
+                self._storage.max_sizes.pop(frame.incarnation, None)
                 parts.gates.forget(frame.incarnation)
                 parts.sessions.forget(frame.incarnation)
                 parts.router.forget(frame.incarnation)
@@ -414,6 +423,9 @@ class Worker:
                 task = asyncio.create_task(parts.gateway.submitted(frame))
                 self._submitted.add(task)
                 task.add_done_callback(self._respond)
+            case Cancel():
+                parts.admission.cancel(frame.app, frame.name, _CANCELLED)
+                parts.sessions.cancel(frame.app, frame.name, _CANCELLED)
             case Leave():
                 parts.router.leave()
                 self.end(frame.drain_s, frame.idle_s)

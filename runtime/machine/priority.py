@@ -7,20 +7,13 @@ from __future__ import annotations
 
 import ctypes
 import os
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from functools import cache
 from pathlib import Path
 from typing import Final
 
 RQLITED: Final = 5
 """The number of nice levels by which an rqlited normally runs below its node. Under contention,
 five levels give a third of the CPU time."""
-HEAVY: Final = 15
-"""The nice levels for the databases of an application that uses the CPU continuously."""
-PAUSE_S: Final = 0.11
-"""Seconds to wait before a change is retried. Linux lets ordinary users change the nice value of a
-session only ten times a second."""
 _MAX_NICE: Final = 19
 _SET_TIMER_SLACK: Final = 29  # This is an option of prctl().
 
@@ -44,27 +37,6 @@ def lower_each(pid: int, steps: int) -> None:
     _set_threads(pid, _nice(steps))
 
 
-def adjust(pid: int, steps: int) -> bool:
-    """Like :func:`lower`, but make only changes that can be undone to :data:`RQLITED`. Returns
-    False if the kernel's rate limit applied; try again after :data:`PAUSE_S`."""
-    if _can_raise_priority():
-        _set_threads(pid, _nice(steps))
-    return _set_session(pid, _nice(steps))
-
-
-@cache
-def _can_raise_priority() -> bool:
-    """Whether a lowered priority can be raised again. That depends on rlimits and capabilities, so
-    a throwaway thread tries it."""
-
-    def there_and_back() -> None:
-        for nice in (_MAX_NICE, _nice(RQLITED)):
-            os.setpriority(os.PRIO_PROCESS, 0, nice)
-
-    with ThreadPoolExecutor(1) as thread:
-        return thread.submit(there_and_back).exception() is None
-
-
 def _nice(steps: int) -> int:
     return min(_MAX_NICE, os.getpriority(os.PRIO_PROCESS, 0) + steps)
 
@@ -75,11 +47,9 @@ def _set_threads(pid: int, nice: int) -> None:
         os.setpriority(os.PRIO_PGRP, pid, nice)
 
 
-def _set_session(pid: int, nice: int) -> bool:
+def _set_session(pid: int, nice: int) -> None:
     """Set the nice value of a process's session. With autogroups, Linux divides CPU time by
-    session, so only this value counts. Returns False if the kernel's rate limit applied."""
-    try:
+    session, so only this value counts. Linux lets ordinary users do this only ten times a
+    second."""
+    with suppress(OSError):
         Path(f"/proc/{pid}/autogroup").write_text(str(nice))
-    except OSError as error:
-        return not isinstance(error, BlockingIOError)
-    return True

@@ -15,6 +15,7 @@ import math
 import os
 import resource
 import signal
+import stat
 import time
 from collections.abc import Iterable
 from functools import cache
@@ -195,3 +196,25 @@ async def _wait_for_exit(targets: tuple[Identity, ...], within: float) -> tuple[
         await trio.sleep(_EXIT_POLL_S)
         left = tuple(who for who in left if alive(who))
     return left
+
+
+def anonymous_bytes(pid: int) -> int:
+    """Return the resident memory of a process without its mapped files, or 0 if it has exited."""
+    try:
+        _, resident, mapped, *_ = Path(f"/proc/{pid}/statm").read_bytes().split()
+    except (OSError, ValueError):
+        return 0
+    return (int(resident) - int(mapped)) * os.sysconf("SC_PAGE_SIZE")
+
+
+def written_file_bytes(pid: int) -> int:
+    """Return the disk space of the files that a process has open for writing, or 0 if it has
+    exited."""
+    total = 0
+    with contextlib.suppress(OSError), os.scandir(f"/proc/{pid}/fd") as links:
+        for link in links:
+            with contextlib.suppress(OSError):  # The process may close the file meanwhile.
+                # The permissions of the link show the mode in which the file was opened.
+                if link.stat(follow_symlinks=False).st_mode & stat.S_IWUSR:
+                    total += link.stat().st_blocks * 512
+    return total

@@ -21,7 +21,7 @@ import structlog
 import trio
 from attrs import evolve, frozen
 
-from protocol.cluster import health
+from protocol.cluster import health, quotas
 from protocol.effects import Effects
 from protocol.inputs import (
     Boot,
@@ -444,6 +444,7 @@ async def assemble(
         ports=Ports(settings.database.http_ports, settings.database.raft_ports, config.peer),
         gateway=gateway,
         names=partial(views.names, engine.state),
+        max_size_of=partial(quotas.of_database, engine.state),
         directories=means.directories,
         histories=history.histories,
         give_up=history.dropped.take,
@@ -455,6 +456,7 @@ async def assemble(
         transport=network,
         admitted=rotation.trusted,
     )
+    node.on_record.append(executor.record_changed)
     node.add(_Process(means, node, executor))
     assert node.handlers.keys() == OPERATIONS.keys(), "each operation needs one handler"
 

@@ -101,6 +101,7 @@ class Executor:
         ports: Ports,
         gateway: GatewayHost,
         names: Callable[[str, str, str, int], tuple[tuple[str, ...], str]],
+        max_size_of: Callable[[str], int],
         directories: Directories,
         histories: Histories,
         give_up: Callable[[effects.RemoveReplica], None],
@@ -118,6 +119,7 @@ class Executor:
         self._ports = ports
         self._gateway = gateway
         self._names = names
+        self._max_size_of = max_size_of
         self._limits = defaultdict[str, dict[str, int]](dict)
         self._directories = directories
         self._histories = histories
@@ -560,7 +562,14 @@ class Executor:
         where = self._served.get(action.incarnation, _Served())
         whose = (action.incarnation, action.app, action.name)
         gate = frames.Gate(*whose, action.generation, action.open, *where, action.paused)
+        if action.open and (size := self._max_size_of(action.incarnation)):
+            self._gateway.send(action.worker, frames.MaxSize(action.incarnation, size))
         self._gateway.send(action.worker, gate)
+
+    def record_changed(self, incarnation: str) -> None:
+        """Notify the workers of the size limit of an awake database, which may have changed."""
+        if incarnation in self._served:
+            self._gateway.send(None, frames.MaxSize(incarnation, self._max_size_of(incarnation)))
 
     def _forget(self, action: effects.Forget) -> None:
         self._served.pop(action.incarnation, None)

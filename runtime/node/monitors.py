@@ -22,7 +22,6 @@ from runtime.machine.reserve import DiskReserve
 from runtime.network.peer_query import PeerQuery
 from runtime.rqlited.binary import Binary
 from runtime.rqlited.monitors.bounds import INTERVAL_S, BoundsMonitor
-from runtime.rqlited.monitors.cpu_share import CpuShareMonitor
 from runtime.rqlited.monitors.damage import DamageMonitor
 from runtime.rqlited.monitors.deleted import DeletedFilesMonitor
 from runtime.rqlited.monitors.logs import LogMonitor
@@ -67,6 +66,10 @@ class Monitors(Service):
         def size_of(app: str) -> int:
             return quotas.value(state, app, "size", settings.database.max_size_per_app)
 
+        def max_size_of(incarnation: str) -> int:
+            own = quotas.of_database(state, incarnation)
+            return min(filter(None, (own, settings.database.max_size)), default=0)
+
         def on_room(short: bool, spare: int, stored: int, exhausted: bool) -> None:
             node.feed(DiskChanged(0, short, spare, stored, exhausted))
 
@@ -75,11 +78,12 @@ class Monitors(Service):
             supervisor,
             directories,
             replicas,
-            Quota(lambda _: settings.database.max_size),
+            Quota(max_size_of),
             Quota(size_of),
             gateway.limit,
             origin_size,
         )
+        node.on_record.append(self.sizes.limit_changed)
         self._stalls = StallMonitor(supervisor)
         self._bounds = BoundsMonitor(
             supervisor,
@@ -94,10 +98,6 @@ class Monitors(Service):
             DeletedFilesMonitor(supervisor),
             ReplicationMonitor(supervisor),
             ScrubMonitor(supervisor, directories, replicas, node.wake),
-            CpuShareMonitor(
-                supervisor,
-                lambda key: replicas[key].record.creation.app if key in replicas else "",
-            ),
             ProgramMonitor(
                 supervisor,
                 binary,
@@ -172,7 +172,7 @@ class Monitors(Service):
     def _full(self) -> list[str]:
         """Return a sentence for each database and application that has reached its size limit."""
         databases = [
-            f"{self._name(incarnation)} holds as much as database.max_size allows"
+            f"{self._name(incarnation)} holds as much as its size limit allows"
             for incarnation in self.sizes.full.databases
             if incarnation in self._state.records
         ]

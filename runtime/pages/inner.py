@@ -71,9 +71,13 @@ class InnerFile(File):
         return len(self._offsets) * PAGE
 
     @property
+    def pages_in_use(self) -> int:
+        return layout.pages_in_use(self._page(1))
+
+    @property
     def growth(self) -> int:
         """How many more pages are in use because of its own writes. It may be negative."""
-        return layout.pages_in_use(self._page(1)) - layout.pages_in_use(self.outer.page(1))
+        return self.pages_in_use - layout.pages_in_use(self.outer.page(1))
 
     @property
     def schema_cookie(self) -> int:

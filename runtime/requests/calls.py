@@ -13,11 +13,12 @@ from functools import lru_cache
 from typing import Any, Final
 
 import msgspec
-from attrs import define, evolve
+from attrs import evolve
 
 from protocol.ids import DatabaseName, InvalidName
 from protocol.wire.records import SCOPES
 from runtime.requests.problems import ApiError
+from runtime.requests.shares import Shares, Tenant
 
 APPLICATION: Final = b"x-torpor-application"
 """The header in which a client names its application."""
@@ -121,12 +122,39 @@ class Caller(msgspec.Struct, frozen=True):
         return SCOPES.index(self.scope) >= SCOPES.index(scope)
 
 
-@define
-class Doubt:
+class Doubt(msgspec.Struct):
     """Whether a write of one call may have happened."""
 
     exists: bool = False
     """One of its attempts has committed, or may have."""
+
+
+CLIENT_LEFT: Final = "the client has left"
+
+
+class Ticket(msgspec.Struct, eq=False):
+    """The admission of one request to a worker (:mod:`runtime.gateway.callers.admission`). All
+    calls that are derived from the request share it."""
+
+    tenant: Tenant = ("", "")
+    """Whom the request is charged to."""
+    database: str = ""
+    """The request's database, once :func:`checked` has seen its name."""
+    readmit: Callable[[Ticket, str], None] | None = None
+    """Charges the request to another database. It is set while ``tenant`` is only a guess."""
+    essential: bool = False
+    """The request continues a transaction or is administrative, so a full pool must not reject
+    it."""
+    forwarded: bool = False
+    waits: bool = False
+    """The request is a long poll."""
+    pool: Shares | None = None
+    """The pool of which it holds a unit, or None if it is not in flight."""
+    bytes: int = 0
+    """The bytes of its body that count towards its tenant's share."""
+    cancelled: str = ""
+    """Why the request's work should end, or empty. The work ends at its next :meth:`Call.check`, so
+    a write that may have been sent always runs to its end."""
 
 
 class Access(msgspec.Struct, frozen=True):
@@ -181,6 +209,7 @@ class Call(msgspec.Struct, frozen=True):
     """A database that is behind its set is migrated first."""
     sink: Sink | None = None
     """Receives the response, if the response is a file."""
+    ticket: Ticket = msgspec.field(default_factory=Ticket)
 
     changes: list[tuple[str, dict[str, Any]]] = msgspec.field(default_factory=list)  # pyright: ignore[reportUnknownVariableType]
     """See :meth:`audit`."""
@@ -193,6 +222,13 @@ class Call(msgspec.Struct, frozen=True):
         """Note a change that this call is about to make. When the call ends, the gateway that has
         checked its key writes it to the audit log, with the outcome (R70). Pass no secret."""
         self.changes.append((operation, arguments))
+
+    def check(self) -> None:
+        """Raise :class:`ApiError` if the credential has ended (see :attr:`Caller.check`), or if the
+        request was cancelled. Neither prevents the cleanup after a caller."""
+        self.caller.check()
+        if self.ticket.cancelled and self.caller.validity is not None:
+            raise ApiError("rejected", self.ticket.cancelled, code="SQLITE_INTERRUPT")
 
     def failure(self, problem: ApiError) -> ApiError:
         """The error for the client: ``problem``, marked as in doubt if an earlier attempt is."""
@@ -235,8 +271,8 @@ class Call(msgspec.Struct, frozen=True):
 
 def checked(call: Call, name: str) -> str:
     """Return the database name if it is valid (R3) and the caller's key opens it (R24), and
-    charge the request to its rate, once. This precedes any other use of the name, so an error does
-    not reveal whether the database exists. Raises :class:`ApiError`."""
+    charge the request to its rate and its share, once. This precedes any other use of the name, so
+    an error does not reveal whether the database exists. Raises :class:`ApiError`."""
     if not call.caller.opens(_valid(call.caller.app, name)):
         raise ApiError(
             "forbidden",
@@ -246,6 +282,10 @@ def checked(call: Call, name: str) -> str:
     if call.caller.charge is not None and name not in call.named:
         call.caller.charge(name)
     call.named.add(name)
+    if not (ticket := call.ticket).database:
+        ticket.database = name
+        if ticket.readmit is not None and name != ticket.tenant[1]:
+            ticket.readmit(ticket, name)
     return name
 
 

@@ -325,7 +325,8 @@ class GatewaySettings:
     max_session_memory: int = setting(
         size(64 << 20, 1 << 40),
         1 << 30,
-        "How much memory one statement or transaction may take. A write moves its changed pages "
+        "How much memory the statements and sessions of one database may take together in one "
+        "worker. A write moves its changed pages "
         "and its temporary data to the disk. A read sorts in memory.",
     )
     max_statements: int = setting(
@@ -348,7 +349,8 @@ class GatewaySettings:
     max_in_flight: int = setting(
         integer(1, 100_000),
         4_000,
-        "The maximum number of concurrent queries per worker. Further ones get the error `busy`.",
+        "The maximum number of concurrent requests, long polls and WebSockets per worker, up to "
+        "three quarters of `max_connections`. A database beyond its share gets the error `busy`.",
     )
     max_connections: int = setting(
         integer(16, 100_000),

@@ -91,8 +91,6 @@ class Gates:
     _counts: dict[str, _Counts] = field(factory=dict[str, _Counts], init=False)
     _leased_until: float = field(init=False)
     _shut: bool = field(default=False, init=False)
-    in_flight: int = field(default=0, init=False)
-    """Queries in flight, of all databases."""
     stopping: bool = field(default=False, init=False)
     """This worker is about to stop. Queries still enter, but new ones should go elsewhere."""
 
@@ -106,6 +104,11 @@ class Gates:
     def shut(self) -> None:
         """Stop admitting queries, permanently."""
         self._shut = True
+
+    @property
+    def in_flight(self) -> int:
+        """The number of queries in flight, of all databases."""
+        return sum(counts.in_flight for counts in self._counts.values())
 
     @property
     def serving(self) -> bool:
@@ -155,7 +158,6 @@ class Gates:
             return None
         counts.in_flight += 1
         counts.unreported += 1
-        self.in_flight += 1
         if now - counts.reported_at >= REPORT_S:
             self._report(incarnation, counts, now)
         return Permit(incarnation, gate.url)
@@ -182,13 +184,7 @@ class Gates:
         counts = self._counts[permit.incarnation]
         counts.in_flight += 1
         counts.at_rqlited += at_rqlited
-        self.in_flight += 1
         return Permit(permit.incarnation, permit.url, at_rqlited)
-
-    def in_flight_of(self, app: str) -> int:
-        """Queries in flight at the gates of this application."""
-        gates = self._routes.values()
-        return sum(self._counts[gate.incarnation].in_flight for gate in gates if gate.app == app)
 
     def of(self, permit: Permit) -> Gate | None:
         """Return the current state of the gate that issued this permit, or None if it was
@@ -217,7 +213,6 @@ class Gates:
         counts = self._counts[permit.incarnation]
         counts.in_flight -= 1
         counts.at_rqlited -= permit.at_rqlited
-        self.in_flight -= 1
         if counts.drained is not None and not counts.in_flight:
             drained, counts.drained = counts.drained, None
             drained()

@@ -320,6 +320,8 @@ class ChangeSet(Struct, frozen=True, array_like=True):
     """How many pages it writes or frees."""
     by_deletes: bool = False
     """Whether all statements that have written it are DELETE statements."""
+    in_use: int = 0
+    """How many pages are in use afterwards."""
 
 
 _Count = Annotated[int, Meta(ge=0, le=2**62)]

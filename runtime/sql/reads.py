@@ -46,8 +46,7 @@ class Reads:
         self, sandboxes: Sandboxes, app: str, name: str, source: Source, baseline: int
     ) -> None:
         self._sandboxes, self._source, self._baseline = sandboxes, source, baseline
-        # The groups count as a database of their own, so that slow reads cannot keep them waiting.
-        self._tenant = app, f"{name} reads"
+        self._tenant = app, name
         self._loop = asyncio.get_running_loop()
         self._queue = deque[_Read]()
         self._draining: set[asyncio.Task[None]] = set()
@@ -119,7 +118,7 @@ class Reads:
         deadline = self._loop.time() + _GROUP_S
         outcomes: list[Outcome | None]
         try:
-            reply = await self._sandboxes.run(self._tenant, self._source, job, deadline)
+            reply = await self._sandboxes.run(self._tenant, self._source, job, (), deadline)
         except Exception:  # noqa: BLE001 (whichever read has caused it raises it again)
             # The queued reads run alone too, so that they do not wait for one failure after
             # another.

@@ -2,15 +2,14 @@
 
 A sandbox serves one :class:`Source` in its life, so a tenant who takes it over never sees another
 database. It runs one group of requests or one session at a time. A statement that crashes it or
-never ends is found by running the requests of its group alone. :class:`Slots` bounds the number of
-busy sandboxes, and shares them fairly.
+never ends is found by running the requests of its group alone. The number of busy sandboxes is
+bounded and shared fairly. :mod:`runtime.sql.budgets` limits what they take.
 """
 
 from __future__ import annotations
 
 import asyncio
 import os
-from collections import deque
 from collections.abc import Sequence
 from contextlib import ExitStack
 from typing import Final
@@ -20,16 +19,25 @@ from attrs import define
 from msgspec.structs import replace
 
 from runtime.channel.sql_limits import Limits
-from runtime.machine import clock
+from runtime.machine import clock, cores
 from runtime.requests.calls import Call
 from runtime.requests.problems import ApiError, Retry
+from runtime.requests.shares import Report, Shares, Tenant
+from runtime.sql.budgets import Account, Budgets, unwanted
 from runtime.sql.messages import Reply, Request, SandboxJob, decode, encode
 from runtime.sql.sandbox.child import Ended
-from runtime.sql.sandbox.processes import Confined, Processes
+from runtime.sql.sandbox.processes import Processes
 from runtime.sql.stages import Stages
 
-REQUESTS: Final = 32
-"""How many sandboxes of a worker run requests without a session."""
+GROUPS: Final = 32
+"""How many sandboxes of a worker run groups of quick reads."""
+WRITERS: Final = 64
+"""How many run writes without a session. A database has at most one of them."""
+READS: Final = 128
+"""How many run other reads without a session. Each kind has its own pool, so that slow reads keep
+neither quick reads nor writes waiting."""
+READS_OF_DATABASE: Final = 16
+"""More of a database's reads would only wait for the CPU, unless the machine has more cores."""
 SESSIONS: Final = 256
 """How many sandboxes of a worker may belong to sessions."""
 _GRACE_S: Final = 0.5
@@ -38,10 +46,7 @@ killed."""
 _MARGIN_S: Final = 0.02
 """A statement is interrupted this long before its call's deadline, so that its error has a
 cause."""
-_LONG_S: Final = 0.1
 _PROCESS: Final = "runtime.programs.sql_sandbox"
-
-_Tenant = tuple[str, str]
 
 
 @define(eq=False)
@@ -77,74 +82,14 @@ class Crashed(Exception):
         return ApiError("limit-exceeded", "the statement has crashed SQLite; nothing was changed")
 
 
-class Slots:
-    """Shares ``total`` slots among applications, and each one's among its databases.
-
-    An application may take another slot only while it has fewer than are free, and a database only
-    while it has fewer than its application could still take. So whoever takes many leaves room for
-    the next one (dynamic thresholds, Choudhury and Hahne 1998)."""
-
-    def __init__(self, total: int) -> None:
-        self._free = total
-        self._held: dict[str | _Tenant, int] = {}
-        """The slots of each application, and of each database."""
-        self._waiting: dict[_Tenant, deque[asyncio.Future[None]]] = {}
-
-    def try_take(self, tenant: _Tenant) -> bool:
-        """Take a slot for an application and a database, if it may have one now."""
-        of_database, of_app = self._held.get(tenant, 0), self._held.get(tenant[0], 0)
-        if of_database >= self._free - of_app:
-            return False
-        self._free -= 1
-        self._held[tenant], self._held[tenant[0]] = of_database + 1, of_app + 1
-        return True
-
-    async def take(self, tenant: _Tenant, deadline: float) -> None:
-        """Wait for a slot until this loop time. Raises :class:`ApiError`."""
-        if tenant not in self._waiting and self.try_take(tenant):
-            return
-        given = asyncio.get_running_loop().create_future()
-        self._waiting.setdefault(tenant, deque()).append(given)
-        self._grant()
-        try:
-            async with asyncio.timeout_at(deadline):
-                await given
-        except BaseException as error:
-            if not given.cancelled():
-                self.release(tenant)
-            if isinstance(error, TimeoutError):
-                raise ApiError("busy", "too many statements of this database are running") from None
-            raise
-
-    def release(self, tenant: _Tenant) -> None:
-        self._free += 1
-        for holder in (tenant, tenant[0]):
-            if count := self._held.pop(holder) - 1:
-                self._held[holder] = count
-        if self._waiting:
-            self._grant()
-
-    def _grant(self) -> None:
-        for tenant, waiters in [*self._waiting.items()]:
-            while waiters and waiters[0].cancelled():
-                waiters.popleft()
-            granted = bool(waiters) and self.try_take(tenant)
-            if granted:
-                waiters.popleft().set_result(None)
-            if granted or not waiters:
-                del self._waiting[tenant]
-                # Move the tenant to the end, so that its next waiter comes after all other tenants.
-                if waiters:
-                    self._waiting[tenant] = waiters
-
-
 @define(eq=False)
 class Sandbox:
     """One process, as long as a request or a session has it."""
 
-    process: Confined
-    slots: Slots
-    tenant: _Tenant
+    account: Account
+    budgets: Budgets
+    pool: Shares
+    """The pool of which it is a unit."""
     limit: int
     """The largest reply, in bytes."""
     source: Source
@@ -154,18 +99,26 @@ class Sandbox:
     async def run(
         self,
         job: SandboxJob,
+        calls: Sequence[Call],
         deadline: float,
         stages: Stages | None = None,
         past: Sequence[str] = (),
     ) -> Reply:
-        """Its reply, shortly after this loop time at the latest. The holder of the write lock gives
+        """Its reply, shortly after this loop time at the latest. A long job is ended when all of
+        ``calls`` were cancelled. The holder of the write lock gives
         ``stages``, which gets those of the reply's change set. ``past`` has the paths of the files
         for :attr:`SandboxJob.past`.
 
-        Raises :class:`Crashed`, :class:`Retry` if the files cannot be opened, and what
+        Raises :class:`Crashed`, :class:`Retry` if the files cannot be opened,
+        :class:`ApiError` if the job was cancelled or has exceeded its database's budget, and what
         :meth:`Stages.add` raises."""
-        loop, channel = asyncio.get_running_loop(), self.process.channel
+        account = self.account
+        loop, channel = asyncio.get_running_loop(), account.process.channel
         self.reusable = False
+        if not job.quick:  # A group of quick reads limits its own CPU time.
+            account.calls, account.began = calls, clock.monotonic()
+            if self.budgets.timer is None:
+                self.budgets.watch()
         try:
             channel.send(encode(replace(job, requests=[*map(Request.packed, job.requests)])))
             while True:
@@ -179,19 +132,28 @@ class Sandbox:
                 elif reply.status != "stage":
                     if not 0 < len(reply.outcomes) <= len(job.requests):
                         raise Ended
-                    self.reusable = not reply.grown
-                    return reply
+                    break
                 elif stages is not None:
                     async with asyncio.timeout_at(deadline):
                         await stages.add(reply.stage)
                 else:
                     raise Ended
         except (Ended, msgspec.MsgspecError, TimeoutError):
-            raise Crashed(late=loop.time() >= deadline) from None
+            raise account.problem or Crashed(late=loop.time() >= deadline) from None
         except OSError as error:
-            raise Retry(
-                ApiError("unavailable", f"its files cannot be read: {error.strerror}")
-            ) from None
+            unreadable = ApiError("unavailable", f"its files cannot be read: {error.strerror}")
+            raise account.problem or Retry(unreadable) from None
+        finally:
+            account.calls, account.began = (), None
+            if account.process.stopped:
+                account.process.resume()
+        if job.session:
+            self.budgets.replied(account, reply.cpu_s)
+            # A commit goes ahead even so, because its changes have left the process.
+            if account.problem is not None and reply.changes is None:
+                raise account.problem
+        self.reusable = not reply.grown
+        return reply
 
     def _give(self, paths: Sequence[str]) -> None:
         with ExitStack() as opened:
@@ -199,7 +161,7 @@ class Sandbox:
             for path in paths:
                 files.append(os.open(path, os.O_RDONLY | os.O_CLOEXEC))
                 opened.callback(os.close, files[-1])
-            self.process.give(files)
+            self.account.process.give(files)
 
 
 def restrict(request: Request, call: Call) -> None:
@@ -218,14 +180,17 @@ def seconds_until(deadline: float) -> float:
 class Sandboxes:
     """All sandboxes of a worker. ``pool`` makes the pool of their processes."""
 
-    def __init__(self, limits: Limits, pool: type[Processes] = Processes) -> None:
+    def __init__(self, limits: Limits, report: Report, pool: type[Processes] = Processes) -> None:
         self._processes = pool(_PROCESS, (msgspec.json.encode(limits).decode(),))
         self.limits = limits
         self._limit = 4 * limits.result_bytes + (16 << 20)
-        self._requests, self._sessions = Slots(REQUESTS), Slots(SESSIONS)
-        self._running: dict[Sandbox, float] = {}
-        """The sandboxes that are running a request, each with the monotonic time at which it
-        began."""
+        self._groups = Shares("running reads", GROUPS, report)
+        self._writers = Shares("running writes", WRITERS, report)
+        self._reads = Shares("running reads", READS, report, max(READS_OF_DATABASE, cores.usable()))
+        self._sessions = Shares("open transactions and sessions", SESSIONS, report)
+        self._budgets = Budgets(limits, report)
+        self._running: set[Sandbox] = set()
+        """The sandboxes that are running requests without a session."""
 
     def prepare(self) -> None:
         """Fork the spare processes, so that the first requests do not wait for that."""
@@ -233,26 +198,31 @@ class Sandboxes:
 
     async def run(
         self,
-        tenant: _Tenant,
+        tenant: Tenant,
         source: Source,
         job: SandboxJob,
+        calls: Sequence[Call],
         deadline: float,
         stages: Stages | None = None,
     ) -> Reply:
         """Run requests without a session, as :meth:`Sandbox.run` does. If this is cancelled, their
         process is killed. Raises :class:`Crashed`, :class:`Retry` and :class:`ApiError`."""
+        pool = self._groups if job.quick else self._reads if job.lock is None else self._writers
         for last in (False, True):
-            await self._requests.take(tenant, deadline)
-            sandbox = await self._start(self._requests, tenant, source, fresh=last)
-            self._running[sandbox] = clock.monotonic()
+            await pool.wait(tenant, deadline)
+            if pool is self._reads and (problem := unwanted(calls)) is not None:
+                pool.release(tenant)
+                raise problem
+            sandbox = await self._start(pool, tenant, source, fresh=last)
+            self._running.add(sandbox)
             try:
-                return await sandbox.run(job, deadline, stages)
+                return await sandbox.run(job, calls, deadline, stages)
             # Retry once in a fresh process, because something else may have killed this one.
             except Crashed as crashed:
                 if last or crashed.late or job.quick or len(job.requests) > 1:
                     raise
             finally:
-                del self._running[sandbox]
+                self._running.remove(sandbox)
                 self.release(sandbox)
         raise AssertionError
 
@@ -262,50 +232,51 @@ class Sandboxes:
         restrict(request, call)
         job = SandboxJob(source.name, [request], None, batches)
         try:
-            return await self.run((call.app, request.database), source, job, call.deadline)
+            return await self.run((call.app, request.database), source, job, [call], call.deadline)
         except Crashed as crashed:
             raise crashed.problem(call) from None
 
     def reads_long(self, file: str) -> bool:
         """Whether a request without a session has been running for a while on this database."""
-        before = clock.monotonic() - _LONG_S
-        return any(
-            file in sandbox.source.paths and began < before
-            for sandbox, began in self._running.items()
-        )
+        long = self._budgets.long()
+        return any(file in one.source.paths and one.account in long for one in self._running)
 
     async def for_session(self, app: str, name: str, source: Source) -> Sandbox:
         """Reserve a sandbox for a session, until :meth:`release` is called. Raises
         :class:`ApiError` (``busy``) if none is available."""
-        if not self._sessions.try_take((app, name)):
-            raise ApiError("busy", "this database has too many open transactions and sessions")
+        self._sessions.take((app, name))
         return await self._start(self._sessions, (app, name), source)
 
     async def _start(
-        self, slots: Slots, tenant: _Tenant, source: Source, *, fresh: bool = False
+        self, pool: Shares, tenant: Tenant, source: Source, *, fresh: bool = False
     ) -> Sandbox:
         try:
             process = await self._processes.take(source.name, fresh=fresh)
         except BaseException as error:
-            slots.release(tenant)
+            pool.release(tenant)
             if isinstance(error, OSError):
                 raise ApiError("busy", f"no process for SQL could be started: {error}") from None
             raise
-        return Sandbox(process, slots, tenant, self._limit, source)
+        account = Account(process, tenant)
+        self._budgets.accounts.add(account)
+        return Sandbox(account, self._budgets, pool, self._limit, source)
 
     def release(self, sandbox: Sandbox) -> None:
         """Give back a sandbox whose request or session is over. Its process is kept for reuse if
         possible, and killed otherwise."""
-        process, source = sandbox.process, sandbox.source
-        if not sandbox.reusable or process.channel.has_ended:
+        account, process, source = sandbox.account, sandbox.account.process, sandbox.source
+        self._budgets.accounts.remove(account)
+        if account.problem is not None:
+            pass  # The process has been killed already.
+        elif not sandbox.reusable or process.channel.has_ended:
             process.kill()
         else:
-            if sandbox.slots is self._sessions:
+            if sandbox.pool is self._sessions:
                 process.channel.send(b"")
             if not source.cached:
                 process.channel.send(encode(SandboxJob(source.name, [])))
             self._processes.keep(process, awake=source.cached)
-        sandbox.slots.release(sandbox.tenant)
+        sandbox.pool.release(account.tenant)
 
     def forget(self, source: Source) -> None:
         """Have all sandboxes close these files. Deleted ones would keep their space on the disk."""

@@ -12,6 +12,7 @@ from typing import Final
 from attrs import define, field
 
 from runtime.machine.quota import ANYTHING, AT_ITS_LIMIT, KEYED, NOTHING, AppLimits, Full
+from runtime.pages.layout import PAGE
 from runtime.requests.calls import Call
 from runtime.requests.problems import ApiError
 from runtime.sql.messages import ChangeSet, Effect, Failure
@@ -32,6 +33,8 @@ class Storage:
     """The incarnations that have no quorum without a member whose disk is nearly full."""
     full: Full = field(factory=Full)
     limits: AppLimits = field(factory=AppLimits)
+    max_sizes: dict[str, int] = field(factory=dict[str, int])
+    """The own limits of awake databases, by incarnation, in bytes."""
 
     def is_full(self, app: str) -> bool:
         """Whether the databases of this application hold as much as they may."""
@@ -62,6 +65,15 @@ class Storage:
             "room, and then write again",
         )
 
+    def over_max_size(self, incarnation: str, changes: ChangeSet | None) -> Failure | None:
+        """Return the error for a change set that would take a database beyond its own limit, or
+        None. The sandboxes themselves know only ``database.max_size``."""
+        limit = self.max_sizes.get(incarnation)
+        if limit and changes is not None and changes.growth > 0 and changes.in_use * PAGE > limit:
+            detail = f"the database would grow beyond its limit of {limit} bytes"
+            return Failure("quota-reached", f"{detail}: {_WHAT_TO_DO[ANYTHING]}", "SQLITE_FULL")
+        return None
+
     def over_quota(self, app: str, incarnation: str, growth: int) -> Failure | None:
         """Return the reason why a write may not add this much to the database, or None if it may.
         ``growth`` is one of the levels from :data:`NOTHING` to :data:`ANYTHING`."""
@@ -69,6 +81,8 @@ class Storage:
         of_application = self.full.applications.get(app, ANYTHING)
         if growth > min(of_database, of_application):
             cause = "the database holds as much as database.max_size allows"
+            if limit := self.max_sizes.get(incarnation):
+                cause = f"the database holds as much as its limit of {limit} bytes allows"
             if of_database == ANYTHING:
                 cause = f"the databases of this application {AT_ITS_LIMIT} (VACUUM may help)"
             return Failure("quota-reached", f"{cause}: {_WHAT_TO_DO[growth]}")

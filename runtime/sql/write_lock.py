@@ -343,10 +343,8 @@ class Writer:
         if len(group) > 1:
             deadline = min(deadline, asyncio.get_running_loop().time() + _GROUP_S)
         job = SandboxJob(source.name, [write.request for write in group], position)
-        # The writer gets slots as if it were a separate database, so that slow reads cannot keep it
-        # waiting.
-        tenant = (gate.app, f"{gate.name} writer")
-        return await self._services.sandboxes.run(tenant, source, job, deadline, self.stages)
+        tenant, calls = (gate.app, gate.name), [write.call for write in group]
+        return await self._services.sandboxes.run(tenant, source, job, calls, deadline, self.stages)
 
     async def _commit_group(self, group: list[_Write], permit: Permit, reply: Reply) -> None:
         ran = list(zip(group, reply.outcomes, strict=False))
@@ -375,8 +373,8 @@ class Writer:
                 effects = [effect_of(reply, place) for place in range(len(ran))]
                 await self._stage(last, permit, reply.changes, effects)
             if not all(_is_wanted(write) for write, _ in ran):
-                # A client has timed out or lost its credential, and its error promised that the
-                # write did not happen. So the batch must not be sent.
+                # A client has timed out, left or lost its credential, and its error promised that
+                # the write did not happen. So the batch must not be sent.
                 await self._unstage(permit, reply.changes)
                 return
             for write, _ in ran:
@@ -458,7 +456,9 @@ class Writer:
 
     def _check_quota(self, changes: ChangeSet | None, *, keyed: bool) -> None:
         gate, growth = self._replica.gate, growth_of(changes, keyed=keyed)
-        if failure := self._services.storage.over_quota(gate.app, gate.incarnation, growth):
+        storage = self._services.storage
+        failure = storage.over_quota(gate.app, gate.incarnation, growth)
+        if failure := failure or storage.over_max_size(gate.incarnation, changes):
             raise _NoRoom(failure)
 
     async def _check_disks(self, call: Call, *, deletes: bool) -> None:
@@ -682,9 +682,10 @@ def _locked() -> ApiError:
 
 
 def _is_wanted(write: _Write) -> bool:
-    """Reject a write whose credential has ended, and return whether the write is unanswered."""
+    """Reject a write that was cancelled or whose credential has ended, and return whether the write
+    is unanswered."""
     try:
-        write.call.caller.check()
+        write.call.check()
     except ApiError as problem:
         _answer(write, problem)
     return not write.answer.done()

@@ -46,6 +46,15 @@ class StatementLoad(DatabaseLoad, frozen=True):
     statement: str
 
 
+class OverShare(Struct, frozen=True):
+    """A database that has reached its share `of` these resources of a node in the last minute. Its
+    requests have waited or failed, so that other databases were served."""
+
+    app: str
+    name: str
+    of: list[str]
+
+
 class Top(Struct, frozen=True):
     """Sums over all nodes since each has started, highest first. `missing`: the nodes that did not
     respond, whose clients' requests are not counted here."""
@@ -53,6 +62,7 @@ class Top(Struct, frozen=True):
     databases: list[DatabaseLoad]
     statements: list[StatementLoad]
     missing: list[str]
+    over_share: list[OverShare]
 
 
 TOP: Final = Operation(

@@ -40,6 +40,9 @@ class Top(Service):
     def __init__(self, node: LocalNode, usage: Usage) -> None:
         self._node, self._state, self._usage = node, node.state, usage
         self._query = PeerQuery(node.network, node.peer, "top", Rows, self._own_rows)
+        self._over_share = PeerQuery(
+            node.network, node.peer, "over share", list[operations.OverShare], self._own_over_share
+        )
 
     @handles(operations.TOP)
     async def read(self, given: operations.ReadTop) -> dict[str, Any]:
@@ -59,9 +62,24 @@ class Top(Service):
             else:
                 result["statements"].append(row | {"id": statement_id, "statement": tally.text})
         missing = set(self._state.known) - self._state.retired - responses.keys()
+        result["over_share"] = await self._all_over_share(responses, given)
         return result | {
             "missing": sorted(self._node.names.shown().get(peer, peer) for peer in missing)
         }
+
+    async def _all_over_share(
+        self, peers: Iterable[str], given: operations.ReadTop
+    ) -> list[dict[str, Any]]:
+        pools = defaultdict[tuple[str, str], set[str]](set)
+        for rows in (await self._over_share.send(peers, given.app)).values():
+            for row in rows:
+                if given.name in ("", row.name):
+                    pools[row.app, row.name].update(row.of)
+        rows = [{"app": app, "name": name, "of": sorted(of)} for (app, name), of in pools.items()]
+        return rows[: given.limit]
+
+    def _own_over_share(self, app: str) -> list[operations.OverShare]:
+        return [row for row in self._usage.over_share() if app in ("", row.app)][:CANDIDATES]
 
     async def _send(self, peers: Iterable[str], question: _Question) -> dict[str, Rows]:
         return await self._query.send(peers, msgspec.json.encode(question).decode())

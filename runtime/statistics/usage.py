@@ -20,6 +20,7 @@ from protocol.effects import Decision
 from protocol.node import Node
 from runtime.channel.frames import Served
 from runtime.observability.histogram import Histogram
+from runtime.statistics.operations import OverShare
 from runtime.statistics.store import Store
 
 HOUR: Final = 3600
@@ -28,6 +29,8 @@ HOURS: Final = 24
 STEP: Final = 10
 STEPS: Final = 90
 """Recent requests are counted in ``STEPS`` intervals of ``STEP`` seconds each."""
+OVER_SHARE_S: Final = 60
+"""A database is named for this long after it has reached its share of a pool."""
 _FIRST_EPOCH: Final = 1
 """The epoch of a database until its first sleep."""
 _FAILED_WAKES: Final = {"wake refused": "no-room", "wake failed": "not-started"}
@@ -57,6 +60,9 @@ class Usage:
         self.statements = Store()
         self._erased: dict[tuple[str, str], float] = {}
         """Application and name → when it was erased, by the machine's monotonic clock."""
+        self._over_share: dict[tuple[str, str, str], tuple[float, int]] = {}
+        """Application, name and pool → when the share was last reached, in Unix seconds, and how
+        often."""
         self._most_wakes = Counter[int]()
         """Hours since 1970 → the most wakes that one database had in that hour."""
         for use in databases.values():
@@ -98,6 +104,20 @@ class Usage:
             erased = self._erased.get((tallies.app, tallies.name), 0.0) > report.since
             if not erased and (incarnation := self._engine.incarnation(tallies.app, tallies.name)):
                 self.statements.add(tallies, incarnation)
+        for app, name, pool, count in report.over_share:
+            if self._engine.incarnation(app, name) is not None:
+                _, before = self._over_share.get((app, name, pool), (0, 0))
+                self._over_share[app, name, pool] = self._wall(), before + count
+
+    def over_share(self) -> list[OverShare]:
+        """Return the databases that have lately reached their share of a pool. Those that have done
+        so most often come first."""
+        since = self._wall() - OVER_SHARE_S
+        self._over_share = {key: last for key, last in self._over_share.items() if last[0] > since}
+        pools: dict[tuple[str, str], list[str]] = {}
+        for app, name, pool in sorted(self._over_share, key=lambda key: -self._over_share[key][1]):
+            pools.setdefault((app, name), []).append(pool)
+        return [OverShare(*tenant, sorted(of)) for tenant, of in pools.items()]
 
     def erase(self, app: str, name: str) -> None:
         """Forget the statements of this name, also those that a worker has not reported yet."""
@@ -137,6 +157,7 @@ class Usage:
         for incarnation in self.databases.keys() - state.records.keys():
             del self.databases[incarnation]
         self.statements.keep(state.records)
+        self.over_share()  # This forgets the old entries.
         self._erased = {
             name: at for name, at in self._erased.items() if at > time.monotonic() - HOUR
         }

@@ -225,6 +225,7 @@ class Checks:
             stamp=row.stamp,
             fenced=row.fenced,
             preference=row.preference,
+            max_size=row.max_size,
             bookmarks=row.bookmarks,
             token_generation=row.token_generation,
             token_reserved=row.token_reserved,

@@ -101,7 +101,7 @@ async def test_sleep_command_and_sleep_after_setting_hibernate_a_database(tmp_pa
     async with single_node(tmp_path, hibernation_timeout="1h") as w:
         await w.execute("orders", "CREATE TABLE t (n INTEGER)")
         code, text = await torpor(w, "sleep", f"{APP}/orders")
-        assert (code, "1 database is awake" in text) == (0, True), text
+        assert (code, text.strip()) == (0, f"{APP}/orders hibernates")
         await w.until(event("hibernated", database=f"{APP}/orders"))
         assert await w.rows("orders", "SELECT n FROM t") == []
         before = len(w.lines)

@@ -6,6 +6,7 @@ from __future__ import annotations
 import json
 import os
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import Any
 
 import httpx
@@ -18,7 +19,15 @@ from tests.cli.command import torpor
 from tests.gateway.gateway_world import NO_TLS, kind_of
 from tests.launcher import Node, blocking
 from tests.waits import until_asleep, until_live
-from torpor import AsyncClient, Client, Conflict, Forbidden, NoSuchDatabase, Unauthorized
+from torpor import (
+    AsyncClient,
+    Client,
+    Conflict,
+    Forbidden,
+    NoSuchDatabase,
+    TorporError,
+    Unauthorized,
+)
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
@@ -193,7 +202,7 @@ def test_R91_platform_api_rejects_unsupported_options_and_unauthorized_requests(
         for status, options in (
             (400, {"name": "No Name"}),
             (400, {"group": "europe"}),
-            (400, {"size_limit": "1gb"}),
+            (400, {"size_limit": "plenty"}),
             (400, {"is_schema": True}),
             (400, {"remote_encryption": {"encryption_key": "k"}}),
             (404, {"seed": copy | {"timestamp": "2024-01-01T00:00:00Z"}}),
@@ -257,3 +266,47 @@ def test_P24_a_node_that_was_down_during_a_revocation_accepts_no_old_token(
             blocking(third.start)
         assert rejections(three, token, "missed") == [REVOKED] * 3
         blocking(until_live, three)
+
+
+def test_size_limit_of_one_database_holds_on_every_node_until_it_is_raised(
+    three: list[Node], tmp_path: Path
+) -> None:
+    fill = "INSERT INTO t VALUES (zeroblob(?))"
+    created = platform(three[0], "POST", "databases", json={"name": "small", "size_limit": "2mb"})
+    assert created.status_code == 200, created.text
+    configuration = "databases/small/configuration"
+    assert platform(three[0], "GET", configuration).json()["size_limit"] == "2000000"
+    with client(three[0]) as admin:
+        small, other = admin.database("small"), admin.database("unlimited")
+        for database in (small, other):
+            database.execute("CREATE TABLE t (v)")
+        small.execute(fill, [1_000_000])
+        other.execute(fill, [3_000_000])
+        for node in three:
+            with client(node) as through, pytest.raises(TorporError, match="limit of 2000000"):
+                through.database("small").execute(fill, [1_500_000])
+        with pytest.raises(TorporError, match="limit of 2000000"), small.begin() as transaction:
+            transaction.execute(fill, [1_500_000])
+        exported = send(three[0], three[0].key, "GET", "database/export?database=unlimited")
+        (tmp_path / "large.db").write_bytes(exported.content)
+        with pytest.raises(TorporError, match="may have 2000000"):
+            small.import_file(tmp_path / "large.db", replace=True)
+
+        # The limit outlasts a hibernation, and a change of another setting.
+        name = f"{three[0].app}/small"
+        assert blocking(torpor, three[0], "set", name, "--sleep-after", "1h")[0] == 0
+        assert blocking(torpor, three[0], "sleep", name) == (0, f"{name} hibernates\n")
+        with pytest.raises(TorporError, match="limit of 2000000"):
+            small.execute(fill, [1_500_000])
+        assert small.query("SELECT count(*) FROM t").scalar() == 1
+
+        assert platform(
+            three[0], "PATCH", configuration, json={"size_limit": "1tb"}
+        ).is_client_error
+        assert blocking(torpor, three[0], "set", name, "--max-size", "4MiB")[0] == 0
+        for node in three:
+            while platform(node, "GET", configuration).json()["size_limit"] != str(4 << 20):
+                pass
+        small.execute(fill, [1_500_000])
+        with pytest.raises(TorporError, match=f"limit of {4 << 20}"):
+            small.execute(fill, [3_000_000])

@@ -534,10 +534,10 @@ def endpoints() -> tuple[Endpoint, ...]:
     sql = Handlers(
         config,
         *[nothing] * 5,
-        Past(Management(config, nothing, nothing)),
+        Past(Management(config, nothing, nothing, nothing)),
         Reverts(nothing, nothing, nothing),
     )
-    return endpoints_of(sql, TokenEndpoints(config, nothing, nothing))
+    return endpoints_of(sql, TokenEndpoints(config, nothing, nothing), nothing)
 
 
 @functools.cache

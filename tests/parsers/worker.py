@@ -75,7 +75,7 @@ class Worker:
         self.loop.run_until_complete(self._assemble())
 
     async def _assemble(self) -> None:
-        scheduler = Scheduler(1, lambda: False)
+        scheduler = Scheduler(lambda: False)
         sql = Handlers(
             CONFIG, _Executor(), *[_UNUSED] * 3, scheduler, _Past(), Reverts(*[_UNUSED] * 3)
         )

@@ -31,6 +31,7 @@ class SqlSandbox:
         self.has_ended = False
         self.source = ""
         self.idle_timer = None
+        self.stopped = False
         self._limits = limits
         self._runner: Runner | None = None
         self._job: SandboxJob | None = None
@@ -49,6 +50,14 @@ class SqlSandbox:
                 request.seconds = 3600 if request.seconds > 0 else 0
         else:
             self._close()
+
+    def usage(self) -> tuple[int, int]:
+        return 0, 0
+
+    def stop(self) -> None:
+        """A statement takes no virtual time, so it need not yield the CPU."""
+
+    resume = stop
 
     def give(self, files: Sequence[int]) -> None:
         if self._runner is not None:

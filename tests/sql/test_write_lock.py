@@ -99,7 +99,13 @@ class Leader:
     # What the writer calls.
 
     async def run(
-        self, tenant: object, source: Source, job: SandboxJob, deadline: float, stages: Stages
+        self,
+        tenant: object,
+        source: Source,
+        job: SandboxJob,
+        calls: object,
+        deadline: float,
+        stages: Stages,
     ) -> Reply:
         for wanted in job.requests:
             wanted.seconds = 60  # A short timeout must not end the statement on a busy machine.

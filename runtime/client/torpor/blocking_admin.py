@@ -154,23 +154,34 @@ class Admin:
         app: str | None = None,
         sleep_after: Idle | None = None,
         replicas: int | None = None,
+        max_size: int | None = None,
     ) -> str:
-        """Change when a database hibernates, or its number of replicas. None changes nothing.
+        """Change the settings of a database. None changes nothing.
 
         Args:
             name: The database's name.
             app: The application. Defaults to the key's; an operator has to name one.
             sleep_after: Seconds without a query, ``"never"``, or ``"default"`` for the setting.
             replicas: 1, 3 or 5.
+            max_size: Its limit in bytes, at most ``database.max_size``, or 0 for that setting.
 
         Returns:
             A sentence that says what has happened or begun.
         """
-        return self._client.request(
-            managed.change(
-                "database/set", app=app, name=name, sleep_after=sleep_after, replicas=replicas
-            )
-        )
+        wanted = {"sleep_after": sleep_after, "replicas": replicas, "max_size": max_size}
+        return self._client.request(managed.change("database/set", app=app, name=name, **wanted))
+
+    def cancel(self, name: str, *, app: str | None = None) -> str:
+        """End the running statements and the sessions of a database, on all nodes.
+
+        Args:
+            name: The database's name.
+            app: The application. Defaults to the key's; an operator has to name one.
+
+        Returns:
+            A sentence that says what has happened.
+        """
+        return self._client.request(managed.change("database/cancel", app=app, name=name))
 
     def sleep(self, name: str, *, app: str | None = None) -> str:
         """Let a database hibernate now.

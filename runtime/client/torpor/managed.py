@@ -60,6 +60,7 @@ class DatabaseInfo:
     replication_factor: int
     health: str
     sleep_after: Idle
+    max_size: int
 
 
 @frozen
@@ -219,12 +220,22 @@ class StatementLoad(DatabaseLoad):
 
 
 @frozen
+class OverShare:
+    """A database that has reached its share ``of`` these resources of a node in the last minute."""
+
+    app: str
+    name: str
+    of: list[str]
+
+
+@frozen
 class Top:
     """Sums over all nodes, highest first. ``missing`` names the nodes that did not respond."""
 
     databases: tuple[DatabaseLoad, ...] = field(converter=_each(DatabaseLoad))
     statements: tuple[StatementLoad, ...] = field(converter=_each(StatementLoad))
     missing: list[str]
+    over_share: tuple[OverShare, ...] = field(converter=_each(OverShare))
 
 
 @frozen

@@ -35,11 +35,18 @@ from runtime.gateway.api.metrics import RequestMetrics
 from runtime.gateway.api.openapi import Description
 from runtime.gateway.api.routes import endpoints_of
 from runtime.gateway.api.tokens import TokenEndpoints
+from runtime.gateway.callers.admission import MANAGEMENT, Admission
 from runtime.gateway.callers.authentication import Callers, check_application
 from runtime.gateway.callers.rate_limits import RateLimits
 from runtime.gateway.callers.scheduler import ANONYMOUS
 from runtime.gateway.edge import asgi
-from runtime.gateway.edge.exchange import ClientRequest, Exchange, Handler, new_request_id
+from runtime.gateway.edge.exchange import (
+    ClientRequest,
+    Exchange,
+    Handler,
+    continues,
+    new_request_id,
+)
 from runtime.gateway.log import Log
 from runtime.gateway.routing import schema_gate
 from runtime.gateway.routing.messages import Export, Migrate, Revert, RevertProgress, Work
@@ -47,13 +54,23 @@ from runtime.machine import clock
 from runtime.requests import operations
 from runtime.requests.calls import NO_APP, Call, Caller, checked, public_path
 from runtime.requests.problems import LOST_NODE, PROBLEM, ApiError
+from runtime.requests.registry import OPERATIONS
+from runtime.requests.shares import Shares
 from runtime.sql.gates import Gates
 from runtime.sql.messages import EXPIRE_KEYS, ExpireKeys, Request
-from runtime.sql.sandboxes import Slots
 
 _ANONYMOUS_CALLER: Final = Caller(ANONYMOUS)
 _SESSION: Final = public_path("session")
-_HAS_SESSION: Final = re.compile(rb'"session": ?"').search
+_NAMED: Final = re.compile(rb'(?:"database": ?"|\bdatabase=)([a-z0-9_-]{1,64})').search
+"""Guesses the database from a query string or from the beginning of a body."""
+_GUESSED_BYTES: Final = 256
+_MANAGING: Final = (operations.PREFIX, platform.PREFIX, public_path("revoke-tokens"))
+"""The prefixes of the paths of administrative requests."""
+_POLLS: Final = frozenset(
+    public_path(operation.path if operation.access == "database" else f"admin/{operation.path}")
+    for operation in OPERATIONS.values()
+    if operation.waits
+)
 
 
 class Gateway:
@@ -64,6 +81,7 @@ class Gateway:
         sql: Handlers,
         callers: Callers,
         rate_limits: RateLimits,
+        admission: Admission,
         log: Log,
         metrics: RequestMetrics,
         send: Callable[[Audited], None],
@@ -73,7 +91,7 @@ class Gateway:
         self._sql = sql
         self._callers = callers
         self._rate_limits = rate_limits
-        self._scheduler = sql.scheduler
+        self._scheduler, self._admission = sql.scheduler, admission
         self._gates = gates
         self._log = log
         self._metrics = metrics
@@ -100,7 +118,8 @@ class Gateway:
             problems=unready,
             summary="Whether requests should be sent to it",
         )
-        public = endpoints_of(sql, TokenEndpoints(config, sql.queues, callers))
+        imports = Shares("imports", 4 * config.transfers, metrics.over_share, config.transfers)
+        public = endpoints_of(sql, TokenEndpoints(config, sql.queues, callers), imports)
         pages = [healthz, readyz, *Description((*public, healthz, readyz)).pages(bounds)]
         self._open = {page.path: _router([page], str) for page in pages} | console.pages()
         by_path = {endpoint.path: endpoint for endpoint in public}
@@ -121,9 +140,7 @@ class Gateway:
             by_path["export"], run=sql.exports.dump, file_type="text/plain; charset=utf-8"
         )
         self._hrana = hrana.Http(runs, callers, upload, dump)
-        self.sockets = Sockets(
-            runs, callers, self.serve, self.auditor, Slots(config.of_one_application)
-        )
+        self.sockets = Sockets(runs, callers, self.serve, self.auditor, admission)
         self._paths = {*self._open, *hrana.PATHS}
         self._paths |= {path for _, path in self._at}
 
@@ -141,7 +158,8 @@ class Gateway:
         self, request: ClientRequest, identify: Identify[Any], send_error: SendError[Any]
     ) -> None:
         """Find the caller, answer the request, and report any failure."""
-        began, scheduler = clock.monotonic(), self._scheduler
+        began, scheduler, admission = clock.monotonic(), self._scheduler, self._admission
+        ticket = request.ticket
         caller = _ANONYMOUS_CALLER
         problem: ApiError | None = None
         try:
@@ -150,20 +168,26 @@ class Gateway:
                     raise ApiError("not-found", "there is nothing at this path: see /docs")
                 caller, handler = await identify(request)
                 request.caller = caller
+                self._classify(request)
             finally:
-                if (admitted := scheduler.admit(caller.app, request.in_transaction)) is not None:
+                if (admitted := scheduler.admit(ticket.tenant, ticket.essential)) is not None:
                     await admitted
-            scheduler.enter(caller.app, request.in_transaction)
+            # Requests without a key hold nothing here, because their connections are shed anyway.
+            if caller.app != ANONYMOUS:
+                admission.enter(ticket)
             try:
-                with self._rate_limits.of(caller, request.path) as request.caller:
-                    request.scheduler = scheduler
-                    if request.query:
-                        await scheduler.yield_if_large(caller.app, request.query)
-                    if admitted is not None or request.query:
-                        caller.check()  # The request may have waited since its head was checked.
+                request.scheduler, request.admission = scheduler, admission
+                if request.query:
+                    await scheduler.yield_if_large(ticket.tenant, request.query)
+                if admitted is not None or request.query:
+                    caller.check()  # The request may have waited since its head was checked.
+                if (limited := self._rate_limits.of(caller, request.path)) is None:
                     await handler(request)
+                else:
+                    with limited as request.caller:
+                        await handler(request)
             finally:
-                scheduler.leave(caller.app, request.held)
+                admission.leave(ticket)
         except ApiError as raised:
             # Drop the traceback, which would form a reference cycle with this frame. Collecting the
             # cycles of many rejections would stop an overloaded worker for tens of milliseconds at
@@ -196,16 +220,29 @@ class Gateway:
             if call is not None:
                 self._metrics.count_call(call)
 
+    def _classify(self, request: ClientRequest) -> None:
+        """Fill in the ticket of a request whose caller is known."""
+        caller, ticket, name = request.caller, request.ticket, request.caller.databases
+        ticket.essential, ticket.waits = request.in_transaction, request.path in _POLLS
+        if name != "*":
+            pass  # A tenant's token is charged to its own pattern, whatever its request names.
+        elif caller.scope == "admin" and request.path.startswith(_MANAGING) and not ticket.waits:
+            name, ticket.essential = MANAGEMENT, True
+        else:
+            name, ticket.readmit = request.database, self._admission.readmit
+        ticket.tenant = caller.app, name
+
     async def forwarded(self, call: Call, work: Work) -> object:
         """Answer a call of another gateway or worker. Raises :class:`ApiError`."""
-        began, app, scheduler = clock.monotonic(), call.caller.app, self._scheduler
+        began, app, ticket = clock.monotonic(), call.caller.app, call.ticket
         status, problem_type = 200, ""
-        resumes = isinstance(work, Request) and work.resumes
+        ticket.tenant, ticket.forwarded = (app, work.database), True
+        ticket.essential = isinstance(work, Request) and work.resumes
         call = replace(call, caller=self._callers.checked(call.caller))
         try:
-            if (admitted := scheduler.admit(app, resumes)) is not None:
+            if (admitted := self._scheduler.admit(ticket.tenant, ticket.essential)) is not None:
                 await admitted
-            scheduler.enter(app, continues=True)
+            self._admission.enter(ticket)
             try:
                 checked(call, work.database)
                 if isinstance(work, Export):
@@ -214,7 +251,7 @@ class Gateway:
                     return await self._sql.reverts.serve(call, work)
                 return await self._sql.executor.serve(call, work)
             finally:
-                scheduler.leave(app)
+                self._admission.leave(ticket)
         except Exception as error:  # noqa: BLE001 (as for a client)
             problem = (
                 error if isinstance(error, ApiError) else self._bug(call.request_id, call, error)
@@ -283,7 +320,9 @@ class Gateway:
         caller = await self._callers.of(exchange.headers, NO_APP if manages else "")
         check_application(exchange.headers, caller)
         if exchange.path == _SESSION:
-            exchange.in_transaction = exchange.more_body or _HAS_SESSION(exchange.body) is not None
+            exchange.in_transaction = exchange.more_body or continues(exchange.body) is not None
+        if named := _NAMED(exchange.query or exchange.body, 0, _GUESSED_BYTES):
+            exchange.database = named[1].decode()
         return caller, self._at.get((exchange.method, exchange.path), self._keyed)
 
     async def _healthz(self, _call: Call) -> bytes:

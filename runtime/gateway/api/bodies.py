@@ -381,24 +381,30 @@ T = TypeVar("T")
 
 ALLOCATIONS: Final = 1 << 20
 """The most arrays, objects and members of objects in one body."""
+VALUES: Final = 1 << 22
+"""The most values in one body, as counted by its commas."""
 
 
 def check_allocations(body: bytes, marks: bytes = b"[{:") -> None:
-    """Raises :class:`ApiError` if JSON has more than :data:`ALLOCATIONS` of these characters
-    outside its strings.
+    """Raises :class:`ApiError` if JSON has more than :data:`ALLOCATIONS` of these characters,
+    or more than :data:`VALUES` commas, outside its strings.
 
     Decoding cannot be interrupted, and a body of nothing but brackets would hold the event loop for
     ten seconds, and take a gigabyte."""
-    if len(body) <= ALLOCATIONS or sum(map(body.count, marks)) <= ALLOCATIONS:
+    if len(body) > ALLOCATIONS:
+        _check_count(body, marks, ALLOCATIONS, "arrays, objects and members")
+        _check_count(body, b",", VALUES, "values")
+
+
+def _check_count(body: bytes, marks: bytes, limit: int, what: str) -> None:
+    if sum(map(body.count, marks)) <= limit:
         return
     unescaped = body.replace(rb"\\", b"").replace(rb"\"", b"")
     others = bytes(set(range(256)).difference(marks, b'"'))
     # Without two adjacent quotes, the same characters are within strings.
-    pieces = unescaped.translate(None, others).replace(b'""', b"").split(b'"')
-    if sum(map(len, islice(pieces, 0, None, 2))) > ALLOCATIONS:
-        detail = (
-            f"the body has more than {ALLOCATIONS} arrays, objects and members: send less at a time"
-        )
+    pieces = unescaped.translate(None, others).replace(b'""', b"").split(b'"', 2 * limit + 2)
+    if sum(map(len, islice(pieces, 0, None, 2))) > limit:
+        detail = f"the body has more than {limit} {what}: send less at a time"
         raise ApiError("too-large", detail, limit="body")
 
 

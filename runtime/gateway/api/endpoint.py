@@ -17,11 +17,11 @@ from attrs import field, frozen
 from msgspec.structs import replace
 from starlette.datastructures import QueryParams
 
-from runtime.gateway.callers.scheduler import Slots
 from runtime.gateway.edge.exchange import ClientRequest, Exchange, Headers
 from runtime.machine import clock
 from runtime.requests.calls import IDEMPOTENCY_KEY, ByName, Call, Caller
 from runtime.requests.problems import NODE, RETRY_AFTER, ApiError
+from runtime.requests.shares import Shares
 
 R = TypeVar("R", bound=ClientRequest)
 Identify = Callable[[R], Awaitable[tuple[Caller, Callable[[R], Awaitable[None]]]]]
@@ -39,6 +39,7 @@ DATABASE: Final = (
     "busy",
     "stopping",
     "query-timeout",
+    "rejected",
     *sorted(NODE),
 )
 """The problems that any call about a database can end with."""
@@ -80,7 +81,7 @@ class File(Enum):
 class Bounds:
     timeout_s: float
     body_bytes: int
-    slots: Slots | None = None
+    slots: Shares | None = None
     """Limits concurrent requests. Each takes its slot before its body is read."""
 
 
@@ -127,8 +128,8 @@ class Endpoint:
             return self._answer(exchange)
         return self._in_slot(self.bounds.slots, exchange)
 
-    async def _in_slot(self, slots: Slots, exchange: Exchange) -> None:
-        with slots.held(exchange.caller.app, self.path):
+    async def _in_slot(self, slots: Shares, exchange: Exchange) -> None:
+        with slots.held(exchange.ticket.tenant):
             await self._answer(exchange)
 
     async def _answer(self, exchange: Exchange) -> None:
@@ -150,7 +151,7 @@ class Endpoint:
         key = _idempotency_key(exchange.headers) if self.keyed else ""
         timeout_s = self.bounds.timeout_s
         call = begin_call(exchange, self.path, body, timeout_s, self.writes, key, self.creates)
-        await exchange.scheduler.yield_if_large(exchange.caller.app, body)
+        await exchange.scheduler.yield_if_large(exchange.ticket.tenant, body)
         if self.file is File.OUT:
             await self._stream(call, exchange)
             return
@@ -207,6 +208,7 @@ def begin_call(
         writes,
         idempotency_key,
         creates=creates,
+        ticket=request.ticket,
         address=request.address,
     )
     request.call = call.with_headers(request.headers)

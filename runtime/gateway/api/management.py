@@ -8,10 +8,9 @@ forwarded to another node, and none needs a database that is awake.
 from __future__ import annotations
 
 import asyncio
-from collections import defaultdict
-from contextlib import nullcontext
 from functools import cache, partial
 from typing import Any, Final, TypeVar
+from weakref import WeakValueDictionary
 
 import msgspec
 import orjson
@@ -19,17 +18,17 @@ import orjson
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.api import bodies
 from runtime.gateway.api.endpoint import DATABASE, Bounds, Endpoint
-from runtime.gateway.callers.scheduler import Slots
+from runtime.gateway.api.polls import Polls
 from runtime.gateway.callers.tokens import DROPPED, unauthorized
 from runtime.gateway.routing.queues import Queues
 from runtime.requests.calls import Call, checked
 from runtime.requests.operations import A, Named, Operation, Target
 from runtime.requests.problems import ApiError
 from runtime.requests.registry import OPERATIONS
+from runtime.requests.shares import Report, Shares
 from runtime.sql.storage import Storage
 
 LONGEST_REST_S: Final = 0.25
-_PROBLEMS: Final = (*DATABASE, "rejected")
 
 N = TypeVar("N", bound=Named)
 
@@ -37,10 +36,13 @@ N = TypeVar("N", bound=Named)
 class Management:
     """Passes the operations of one worker to its node."""
 
-    def __init__(self, config: WorkerConfig, queues: Queues, storage: Storage) -> None:
+    def __init__(
+        self, config: WorkerConfig, queues: Queues, storage: Storage, report: Report
+    ) -> None:
         self._config, self._queues, self._storage = config, queues, storage
-        self._heavy = Slots(config.transfers * 4)
-        self._locks: defaultdict[tuple[str, str], asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._heavy = Shares("history requests", 8 * config.transfers, report, 2 * config.transfers)
+        self._polls = Polls(queues)
+        self._locks: WeakValueDictionary[tuple[str, str, str], asyncio.Lock] = WeakValueDictionary()
 
     # Below /v1/admin/.
 
@@ -56,7 +58,7 @@ class Management:
                 _list_of(operation.gives) if operation.many else operation.gives,
                 writes=operation.changes,
                 keyed=None,
-                problems=(*_PROBLEMS, *operation.problems),
+                problems=(*DATABASE, *operation.problems),
                 summary=operation.summary,
                 example=operation.example,
                 access=operation.access,
@@ -67,11 +69,15 @@ class Management:
 
     async def _run(self, operation: Operation[Any], call: Call) -> bytes:
         arguments = msgspec.json.encode(_decoded(operation, call.body or b"{}"))
-        if call.caller.operator or operation.waits:
+        if operation.waits:
+            return await self._polls.run(operation, call, arguments)
+        if call.caller.operator:
             return await self._queues.operate(operation, call, arguments)
-        # The node has one event loop for all applications. So an application runs each operation
-        # once at a time, and then waits for as long as that took.
-        loop, lock = asyncio.get_running_loop(), self._locks[call.app, operation.name]
+        # The node has one event loop for all applications. So an application, or a tenant with a
+        # token of its own, runs each operation once at a time, and then waits for as long as that
+        # took.
+        loop, key = asyncio.get_running_loop(), (call.app, call.caller.databases, operation.name)
+        lock = self._locks.setdefault(key, asyncio.Lock())
         try:
             async with asyncio.timeout_at(call.deadline - call.timeout_s / 2):
                 await lock.acquire()
@@ -129,14 +135,21 @@ class Management:
             call.named.clear()
         if operation.creates is not None:
             self._check_creation(call, operation.creates(given))
-        with self._heavy.held(call.app, "history request") if operation.heavy else nullcontext():
+        if operation.heavy:
+            await self._heavy.wait((call.app, name), call.deadline)
+        try:
+            call.check()
             # Query the directory first, because this node may not know a new database yet.
             found = await self._queues.describe(call.app, name, call.deadline)
             if not call.caller.reaches(found.incarnation):
                 raise unauthorized(DROPPED)
             target = Target(call.app, incarnation or found.incarnation, call.idempotency_key)
-            arguments = msgspec.to_builtins(given) | msgspec.to_builtins(target)
-            return await self._queues.operate(operation, call, orjson.dumps(arguments))
+            arguments = orjson.dumps(msgspec.to_builtins(given) | msgspec.to_builtins(target))
+            run = self._polls.run if operation.waits else self._queues.operate
+            return await run(operation, call, arguments)
+        finally:
+            if operation.heavy:
+                self._heavy.release((call.app, name))
 
     def _check_creation(self, call: Call, name: str) -> None:
         checked(call, name)

@@ -18,6 +18,7 @@ from runtime.gateway.log import Log
 from runtime.observability.histogram import Histogram
 from runtime.requests.calls import Call
 from runtime.requests.rates import Rates
+from runtime.requests.shares import Tenant
 from runtime.sql.messages import Statement
 from runtime.statistics.normalization import UNKNOWN, normalized
 
@@ -48,6 +49,7 @@ class RequestMetrics:
     def _clear(self) -> None:
         self._outcomes = Counter[tuple[str, int, str]]()
         self._databases = Counter[tuple[str, str]]()
+        self._over_share = Counter[tuple[str, str, str]]()
         self._durations = Histogram()
         self._received = self._sent = 0
         self._statements = defaultdict[tuple[str, str], dict[str, Tally]](dict)
@@ -67,6 +69,10 @@ class RequestMetrics:
         self._received += len(call.body)
         for database in call.named:
             self._databases[call.caller.app, database] += 1
+
+    def over_share(self, tenant: Tenant, pool: str) -> None:
+        """Count that a tenant has reached its share of a pool."""
+        self._over_share[*tenant, pool] += 1
 
     def record(
         self, call: Call, database: str, statements: list[Statement], seconds: float, error: str
@@ -102,7 +108,7 @@ class RequestMetrics:
     def report(self) -> None:
         """Send the counts since the last report to the node, and reset them. A worker that has
         served nothing sends nothing."""
-        if self._outcomes or self._statements:
+        if self._outcomes or self._statements or self._over_share:
             served = Served(
                 self._worker,
                 tuple((*outcome, count) for outcome, count in self._outcomes.items()),
@@ -113,6 +119,7 @@ class RequestMetrics:
                 self._sent,
                 tuple(DatabaseTallies(*key, by_id) for key, by_id in self._statements.items()),
                 self._since,
+                tuple((*holder, count) for holder, count in self._over_share.items()),
             )
             self._send(served)
         now = time.monotonic()

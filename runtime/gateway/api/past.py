@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import os
 import weakref
-from collections import defaultdict
 from pathlib import Path
 from typing import BinaryIO, Final
 
@@ -22,6 +21,7 @@ from runtime.history import operations
 from runtime.requests.calls import Call
 from runtime.requests.operations import Named
 from runtime.requests.problems import ApiError
+from runtime.requests.shares import Tenant
 from runtime.sql.sandbox import files
 from runtime.sql.sandboxes import Source
 
@@ -46,10 +46,10 @@ class Past:
     management: Management
     _kept: dict[str, _Kept] = field(factory=dict[str, _Kept], init=False)
     """The past state that was last queried, for each application."""
-    _present: defaultdict[str, asyncio.Lock] = field(
-        factory=lambda: defaultdict(asyncio.Lock), init=False
+    _present: weakref.WeakValueDictionary[Tenant, asyncio.Lock] = field(
+        factory=weakref.WeakValueDictionary[Tenant, asyncio.Lock], init=False
     )
-    """An application's reads of the present take turns, so that they share one file."""
+    """A database's reads of the present take turns, so that they share one file."""
 
     async def resolve(self, call: Call, name: str, at: str) -> operations.Resolved:
         """Return the position that ``at`` names. Raises :class:`ApiError`."""
@@ -87,7 +87,8 @@ class Past:
     async def present(self, call: Call, name: str) -> Source:
         """Return a file with every acknowledged write of a database, without waking it. Raises
         :class:`ApiError`."""
-        async with self._present[call.app]:
+        lock = self._present.setdefault((call.app, name), asyncio.Lock())
+        async with lock:
             body = await self.management.on_database(operations.PRESENT, call, Named(name))
             found = msgspec.json.decode(body, type=operations.Resolved)
             return await self._source(call, name, found)

@@ -43,6 +43,9 @@ _GROUP: Final[dict[str, object]] = {
     "primary": "",
     "archived": False,
 }
+_SIZE: Final = re.compile(
+    r"(?P<number>[0-9]{1,15}(\.[0-9]{1,9})?) ?((?P<prefix>[kmgt])(?P<binary>i)?)?b?"
+)
 
 
 class _Strict(Struct, frozen=True, forbid_unknown_fields=True):
@@ -61,6 +64,11 @@ class _Create(_Strict, frozen=True):
     group: str = GROUP
     seed: _Seed | None = None
     is_schema: bool = False
+    size_limit: str = ""
+
+
+class _Configuration(_Strict, frozen=True):
+    size_limit: str | None = None
 
 
 class _Filter(_Strict, frozen=True):
@@ -114,6 +122,10 @@ class Platform:
         table: dict[str, dict[str, _Handler]] = {
             "databases": {"GET": self._list, "POST": self._create},
             "databases/{name}": {"GET": self._get, "DELETE": self._delete},
+            "databases/{name}/configuration": {
+                "GET": self._configuration,
+                "PATCH": self._configure,
+            },
             "databases/{name}/usage": {"GET": self._usage},
             "databases/{name}/auth/tokens": {"POST": self._create_token},
             "databases/{name}/auth/rotate": {"POST": self._rotate},
@@ -209,6 +221,17 @@ class Platform:
         _host_of(request)
         if body.is_schema:
             raise ApiError("bad-request", "schema databases are not supported: leave is_schema out")
+        limit = self._bytes(body.size_limit)
+        created = await self._created(request, name, seed)
+        if limit:
+            try:
+                await self._set_max_size(request, name, limit)
+            except ApiError as problem:
+                detail = f"{name} was created, but its size_limit was not set: {problem.detail}"
+                raise ApiError(problem.type, detail, may_have_committed=True) from None
+        return created
+
+    async def _created(self, request: _Request, name: str, seed: _Seed | None) -> object:
         if seed is not None and seed.type != "database_upload":  # its file follows in v1/upload
             if seed.type != "database" or seed.url:
                 detail = "only seeds of type database and database_upload are supported"
@@ -223,6 +246,41 @@ class Platform:
         arguments = orjson.dumps({"app": request.call.app, "name": name})
         created = await self._queues.operate(CREATE_NEW, call, arguments)
         return {"database": self._shown(request, name, orjson.loads(created)["id"], False)}
+
+    async def _configuration(self, request: _Request) -> object:
+        info = await self._run(request, "info", database=request.name)
+        page = await self._run(
+            request, "admin/database/list", app=request.call.app, prefix=request.name, limit=1
+        )
+        sizes = [row["max_size"] for row in page["items"] if row["incarnation"] == info["id"]]
+        return {"size_limit": str(max(sizes, default=0))} | dict.fromkeys(
+            ("allow_attach", "block_reads", "block_writes", "delete_protection"), False
+        )
+
+    async def _configure(self, request: _Request) -> object:
+        # The listing checks the key, and that the database exists.
+        before = await self._configuration(request)
+        body = bodies.decode(request.call.body, _Configuration)
+        if body.size_limit is None:
+            return before
+        await self._set_max_size(request, request.name, self._bytes(body.size_limit))
+        return await self._configuration(request)
+
+    async def _set_max_size(self, request: _Request, name: str, size: int) -> None:
+        app = request.call.app
+        await self._run(request, "admin/database/set", app=app, name=name, max_size=size)
+
+    def _bytes(self, size_limit: str) -> int:
+        """Parse a ``size_limit``, such as ``256mb``. Returns 0 for an empty one. Raises
+        :class:`ApiError`."""
+        if (found := _SIZE.fullmatch(size_limit.lower() or "0")) is None:
+            raise ApiError("bad-request", "size_limit must be a size such as 1000000 or 256mb")
+        base = 1024 if found["binary"] else 1000
+        size = int(float(found["number"]) * base ** " kmgt".index(found["prefix"] or " "))
+        if 0 < (most := self._config.import_bytes) < size:
+            detail = f"no database may hold more than {most} bytes (database.max_size)"
+            raise ApiError("bad-request", detail)
+        return size
 
     async def _delete(self, request: _Request) -> object:
         """Drop the database by its id, so that a delayed request cannot drop a newer database of

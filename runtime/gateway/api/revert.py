@@ -220,13 +220,15 @@ class _Revert:
         call, replica = self._call, self._local.replica
         if self._sandbox.source is not replica.source:
             raise Retry(ApiError("unavailable", "the database's replica has restarted: retry"))
-        call.caller.check()
+        call.check()
         request = Request([Statement("", lexer.REVERT, [step])], key=self._work.key)
         restrict(request, call)
         mode, self._is_open = "resume" if self._is_open else "open", True
         job = SandboxJob(replica.source.name, [request], lock, 0, mode, past=bool(past))
         stages = None if lock is None else self._local.writer.stages
-        return replica.unless_damaged(await self._sandbox.run(job, call.deadline, stages, past))
+        return replica.unless_damaged(
+            await self._sandbox.run(job, [call], call.deadline, stages, past)
+        )
 
 
 def _result(reply: Reply, kind: type[T]) -> T:

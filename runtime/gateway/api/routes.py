@@ -11,7 +11,7 @@ from runtime.gateway.api.endpoint import DATABASE, DIRECTORY, Bounds, Endpoint, 
 from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.api.imports import Imports
 from runtime.gateway.api.tokens import TokenEndpoints
-from runtime.gateway.callers.scheduler import Slots
+from runtime.requests.shares import Shares
 
 PAST: Final = (*DATABASE, "not-in-history")
 SQL: Final = ("sql-error", "sql-refused", "limit-exceeded", "schema-behind")
@@ -23,15 +23,15 @@ _INSERT: Final = {"sql": "INSERT INTO notes (text) VALUES (?)", "args": ["Hello"
 _SELECT: Final = "SELECT * FROM notes"
 
 
-def endpoints_of(sql: Handlers, tokens: TokenEndpoints) -> tuple[Endpoint, ...]:
+def endpoints_of(sql: Handlers, tokens: TokenEndpoints, imports: Shares) -> tuple[Endpoint, ...]:
     """Return all endpoints that need a key, in the order of ``/docs`` (R25). Sent from top to
     bottom, the examples before the management API leave only the imported database and, for a
-    while, the fork behind."""
+    while, the fork behind. ``imports`` is the pool of concurrent imports."""
     config, management = sql.config, sql.past.management
     json = Bounds(config.query_timeout_s, config.body_bytes)
     several = Bounds(config.transaction_timeout_s, config.body_bytes)
     out = Bounds(config.transfer_timeout_s, config.body_bytes, sql.exports.slots)
-    into = Bounds(config.transfer_timeout_s, config.body_bytes, Slots(config.transfers))
+    into = Bounds(config.transfer_timeout_s, config.body_bytes, imports)
     write = (*DATABASE, *SQL, "may-have-committed")
     key = "idempotency-key-reused"
     definition = (*DATABASE, *SQL, "wrong-endpoint", "may-have-committed", key)

@@ -64,7 +64,7 @@ async def parse(
     limit = PER_TEXT * config.statements
     for entry, (sql, given) in enumerate(texts):
         if entry:
-            await scheduler.yield_if_large(call.app, call.body)
+            await scheduler.yield_if_large(call.ticket.tenant, call.body)
         if is_longer(sql, config.sql_bytes):
             raise ApiError(
                 "too-large",

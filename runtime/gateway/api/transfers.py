@@ -15,12 +15,12 @@ from attrs import define, field
 
 from runtime.gateway.api import bodies
 from runtime.gateway.api.past import Past
-from runtime.gateway.callers.scheduler import Slots
 from runtime.gateway.routing.messages import Export
 from runtime.gateway.routing.router import Local, Router
 from runtime.gateway.routing.sealed import SealedReader
 from runtime.requests.calls import Access, Call, checked
 from runtime.requests.problems import ApiError, Retry
+from runtime.requests.shares import Shares
 from runtime.sql.gates import Permit
 from runtime.sql.messages import Request, Statement
 from runtime.sql.sandbox import files
@@ -34,7 +34,7 @@ class Exports:
     gateways together. The coroutines send a file to the call's ``sink``, and raise
     :class:`ApiError`."""
 
-    slots: Slots
+    slots: Shares
     _router: Router
     _sealed: SealedReader
     _past: Past
@@ -59,7 +59,7 @@ class Exports:
 
     async def forwarded(self, call: Call, work: Export) -> None:
         """Export a database for another gateway, which has forwarded the call."""
-        with self.slots.held(call.app, "export"):
+        with self.slots.held(call.ticket.tenant):
             await self._export(call, work, None)
 
     async def _export(self, call: Call, work: Export, at: str | None) -> None:

@@ -1,5 +1,6 @@
 """Who is calling, and how much of a worker they may use.
 
 - ``authentication``: from headers to a caller, by ``key_ring`` (API keys) or ``tokens`` (JWT).
-- ``rate_limits``: limits for each key and application. ``scheduler``: fairness among applications.
+- ``rate_limits``: limits for each key and application. ``scheduler``: turns on the event loop.
+  ``admission``: the requests in flight.
 """

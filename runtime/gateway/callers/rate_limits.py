@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Generator
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 from typing import Final
 
@@ -56,15 +56,16 @@ class RateLimits:
         self._clock = clock
         self._running: dict[_KeyId, int] = {}
 
-    def of(self, caller: Caller, path: str = "") -> AbstractContextManager[Caller]:
-        """Count one request against its key while it runs. Yields the caller to use, whose
-        ``charge`` applies the application's rate. Raises :class:`ApiError` (``rate-limited``).
+    def of(self, caller: Caller, path: str = "") -> AbstractContextManager[Caller] | None:
+        """Return a context that counts one request against its key, or None if the key has no
+        limit. The context yields the caller to use, whose ``charge`` applies the application's
+        rate. Entering it may raise :class:`ApiError` (``rate-limited``).
 
         Forwarded requests were counted by the first gateway, and anonymous ones are not counted.
         """
         rate = self._of_app(caller.app)
         limited = caller.key_id and (self._rates or self._at_once or rate)
-        return self._counted(caller, rate, path) if limited else nullcontext(caller)
+        return self._counted(caller, rate, path) if limited else None
 
     def _charge(self, app: str, rate: int, database: str) -> None:
         now = self._clock()

@@ -1,23 +1,19 @@
-"""Schedules one worker fairly among applications, so that none delays the others.
+"""Schedules one worker fairly among applications and their databases, so that none delays others.
 
 Requests begin at once, unless the worker is saturated: one iteration of its event loop takes more
 than a millisecond. Then each application that sends a request gets a queue, until that is empty:
 
 - Only a few of its requests begin in each iteration. So iterations are short again, and a quiet
   application passes the queue. The worker never idles while a request waits.
+- Within a queue, the databases take turns. So a quiet database passes a busy one.
 - A queue that empties within a few seconds was a burst, and all its requests are served.
 - In a queue that lasts longer, requests that have waited for half a second are rejected, at a
   limited rate. A rejection costs half as much as a read, so without a limit the worker would do
   little else (``specs/design/overload.md#fairness-in-a-worker``).
 
-A worker may also be prompt while the databases behind it are not. Each request that waits for them
-keeps a database running, and is retried. So while the node is strained, an application may have
-only a few requests in flight, and the others are rejected at once
-(``specs/design/overload.md#short-of-cpu-time``).
-
 While the CPU is saturated and other applications are active, an application's import files are
-checked one at a time, for a tenth of the time. Even alone, it never gets all slots for requests in
-flight, and its large requests get only a few milliseconds of each iteration.
+checked one at a time, for a tenth of the time. Even alone, its large requests get only a few
+milliseconds of each iteration.
 """
 
 from __future__ import annotations
@@ -25,9 +21,9 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from collections import Counter, deque
-from collections.abc import AsyncGenerator, Callable, Generator
-from contextlib import asynccontextmanager, contextmanager
+from collections import deque
+from collections.abc import AsyncGenerator, Callable
+from contextlib import asynccontextmanager
 from typing import Final, Literal
 
 from attrs import Factory, define
@@ -35,6 +31,7 @@ from attrs import Factory, define
 from runtime.requests.calls import Call
 from runtime.requests.problems import ApiError
 from runtime.requests.rates import Rates
+from runtime.requests.shares import Tenant
 
 ALONE_AFTER_S: Final = 2.0
 """An application is alone when no other has sent a request for this long."""
@@ -53,8 +50,6 @@ take a tenth of that second."""
 ITERATION_S: Final = 0.02
 """The maximum time that one loop iteration counts towards QUEUE_TIMEOUT_S. A longer iteration means
 that the worker was stopped or delayed, and not that the application sends too much."""
-STRAINED_LIMIT: Final = 32
-"""The most requests that one application may have in flight while the node is strained."""
 HEAVY: Final = 0.1
 """The fraction of time that one kind of heavy work of an application may take."""
 BURST_S: Final = 0.5
@@ -66,13 +61,48 @@ request with a longer body is called large."""
 STEPS_S: Final = 0.005
 """When an application's large requests have used this many seconds of a loop iteration, the others
 wait for a later iteration."""
-BODIES: Final = 512 << 20
-"""The most bytes that the large requests of one application may have together."""
+LONG_STEP_S: Final = 0.05
+"""After a longer step of a large request, the loop is always left to others for as long. Otherwise
+a series of such steps would keep health checks waiting."""
 _ACCOUNTS: Final = 10_000
 ANONYMOUS: Final = ""
 """All requests without a key count as this application, so their queue delays no other request."""
 
 Work = Literal["file"]
+
+
+class _Turns:
+    """Waiters of one application. Those of a database are served in order, and the databases take
+    turns."""
+
+    def __init__(self) -> None:
+        self.of_database: dict[str, deque[tuple[float, asyncio.Future[None]]]] = {}
+        """The waiters, each with its deadline. The database whose turn is next comes first."""
+
+    def __bool__(self) -> bool:
+        return bool(self.of_database)
+
+    def add(self, database: str, waiter: asyncio.Future[None], deadline: float = math.inf) -> None:
+        self.of_database.setdefault(database, deque()).append((deadline, waiter))
+
+    def pop(self) -> asyncio.Future[None]:
+        """Remove and return the waiter whose turn it is."""
+        database = next(iter(self.of_database))
+        waiters = self.of_database.pop(database)
+        if len(waiters) > 1:
+            self.of_database[database] = waiters
+        return waiters.popleft()[1]
+
+    def pop_overdue(self, now: float) -> asyncio.Future[None] | None:
+        """Remove and return the first waiter of the database with the most, if its deadline has
+        passed."""
+        database = max(self.of_database, key=lambda name: len(self.of_database[name]))
+        waiters = self.of_database[database]
+        if waiters[0][0] >= now:
+            return None
+        if len(waiters) == 1:
+            del self.of_database[database]
+        return waiters.popleft()[1]
 
 
 @define
@@ -83,11 +113,12 @@ class _Queue:
     """The queue time from which this queue rejects requests."""
     begun: int = 0
     """The number of requests that have begun in this loop iteration."""
-    waiting: deque[tuple[float, asyncio.Future[None]]] = Factory(
-        deque[tuple[float, asyncio.Future[None]]]
-    )
+    waiting: _Turns = Factory(_Turns)
     """The waiting requests, each with its deadline in the scheduler's queue time."""
-    in_transaction: deque[asyncio.Future[None]] = Factory(deque[asyncio.Future[None]])
+    in_transaction: _Turns = Factory(_Turns)
+    in_transaction_first: bool = True
+    """Whether the next turn goes to ``in_transaction``. The two alternate, so that a flood of
+    steps, real or pretended, leaves room for other requests."""
     rejections: float = 0.0
     """The number of requests that this queue may reject now. A fraction carries over to the next
     iteration."""
@@ -99,16 +130,20 @@ class _Queue:
         """Let the next requests begin, and reject some that have waited too long."""
         self.begun = 0
         while self and self.begun < PER_ITERATION:
-            first = self.in_transaction
-            waiter = first.popleft() if first else self.waiting.popleft()[1]
+            both = self.in_transaction, self.waiting
+            first, second = both if self.in_transaction_first else reversed(both)
+            self.in_transaction_first = not self.in_transaction_first
+            waiter = (first or second).pop()
             if not waiter.cancelled():
                 self.begun += 1
                 waiter.set_result(None)
         if queue_time < self.standing_at:
             return
         self.rejections = self.rejections % 1 + rejections
-        while self.rejections >= 1 and self.waiting and self.waiting[0][0] < queue_time:
-            if not (waiter := self.waiting.popleft()[1]).cancelled():
+        while self.rejections >= 1 and self.waiting:
+            if (waiter := self.waiting.pop_overdue(queue_time)) is None:
+                break
+            if not waiter.cancelled():
                 self.rejections -= 1
                 waiter.set_exception(ApiError("busy", "this gateway is overloaded: retry later"))
 
@@ -119,7 +154,7 @@ class _Steps:
 
     began: float
     """When the first of them resumed in this loop iteration."""
-    waiting: deque[asyncio.Future[None]] = Factory(deque[asyncio.Future[None]])
+    waiting: _Turns = Factory(_Turns)
 
 
 @define
@@ -134,7 +169,6 @@ class Scheduler:
     """Decides when the requests of each application run on one worker.
 
     Args:
-        limit: The maximum number of requests in flight for each application.
         cpu_short: Returns whether the machine's CPU is saturated.
         clock: Returns the time in seconds. uvloop's own clock would not do, because it stands still
             during an iteration.
@@ -143,19 +177,13 @@ class Scheduler:
 
     def __init__(
         self,
-        limit: int,
         cpu_short: Callable[[], bool],
         clock: Callable[[], float] = time.monotonic,
         cpu_clock: Callable[[], float] = time.thread_time,
     ) -> None:
         self._cpu_short = cpu_short
         self._clock, self._cpu_clock = clock, cpu_clock
-        self._limit = limit
-        self.strained = False
-        """Whether the node has last reported that it is strained."""
         self._loop = asyncio.get_running_loop()
-        self._in_flight: dict[str, int] = {}
-        self._held = Counter[str]()
         self._last = ANONYMOUS
         """The application of the latest request."""
         self._last_at = self._other_at = -math.inf
@@ -179,15 +207,15 @@ class Scheduler:
         other_at = self._other_at if app == self._last else self._last_at
         return self._clock() - other_at > ALONE_AFTER_S
 
-    def admit(self, app: str, in_transaction: bool = False) -> asyncio.Future[None] | None:
+    def admit(self, tenant: Tenant, in_transaction: bool = False) -> asyncio.Future[None] | None:
         """Return None if a request may begin now, and otherwise a future. The caller must await
         the future before any work, even an error response. It may raise :class:`ApiError`
         (``busy``).
 
         Set ``in_transaction`` if the request continues an open transaction, which may hold a write
-        lock. Such a request goes before the application's other requests, and is never rejected.
+        lock. Such requests get every other turn of their application, and are never rejected.
         """
-        now = self._clock()
+        now, (app, database) = self._clock(), tenant
         if app != ANONYMOUS:
             if app != self._last:
                 self._last, self._other_at = app, self._last_at
@@ -205,9 +233,9 @@ class Scheduler:
             return None
         waiter = self._loop.create_future()
         if in_transaction:
-            queue.in_transaction.append(waiter)
+            queue.in_transaction.add(database, waiter)
         else:
-            queue.waiting.append((self._queue_time + QUEUE_TIMEOUT_S, waiter))
+            queue.waiting.add(database, waiter, self._queue_time + QUEUE_TIMEOUT_S)
         return waiter
 
     def _probe(self, now: float) -> None:
@@ -226,69 +254,38 @@ class Scheduler:
                 queue.advance(self._queue_time, rejections / len(self._queues))
             self._probe(now)
 
-    async def yield_if_large(self, app: str, given: bytes | str) -> None:
-        """Yield to other applications if ``given`` is large and this application has used its share
+    async def yield_if_large(self, tenant: Tenant, given: bytes | str) -> None:
+        """Yield to others if ``given`` is large and the tenant's application has used its share
         of the loop iteration. Call this before each step whose time grows with the size of
         ``given``."""
         if len(given) <= SMALL:
             return
+        app, database = tenant
         steps = self._steps.get(app)
         if steps is None:
             self._steps[app] = _Steps(self._clock())
             self._loop.call_soon(self._stepped, app)
         elif self._clock() > steps.began + STEPS_S:
-            steps.waiting.append(self._loop.create_future())
-            await steps.waiting[-1]
+            waiter = self._loop.create_future()
+            steps.waiting.add(database, waiter)
+            await waiter
 
     def _stepped(self, app: str) -> None:
-        """Schedule the application's next large request. If this step was long and other
-        applications are active, they first get the loop for as long as the step took, up to
-        BURST_S."""
+        """Schedule the application's next large request. If this step was long, other
+        requests first get the loop for as long as the step took, up to BURST_S."""
         took = self._clock() - self._steps[app].began
-        pauses = took > STEPS_S and not self._alone(app)
+        pauses = took > (LONG_STEP_S if self._alone(app) else STEPS_S)
         self._loop.call_later(min(took, BURST_S) if pauses else 0, self._next_step, app)
 
     def _next_step(self, app: str) -> None:
         steps = self._steps[app]
-        while steps.waiting and steps.waiting[0].done():
-            steps.waiting.popleft()
-        if not steps.waiting:
-            del self._steps[app]
-            return
-        steps.began = self._clock()
-        steps.waiting.popleft().set_result(None)
-        self._loop.call_soon(self._stepped, app)
-
-    def enter(self, app: str, continues: bool = False) -> None:
-        """Count a request as in flight until :meth:`leave`. Raises :class:`ApiError` (``busy``) if
-        the application has reached its limit. A strained node does not reject a request that
-        ``continues`` a transaction or the work of another gateway, since that would waste it."""
-        count = self._in_flight.get(app, 0)
-        if self.strained and count >= STRAINED_LIMIT and not continues and app != ANONYMOUS:
-            raise ApiError("busy", "this node is short of CPU time: retry later")
-        # Requests without a key have no limit here, because their connections are shed anyway.
-        if count >= self._limit and app != ANONYMOUS:
-            raise ApiError(
-                "busy", f"this application has {count} requests in flight here: send fewer"
-            )
-        self._in_flight[app] = count + 1
-
-    def hold(self, app: str, size: int) -> None:
-        """Count ``size`` more bytes of a request's body until :meth:`leave`. Raises
-        :class:`ApiError` (``busy``) if the application's bodies would exceed BODIES."""
-        if self._held[app] + size > BODIES:
-            raise ApiError("busy", f"this application's requests here have {BODIES} bytes already")
-        self._held[app] += size
-
-    def release(self, app: str, held: int) -> None:
-        """Stop counting ``held`` bytes that :meth:`hold` has counted."""
-        if held:
-            self._held -= Counter({app: held})
-
-    def leave(self, app: str, held: int = 0) -> None:
-        self.release(app, held)
-        if count := self._in_flight.pop(app) - 1:
-            self._in_flight[app] = count
+        while steps.waiting:
+            if not (waiter := steps.waiting.pop()).done():
+                steps.began = self._clock()
+                waiter.set_result(None)
+                self._loop.call_soon(self._stepped, app)
+                return
+        del self._steps[app]
 
     @asynccontextmanager
     async def heavy(self, call: Call, work: Work) -> AsyncGenerator[None]:
@@ -323,32 +320,3 @@ class Scheduler:
         self._heavy[key].users -= 1
         if not self._heavy[key].users:
             del self._heavy[key]
-
-
-@define
-class Slots:
-    """Limits long requests, such as exports, to ``limit`` slots. The same number of further slots
-    is reserved for applications that hold none."""
-
-    limit: int
-    _taken: Counter[str] = Factory(Counter[str])
-
-    def take(self, app: str) -> bool:
-        """Take a slot, and return whether one was free for this application."""
-        if self._taken.total() >= self.limit * (1 if app in self._taken else 2):
-            return False
-        self._taken[app] += 1
-        return True
-
-    def release(self, app: str) -> None:
-        self._taken -= Counter([app])
-
-    @contextmanager
-    def held(self, app: str, what: str) -> Generator[None]:
-        """Hold a slot for one ``what``, such as an import. Raises :class:`ApiError` (``busy``)."""
-        if not self.take(app):
-            raise ApiError("busy", f"too many {what}s are running: retry later")
-        try:
-            yield
-        finally:
-            self.release(app)

@@ -50,6 +50,11 @@ class Accepted(asyncio.Protocol):
         raise NotImplementedError
 
     @property
+    def database(self) -> str:
+        """The database to which the latest request was charged, if any."""
+        return ""
+
+    @property
     def anonymous(self) -> bool:
         return not self.application
 

@@ -35,7 +35,7 @@ from runtime.gateway.edge.accepted import RATE, Accepted, Owner
 from runtime.gateway.edge.exchange import Exchange, Handler, head_of, new_request_id
 from runtime.gateway.edge.parse_budget import SLICE, InputBuffer
 from runtime.gateway.edge.websocket import MessageHandler, WebSocket
-from runtime.requests.calls import ByName
+from runtime.requests.calls import CLIENT_LEFT, ByName
 from runtime.requests.problems import PROBLEM, ApiError
 
 HEAD_BYTES: Final = 64 << 10
@@ -93,6 +93,7 @@ class Connection(Accepted):
         self._arrival: asyncio.Future[None] | None = None  # the task waits for a request
         self._ended = False  # no further request is answered
         self._application = ""  # of the last request with a key
+        self._database = ""  # of the last request
         self._sent = 0  # bytes of responses since the client last waited for one
         self._linger_until = 0.0  # its last response may be in transit until then; 0: none
         # The number of headers and chunks in the current slice (see `COSTLY`).
@@ -134,6 +135,7 @@ class Connection(Accepted):
 
     def _answered(self, exchange: Exchange) -> None:
         self._application = exchange.caller.app or self._application
+        self._database = exchange.ticket.tenant[1]
         self._sent += exchange.sent
         if self._phase == _ANSWERING:
             self._phase, self.since = _WAITING, self._loop.time()
@@ -171,6 +173,10 @@ class Connection(Accepted):
     @property
     def application(self) -> str:
         return (self._exchanges[0].caller.app if self._exchanges else "") or self._application
+
+    @property
+    def database(self) -> str:
+        return self._database if not self._exchanges else self._exchanges[0].ticket.tenant[1]
 
     @property
     def _unsent(self) -> int:
@@ -277,7 +283,7 @@ class Connection(Accepted):
         """Nothing more can be sent, so let the handler and the task know."""
         self._ended = True
         for exchange in self._exchanges:
-            exchange.disconnected = True
+            exchange.disconnected, exchange.ticket.cancelled = True, CLIENT_LEFT
             exchange.notify()
         self._wake()
 

@@ -10,15 +10,17 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Awaitable, Callable
 from functools import lru_cache
 from http import HTTPStatus
 from typing import Final
 
+from runtime.gateway.callers.admission import Admission
 from runtime.gateway.callers.scheduler import Scheduler
 from runtime.gateway.edge.parse_budget import InputBuffer
 from runtime.machine import randomness
-from runtime.requests.calls import JSON, ByName, Call, Caller
+from runtime.requests.calls import JSON, ByName, Call, Caller, Ticket
 from runtime.requests.problems import ApiError
 
 Headers = tuple[tuple[bytes, bytes], ...]
@@ -37,7 +39,8 @@ large response from the limits for slow clients, so it gets this many bytes at a
 _CONTROLS: Final = bytes(range(9)) + bytes(range(10, 32)) + b"\x7f"
 """The tab is missing here, because a header's value may contain one."""
 
-
+continues: Final = re.compile(rb'"(?:session|baton)": ?"').search
+"""Returns whether a body seems to continue a session or a stream of Hrana."""
 new_request_id: Final = randomness.name
 """Returns 16 random hexadecimal digits."""
 
@@ -68,21 +71,21 @@ class ClientRequest:
     """The IP address from which its connection came. No header changes it, because any client could
     send that header."""
     database: str = ""
-    """The database that its address or its credentials name, if its body does not."""
+    """The database that its address names, or that the beginning of its body seems to name."""
     in_transaction: bool = False
     """Whether the request seems to continue a transaction, or may do so because its body has not
     arrived yet. This only gives it priority over other requests of its application."""
     call: Call | None = None
     scheduler: Scheduler
-    """The scheduler, which is set once it has admitted the request."""
-    held: int = 0
-    """The bytes of its body that count towards its application's memory."""
+    admission: Admission
+    """These two are set once they have admitted the request."""
     sent: int = 0
     """The bytes of the response's body that were written."""
     response_started: bool = False
 
     def __init__(self, method: str, path: str, query: bytes, headers: ByName) -> None:
         self.id: str = new_request_id()
+        self.ticket = Ticket()
         self.method, self.path, self.query, self.headers = method, path, query, headers
 
 
@@ -136,21 +139,24 @@ class Exchange(ClientRequest):
 
     async def read_all(self, limit: int) -> bytes:
         """Return the whole body, of at most ``limit`` bytes. A large one counts towards its
-        application's memory until the response is sent. Raises :class:`ApiError`."""
+        tenant's share of memory until the response is sent. Raises :class:`ApiError`."""
         parts = [await self.read()]
         size = len(parts[0])
         while self.more_body and size <= limit:
             parts.append(await self.read())
             size += len(parts[-1])
-            self.scheduler.hold(self.caller.app, len(parts[-1]))
-            self.held += len(parts[-1])
+            self.admission.hold(self.ticket, len(parts[-1]))
         if size > limit:
             raise ApiError(
                 "too-large",
                 f"the request's body has more than {limit} bytes: send less at a time",
                 limit="body",
             )
-        return b"".join(parts)
+        body, ticket = b"".join(parts), self.ticket
+        if self.in_transaction and not continues(body):  # That was assumed while it was unknown.
+            self.in_transaction = ticket.essential = False
+            self.admission.readmit(ticket, ticket.tenant[1])
+        return body
 
     async def until_disconnected(self) -> None:
         """Wait until the client has left, and discard what it still sends."""

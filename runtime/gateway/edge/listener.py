@@ -6,8 +6,8 @@
   then those longest without a complete request, then those that do not read their responses.
   If all are busy, each ends with its next response, so no client can keep its connection by
   always having a request in flight.
-- Unread responses are limited in bytes. Beyond the limit, the application with the most loses its
-  oldest one.
+- Unread responses are limited in bytes. Beyond the limit, the oldest one is dropped of the
+  database with the most, in the application with the most.
 - Each handshake uses the current certificate.
 
 asyncio's servers do not fit: they accept until closed, and do not report what they have accepted.
@@ -24,6 +24,7 @@ import ssl
 from collections import Counter
 from collections.abc import Callable
 from itertools import islice
+from operator import attrgetter
 from typing import Final
 
 from runtime.gateway.edge.accepted import Accepted, Owner
@@ -248,12 +249,16 @@ class Listener:
             (connection for connection in self.connections if connection.unread_bytes),
             key=lambda connection: connection.blocked_since,
         )
-        sizes = Counter[str]()
-        for connection in slow:
-            sizes[connection.application] += connection.unread_bytes
-        while len(slow) > 1 and sizes.total() > UNREAD_BYTES:
-            ((limit, _),) = sizes.most_common(1)
-            oldest = next(connection for connection in slow if connection.application == limit)
+        while len(slow) > 1 and sum(one.unread_bytes for one in slow) > UNREAD_BYTES:
+            oldest = _largest(_largest(slow, attrgetter("application")), attrgetter("database"))[0]
             slow.remove(oldest)
-            sizes[limit] -= oldest.unread_bytes
             oldest.transport.abort()
+
+
+def _largest(connections: list[Accepted], holder: Callable[[Accepted], str]) -> list[Accepted]:
+    """Return the connections of the holder with the most unread bytes, in the same order."""
+    sizes = Counter[str]()
+    for connection in connections:
+        sizes[holder(connection)] += connection.unread_bytes
+    ((largest, _),) = sizes.most_common(1)
+    return [connection for connection in connections if holder(connection) == largest]

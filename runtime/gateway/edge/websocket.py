@@ -47,6 +47,7 @@ class MessageHandler(Protocol):
 
     subprotocol: str
     application: str
+    database: str
 
     @property
     def working(self) -> bool: ...
@@ -154,6 +155,10 @@ class WebSocket(Accepted):
     @property
     def application(self) -> str:
         return self._handler.application
+
+    @property
+    def database(self) -> str:
+        return self._handler.database
 
     @property
     def unserved(self) -> bool:

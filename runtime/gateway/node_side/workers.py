@@ -30,6 +30,7 @@ from runtime.channel.frames import (
     SNAPSHOT_WAIT_S,
     Alive,
     Audited,
+    EndPoll,
     FromWorker,
     Hold,
     Lease,
@@ -164,7 +165,7 @@ class GatewayHost:
     """Is called with what each worker has counted."""
     lease: Callable[[], Lease] = Lease
     """Returns the frame that renews a worker's lease."""
-    managed: Callable[[Operate | Audited], None] = lambda _: None
+    managed: Callable[[Operate | EndPoll | Audited], None] = lambda _: None
     """Is called with each management request, and each change for the audit log."""
     bind: Callable[[str, str], Awaitable[socket.socket]] = bound
     """Opens the socket for clients."""
@@ -488,7 +489,7 @@ class GatewayHost:
         if isinstance(frame, Unpinned):
             self.snapshots.on_frame(frame)
             return
-        if isinstance(frame, Operate | Audited):
+        if isinstance(frame, Operate | EndPoll | Audited):
             self.managed(frame)
             return
         if isinstance(frame, Submitted):

@@ -54,8 +54,6 @@ class Forwarding:
     """
 
     def __init__(self, context: ssl.SSLContext | None, clock: Callable[[], float]) -> None:
-        self.in_flight = 0
-        """How many calls wait for another gateway."""
         self._context, self._clock = context, clock
         self._links: dict[Hop, Link] = {}
         self._avoided: dict[Hop, float] = {}
@@ -71,7 +69,6 @@ class Forwarding:
         unreached: list[str] = []
         for hop in self.best_first(hops):
             link = self.link(hop)
-            self.in_flight += 1
             try:
                 return hop, await link.submit(call, work, incarnation)
             except NotSent as error:
@@ -95,8 +92,6 @@ class Forwarding:
                 if problem.type == "not-leading":
                     self._avoided.pop(hop, None)  # An avoided member is never asked to relay.
                     call = replace(call, awake=True)
-            finally:
-                self.in_flight -= 1
         if unreached:
             errors.append(
                 ApiError("unavailable", f"no member can be reached: {'; '.join(unreached)}")

@@ -28,15 +28,16 @@ from attrs import define
 
 from runtime.gateway.routing import messages
 from runtime.gateway.routing.messages import Export, Problem, Work
-from runtime.requests.calls import Call, Sink
+from runtime.requests.calls import CLIENT_LEFT, Call, Sink, Ticket
 from runtime.requests.problems import ApiError
+from runtime.requests.shares import Tenant
 from runtime.sql.messages import encode
 from runtime.sql.upstream.connection import Broken, NotSent
 
 PIECE: Final = 64 << 10
 """The most bytes of a message in one frame."""
 UNSENT_BYTES: Final = 256 << 20
-"""The most bytes of one application's results that may wait for a slow link."""
+"""The most bytes of one database's results that may wait for a slow link."""
 SWEEP_S: Final = 0.1
 """Time between two checks of a link with calls in flight."""
 PING_S: Final = 0.4
@@ -74,6 +75,8 @@ class Kind:
     """The greeting, and the response to a ping."""
     LEAVING = 9
     """Send no further calls, and close the link after the last result."""
+    UNWANTED = 10
+    """The call was cancelled. The receiver ends it if that is still possible, and answers it."""
 
 
 class Abandoned(Broken):
@@ -83,12 +86,12 @@ class Abandoned(Broken):
 @define(eq=False)
 class _Large:
     """A large message that is being sent in pieces. ``rest`` is the part that is still to be sent,
-    and ``owner`` is the application to which the message counts."""
+    and ``owner`` is the tenant to which the message counts."""
 
     kind: int
     number: int
     rest: memoryview
-    owner: str
+    owner: Tenant | None
 
 
 class _Frames(asyncio.Protocol):
@@ -109,7 +112,9 @@ class _Frames(asyncio.Protocol):
     def _on_message(self, kind: int, number: int, message: bytes) -> None:
         raise NotImplementedError
 
-    def _send(self, kind: int, number: int = 0, message: bytes = b"", owner: str = "") -> None:
+    def _send(
+        self, kind: int, number: int = 0, message: bytes = b"", owner: Tenant | None = None
+    ) -> None:
         if len(message) <= PIECE:
             self._output += HEADER.pack(len(message), kind, number), message
         else:
@@ -175,6 +180,8 @@ class _Pending(msgspec.Struct):
     call: Call
     work: Work
     incarnation: str
+    cancelled: bool = False
+    """Whether the receiver was sent :attr:`Kind.UNWANTED`."""
 
 
 class Link(_Frames):
@@ -309,6 +316,9 @@ class Link(_Frames):
         for number, pending in [*self._pending.items()]:
             if pending.call.deadline < overdue:
                 self._finish(number, TimeoutError())
+            elif pending.call.ticket.cancelled and self.established and not pending.cancelled:
+                pending.cancelled = True
+                self._send(Kind.UNWANTED, number, pending.call.ticket.cancelled.encode())
         silent = self._pings and self.established and not self.has_received
         self._silent_sweeps, self.has_received = self._silent_sweeps + 1 if silent else 0, False
         if self._silent_sweeps == round(PING_S / SWEEP_S):
@@ -375,6 +385,7 @@ class IncomingLink(_Frames):
         self.closed = self._loop.create_future()
         self._answer, self._tasks = answer, tasks
         self._running: dict[int, asyncio.Task[None]] = {}
+        self._tickets: dict[int, Ticket] = {}
         self._continued: dict[int, asyncio.Future[None]] = {}
         """A future for each call that has sent a chunk. It is done when the caller requests the
         next chunk."""
@@ -388,19 +399,24 @@ class IncomingLink(_Frames):
         self._send(Kind.HELLO)
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002
-        """Cancel the file transfers. Other calls run to their end, as they do when a client
-        disconnects."""
+        """Cancel all calls, as when their clients have left."""
         self.closed.set_result(None)
         self._large.clear()
+        for ticket in self._tickets.values():
+            ticket.cancelled = CLIENT_LEFT
         for number in self._continued:
             self._running[number].cancel()
 
     def _on_message(self, kind: int, number: int, message: bytes) -> None:
         if kind == Kind.CALL:
+            self._tickets[number] = Ticket()
             task = self._running[number] = self._loop.create_task(self._run(number, message))
             self._tasks.add(task)
         elif kind == Kind.PING:
             self._send(Kind.HELLO)
+        elif kind == Kind.UNWANTED:
+            if ticket := self._tickets.get(number):
+                ticket.cancelled = message.decode()
         elif kind == Kind.CANCEL and number in self._running:
             # Cancel in the next iteration, because a task that is cancelled before it has started
             # would not run its cleanup.
@@ -410,16 +426,15 @@ class IncomingLink(_Frames):
 
     async def _run(self, number: int, message: bytes) -> None:
         try:
-            call, work = messages.unpack(message, self._loop.time())
+            call, work = messages.unpack(message, self._loop.time(), self._tickets[number])
             if isinstance(work, Export):
                 call = msgspec.structs.replace(call, sink=partial(self._send_chunk, number))
             result = encode(await self._answer(call, work))
-            if len(result) > PIECE and self._queued_bytes(call.app) > UNSENT_BYTES:
-                detail = (
-                    "too many large results of this application wait for the network: retry later"
-                )
+            tenant = call.caller.app, work.database
+            if len(result) > PIECE and self._queued_bytes(tenant) > UNSENT_BYTES:
+                detail = "too many large results of this database wait for the network: retry later"
                 raise ApiError("busy", detail, call.writes)
-            self._send(Kind.RESULT, number, result, call.app)
+            self._send(Kind.RESULT, number, result, tenant)
         except msgspec.DecodeError as error:
             detail = f"this gateway does not understand the call of another one: {error}"
             self._send(Kind.PROBLEM, number, encode(Problem("unavailable", detail)))
@@ -432,9 +447,10 @@ class IncomingLink(_Frames):
             # Clean up here, because a done callback on the task would cost a loop iteration.
             self._tasks.discard(self._running.pop(number))
             self._continued.pop(number, None)
+            del self._tickets[number]
 
-    def _queued_bytes(self, app: str) -> int:
-        return sum(len(large.rest) for large in self._large if large.owner == app)
+    def _queued_bytes(self, tenant: Tenant) -> int:
+        return sum(len(large.rest) for large in self._large if large.owner == tenant)
 
     async def _send_chunk(self, number: int, chunk: bytes) -> None:
         if self.closed.done():

@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from runtime.changes.operations import Reverted
 from runtime.migrations.operations import Fault
-from runtime.requests.calls import Call, Caller, Validity
+from runtime.requests.calls import Call, Caller, Ticket, Validity
 from runtime.sql.messages import ExpireKeys, Outcome, Request, encode
 
 
@@ -154,7 +154,7 @@ def pack(call: Call, work: Work, now: float) -> bytes:
     )
 
 
-def unpack(message: bytes, now: float) -> tuple[Call, Work]:
+def unpack(message: bytes, now: float, ticket: Ticket) -> tuple[Call, Work]:
     """The reverse of :func:`pack`. Raises ``msgspec.DecodeError``."""
     sent = _decode_forwarded(message)
     if isinstance(sent.work, Request):
@@ -185,5 +185,6 @@ def unpack(message: bytes, now: float) -> tuple[Call, Work]:
         settling=sent.settling,
         schema=sent.schema,
         schema_digest=sent.schema_digest,
+        ticket=ticket,
     )
     return call, sent.work

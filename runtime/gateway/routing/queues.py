@@ -18,6 +18,7 @@ from attrs import define, evolve, field
 from protocol.workers import DatabaseRequest, Described, DescribeDatabase, Hop, RevokeTokens, Route
 from runtime.channel.frames import (
     Answer,
+    EndPoll,
     ListNames,
     Names,
     Operate,
@@ -70,7 +71,7 @@ class Queues:
         config: WorkerConfig,
         gates: Gates,
         routes: Routes,
-        send: Callable[[_ToNode], None],
+        send: Callable[[_ToNode | EndPoll], None],
     ) -> None:
         self._config = config
         self._gates = gates
@@ -233,6 +234,10 @@ class Queues:
         except ApiError as problem:
             unknown = operation.changes and problem.type in (*_UNKNOWN, "internal-error")
             raise evolve(problem, may_have_committed=unknown) from None
+        except asyncio.CancelledError:
+            if operation.waits:
+                self._send(EndPoll(self._config.worker, order.request))
+            raise
 
     async def others(self, app: str, name: str, deadline: float) -> tuple[Hop, ...]:
         """Fetch the gateways of the other members that serve this database. Raises

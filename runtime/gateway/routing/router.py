@@ -239,7 +239,7 @@ class Router:
             if permit is not None:
                 self._suspicion.watch(permit)
             try:
-                call.caller.check()  # It may have waited for a wake, or for a leader.
+                call.check()  # It may have waited for a wake, or for a leader.
                 attempt = _Try(work, place, here, permit)
                 result = await self._round(call, attempt, hops, detours_from, tries)
                 served = True
@@ -406,14 +406,6 @@ class Router:
         """Return a permit for the local replica, or the gateways of the nodes that serve the
         database. ``tries`` is the number of attempts that have failed so far. Raises
         :class:`ApiError`."""
-        # Queries whose clients have left may stay in flight for ever. So the limit rejects only
-        # applications that have many queries in flight, and cannot lock out the others.
-        in_flight, limit = (
-            self._gates.in_flight + self._forwarding.in_flight,
-            self._config.in_flight,
-        )
-        if in_flight >= limit and self._gates.in_flight_of(call.caller.app) >= limit // 4:
-            raise ApiError("busy", f"{in_flight} queries are in flight: retry shortly")
         storage = self._storage
         if not tries and (permit := self._gates.enter(call.caller.app, name)) is not None:
             return self._if_reached(call, permit)

@@ -38,10 +38,6 @@ from runtime.sql.messages import Reply
 from runtime.sql.sandbox import files
 from runtime.sql.sandboxes import Source
 
-READERS: Final = 200
-"""The maximum number of readers of one application in one worker, including those that wait for a
-process. Beyond it, a read fails with `busy`. But if most of them read the same database, a
-read of that one wakes it, because an awake database can answer more."""
 NEWEST_S: Final = limits.CURRENT_LONGEST / limits.SECOND + 1
 """How long a query waits for the node's response, for which the node consults the other members.
 The node gives up earlier, so a slow response never makes a read wake its database."""
@@ -67,7 +63,6 @@ class _Check:
 class _Reading:
     """One reader, and the query that waits for it."""
 
-    app: str
     incarnation: str
     result: asyncio.Task[Reply | None]
     """The task of the read. Cancelling it ends the process, and it is done when the process has
@@ -161,26 +156,17 @@ class SealedReader:
             The reply, or None if the database has to wake.
 
         Raises:
-            ApiError: ``query-timeout``, or ``busy`` with too many readers.
+            ApiError: ``query-timeout``, or what ``run`` raises.
         """
         replica = await self._newest(call, name)
         if replica is None or not call.caller.reaches(replica.incarnation):
             return None
         if not self.gates.serving:
             return None
-        if sum(other.app == call.app for other in self._readings) >= READERS:
-            same = sum(other.incarnation == replica.incarnation for other in self._readings)
-            if 2 * same > READERS:
-                return None
-            raise ApiError(
-                "busy",
-                f"this application has {READERS} reads of hibernating databases running already: "
-                "retry later",
-            )
         loop = asyncio.get_running_loop()
         left = call.deadline - loop.time()
         result = loop.create_task(_while_sealed(replica, run))
-        reading = _Reading(call.app, replica.incarnation, result, loop.create_future())
+        reading = _Reading(replica.incarnation, result, loop.create_future())
         self._readings.add(reading)
         result.add_done_callback(functools.partial(self._finished, reading))
         try:

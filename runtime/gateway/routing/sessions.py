@@ -145,6 +145,8 @@ class Session:
     """The answer to the last step."""
     because: str = "it has ended"
     timed_out: bool = False
+    cancelled: str = ""
+    """Why the session has to end as soon as it is idle, or empty."""
     committed: bool | None = False
     """Whether the last step has committed, or None if that is not known."""
 
@@ -333,7 +335,7 @@ class Sessions:
             restrict(request, call)
             message = SandboxJob(replica.source.name, [request], lock, batches, mode)
             stages = None if session.locked_at is None else session.local.writer.stages
-            return sandbox.run(message, call.deadline, stages)
+            return sandbox.run(message, [call], call.deadline, stages)
 
         last = session.last
         if session.locked_at is not None and (last is None or last.status == "lock"):
@@ -412,6 +414,8 @@ class Sessions:
                     "bad-request", f"step {session.number} has come before step {number}"
                 )
             if number > session.number:
+                if session.cancelled:
+                    self.end(session, session.cancelled)
                 if session.sandbox is None:
                     return None
                 session.number, session.texts, session.answer = number, request.texts(), None
@@ -488,6 +492,12 @@ class Sessions:
                     "the session's database was restored, dropped or moved: open a new session",
                 )
 
+    def cancel(self, app: str, name: str, because: str) -> None:
+        """End the sessions of a database. One that is running a step ends after that step."""
+        for session in self._open.values():
+            if (session.app, session.token.database) == (app, name):
+                session.cancelled = because
+
     def has_old_snapshot(self, file: str) -> bool:
         """Whether a session may read an older state than the newest of the database at this
         path."""
@@ -511,6 +521,10 @@ class Sessions:
 
     def _overdue(self, session: Session) -> str | None:
         now, last = self._clock(), session.last
+        if session.sandbox is not None and (problem := session.sandbox.account.problem):
+            return problem.detail
+        if session.cancelled:
+            return session.cancelled
         if session.locked_at is not None:
             if now - session.used > HOLDING_S and session.local.writer.contended:
                 return (

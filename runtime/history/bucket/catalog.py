@@ -50,6 +50,8 @@ class Database(msgspec.Struct, frozen=True):
     record: Record
     """The database's record, as of its last change of members or tokens. A recovery needs it if no
     node has a record."""
+    max_size: Annotated[int, Since(3)] = 0
+    """It belongs to ``preference``, as in a record."""
 
     @classmethod
     def of(cls, record: Record) -> Database:
@@ -63,11 +65,17 @@ class Database(msgspec.Struct, frozen=True):
             record.preference,
             record.bookmarks,
             record,
+            record.max_size,
         )
 
     @property
     def latest(self) -> Record:
-        return evolve(self.record, preference=self.preference, bookmarks=self.bookmarks)
+        return evolve(
+            self.record,
+            preference=self.preference,
+            max_size=self.max_size,
+            bookmarks=self.bookmarks,
+        )
 
     def join(self, other: Database) -> Database:
         record = join(self.record, other.record)
@@ -75,6 +83,7 @@ class Database(msgspec.Struct, frozen=True):
             self,
             start=max(self.start, other.start),
             preference=max(self.preference, other.preference),
+            max_size=max(self, other, key=lambda entry: entry.preference).max_size,
             bookmarks=join_bookmarks(self.bookmarks, other.bookmarks),
             record=self.record if _lasting(record) == _lasting(self.record) else record,
         )

@@ -16,7 +16,7 @@ import time
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from typing import Final
+from typing import Annotated, Final
 
 import msgspec
 import structlog
@@ -27,6 +27,7 @@ from protocol.effects import RemoveReplica
 from protocol.ids import DatabaseName, InvalidName
 from protocol.inputs import SetPreference
 from protocol.wire.records import Generation, LogEnd, Origin, Record, Stamp
+from protocol.wire.versions import Since
 from runtime.history import operations, segment
 from runtime.history.errors import HistoryError
 from runtime.history.handlers.origins import Contents, Origins, internal_of
@@ -83,6 +84,8 @@ class Note(msgspec.Struct, frozen=True):
     """The end of this member's log, or None if the log has not been read yet, or is lost."""
     archived: bool = False
     """History has taken what the replica had, so ``end`` is final."""
+    max_size: Annotated[int, Since(3)] = 0
+    """The database's own size limit in bytes, or 0."""
 
 
 Notes = dict[str, Note]
@@ -153,6 +156,7 @@ class Dropped(Service):
                 members=tuple(member.peer for member in record.joined),
                 replicas=record.wanted,
                 sleep_after=record.preference.sleep_after,
+                max_size=record.max_size,
                 expires=record.creation.expires,
                 origins=origins_of(record),
                 complete=action.log != "partial",
@@ -286,11 +290,13 @@ class Dropped(Service):
             given.app, name, Contents(origin, sources, size, replicas), replace=given.replace
         )
         detail = f"it is back, as it was at its drop on {_when(note)}"
-        if not undo and note.sleep_after != -1:
+        if not undo and (note.sleep_after != -1 or note.max_size):
             answer = await self._node.operate(
-                lambda number: SetPreference(0, number, incarnation, note.sleep_after, 0)
+                lambda number: SetPreference(
+                    0, number, incarnation, note.sleep_after, 0, max_size=note.max_size
+                )
             )
-            detail += "; set its time to hibernate again" if answer.problem else ""
+            detail += "; repeat its `torpor set`" if answer.problem else ""
         if not undo and replicas != note.replicas:
             detail += f"; it had {note.replicas} replicas, for which too few nodes are up"
         detail += "" if complete else "; writes that only the missing members had are lost"

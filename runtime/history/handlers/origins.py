@@ -9,6 +9,7 @@ from typing import Final
 import trio
 from attrs import frozen
 
+from protocol.cluster import quotas
 from protocol.ids import DatabaseName, InvalidName
 from protocol.inputs import CreateFrom
 from protocol.reconfigure.successor import overtaken
@@ -75,6 +76,9 @@ class Origins(Service):
             raise Rejected(f"{app}/{name} exists: replace it, or use another name", "not-empty")
         if (room := self.room(app, there)) is not None and contents.size > room:
             detail = f"it has {contents.size} bytes, and {app} has room for {max(0, room)} more"
+            raise Rejected(detail, "quota-reached")
+        if 0 < (limit := quotas.of_database(self.node.state, there)) < contents.size:
+            detail = f"it has {contents.size} bytes, and {app}/{name} may have {limit}"
             raise Rejected(detail, "quota-reached")
         origin, sources = contents.origin, contents.sources
         if there:

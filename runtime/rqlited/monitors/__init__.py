@@ -1,6 +1,6 @@
 """Periodic checks of rqlited processes and their files, for faults that rqlited does not report.
 
-``bounds``: memory and disk. ``cpu_share``: CPU fairness. ``deleted``: missing files. ``logs``:
+``bounds``: memory and disk. ``deleted``: missing files. ``logs``:
 snapshots. ``sizes``: quotas. ``stall``: frozen processes. ``damage``: missed batches and wrong
 pages. ``scrub``: wrong pages of hibernating replicas. ``replication``: followers that get no
 entries. ``program``: whether rqlited starts at all. A monitor's ``run`` repeats its check until

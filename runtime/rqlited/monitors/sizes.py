@@ -110,6 +110,11 @@ class SizeMonitor:
         was not running."""
         self._stale.add(incarnation)
 
+    def limit_changed(self, incarnation: str) -> None:
+        """Compare a database with its limit again, because that may have changed."""
+        if incarnation in self.sizes and incarnation in self._replicas:
+            self._record(incarnation, self.sizes[incarnation])
+
     def fits_again(self, incarnation: str) -> bool:
         """Whether its application has room here for a copy of this database."""
         room = self.room(self._apps[incarnation]) if incarnation in self._apps else None

@@ -2,7 +2,8 @@
 
 Each child serves one database and confines itself before it reads anything, so an exploit in one
 can neither see nor alter another. The server itself reads no client input. The worker sends it a
-number with a socket, to fork a child on that socket, or the number alone, to kill that child.
+number with a socket, to fork a child on that socket, or the number with a signal for that child.
+A child's first message is its pid.
 """
 
 from __future__ import annotations
@@ -17,9 +18,10 @@ from collections.abc import Callable
 from typing import Final, NoReturn
 
 from runtime.sql.sandbox import limits
-from runtime.sql.sandbox.framing import READY
+from runtime.sql.sandbox.framing import READY, send
 
-NUMBER: Final = struct.Struct(">I")
+ORDER: Final = struct.Struct(">IB")
+"""The number of a child, and the signal for it."""
 
 Serve = Callable[[socket.socket], None]
 """What a new process does, until the worker closes this socket."""
@@ -36,11 +38,11 @@ def main(serve: Serve) -> int:
     running: dict[int, int] = {}
     killed: set[int] = set()
     while True:
-        message, sockets, _flags, _sender = socket.recv_fds(control, NUMBER.size, 1)
+        message, sockets, _flags, _sender = socket.recv_fds(control, ORDER.size, 1)
         if not message:
             return 0
         killed = {pid for pid in killed if not os.waitpid(pid, os.WNOHANG)[0]}
-        (number,) = NUMBER.unpack(message)
+        number, signal_number = ORDER.unpack(message)
         if sockets:
             pid = os.fork()
             if not pid:
@@ -48,10 +50,10 @@ def main(serve: Serve) -> int:
             os.close(sockets[0])
             running[number] = pid
         else:
-            pid = running.pop(number)
             # The child has not been reaped yet, so no other process can have its pid.
-            os.kill(pid, signal.SIGKILL)
-            killed.add(pid)
+            os.kill(running[number], signal_number)
+            if signal_number == signal.SIGKILL:
+                killed.add(running.pop(number))
 
 
 def _become(parent: int, job: int, serve: Serve) -> NoReturn:
@@ -59,6 +61,8 @@ def _become(parent: int, job: int, serve: Serve) -> NoReturn:
     try:
         limits.end_with(parent)
         os.dup2(job, sys.stdin.fileno())
-        serve(socket.socket(fileno=sys.stdin.fileno()))
+        channel = socket.socket(fileno=sys.stdin.fileno())
+        send(channel, b"%d" % os.getpid())
+        serve(channel)
     finally:
         os._exit(0)

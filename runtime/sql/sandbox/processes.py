@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import signal
 import socket
 import threading
 from collections import deque
@@ -18,9 +19,9 @@ from typing import Final
 
 from attrs import define, field
 
-from runtime.machine import priority
-from runtime.sql.sandbox.child import STARTS_S, Channel, pair, spawn
-from runtime.sql.sandbox.fork_server import NUMBER
+from runtime.machine import priority, processes
+from runtime.sql.sandbox.child import STARTS_S, Channel, Ended, pair, spawn
+from runtime.sql.sandbox.fork_server import ORDER
 from runtime.sql.sandbox.framing import READY
 
 IDLE_S: Final = 30.0
@@ -29,6 +30,7 @@ SPARES: Final = 4
 """How many processes wait for their first database."""
 SURPLUS: Final = 32
 """How many used processes wait for more work, besides one for each awake database."""
+_PID_BYTES: Final = 16
 _REFILL_S: Final = 0.02
 """A spare is replaced this much later, so that the fork does not delay the request that took it."""
 
@@ -65,25 +67,32 @@ class _ForkServer:
         ours, theirs = pair()
         number = next(self._numbers) % 2**32
         try:
-            socket.send_fds(self.control, [NUMBER.pack(number)], [theirs.fileno()])
+            socket.send_fds(self.control, [ORDER.pack(number, 0)], [theirs.fileno()])
         except OSError:
             ours.close()
             raise
         finally:
             theirs.close()
         files = ours.dup()
+        channel = None
         try:
-            return Confined(self, number, files, await Channel.over(ours))
-        except BaseException:
-            self.kill(number)
+            channel = await Channel.over(ours)
+            pid = int(await channel.answer(_PID_BYTES, STARTS_S))
+        except BaseException as error:
+            self.signal(number, signal.SIGKILL)
             files.close()
+            if channel is not None:
+                channel.close()
+            if isinstance(error, Ended):
+                raise OSError(0, "it ended before it was ready") from None
             raise
+        return Confined(self, number, files, channel, pid, processes.anonymous_bytes(pid))
 
-    def kill(self, number: int) -> None:
-        """Have the fork server kill the child with this number."""
+    def signal(self, number: int, signal_number: int) -> None:
+        """Have the fork server send a signal to the child with this number."""
         # If sending fails, the fork server has ended, and all its children with it.
         with contextlib.suppress(OSError):
-            self.control.send(NUMBER.pack(number))
+            self.control.send(ORDER.pack(number, signal_number))
 
     async def end(self) -> None:
         """Kill the fork server, which ends all its children too."""
@@ -102,6 +111,10 @@ class Confined:
     files: socket.socket
     """A duplicate of the channel's socket, over which file descriptors are sent."""
     channel: Channel
+    pid: int
+    inherited_bytes: int
+    """The memory that it had from the fork server."""
+    stopped: bool = False
     source: str = ""
     """The name of the only source whose files this process may ever get. It is empty for a
     spare."""
@@ -116,9 +129,26 @@ class Confined:
         with self._giving:
             socket.send_fds(self.files, [b"f"], files)
 
+    def usage(self) -> tuple[int, int]:
+        """Return the bytes of memory that it has taken, and those of its temporary files."""
+        memory = processes.anonymous_bytes(self.pid) - self.inherited_bytes
+        return max(0, memory), processes.written_file_bytes(self.pid)
+
+    def stop(self) -> None:
+        """Take the CPU from it until :meth:`resume`."""
+        if not self.stopped:
+            self.stopped = True
+            self.server.signal(self.number, signal.SIGSTOP)
+
+    def resume(self) -> None:
+        if self.stopped:
+            self.stopped = False
+            self.server.signal(self.number, signal.SIGCONT)
+
     def kill(self) -> None:
-        """End it, whatever it is doing, without waiting."""
-        self.server.kill(self.number)
+        """End it, whatever it is doing, without waiting. Call this only once."""
+        self.stopped = False
+        self.server.signal(self.number, signal.SIGKILL)
         with self._giving:
             self.files.close()
         self.channel.close()

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from runtime.requests.shares import Shares
 from runtime.sql.sandboxes import SESSIONS
 from tests.gateway.gateway_world import World, one_database, prepare, rows
 from tests.gateway.transaction import Transaction, failure_of
@@ -68,7 +69,8 @@ async def test_R36_transaction_never_sees_the_uncommitted_steps_of_another(empty
 
 async def test_concurrent_begins_cannot_exceed_the_session_limit(tmp_path: Path) -> None:
     told: list[int] = []
-    most = -(-SESSIONS // 3)  # the share of one database
+    share = Shares("sessions", SESSIONS, print)
+    most = sum(share.try_take(("one", "users")) for _ in range(SESSIONS))
 
     async def begin() -> None:
         told.append((await Transaction(client).send("SELECT 1")).status_code)

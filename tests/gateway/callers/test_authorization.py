@@ -122,6 +122,8 @@ CASES = [
     # Turso's Platform API.
     *cases(ADMINS | {"admin key of another database"}, f"GET {PLATFORM}", "groups groups/{name}"),
     *cases(OWNERS, f"GET {PLATFORM}", "databases databases/{name}/usage"),
+    Case(OWNERS, f"GET {PLATFORM}databases/{{name}}/configuration"),
+    Case(OWNERS, f"PATCH {PLATFORM}databases/{{name}}/configuration", {"size_limit": "0"}),
     Case(ADMINS, f"POST {PLATFORM}databases", {"name": NAME}),
     Case(ADMINS, f"GET {PLATFORM}databases/{{name}}"),
     Case(ADMINS, f"POST {PLATFORM}databases/{{name}}/auth/rotate"),
@@ -131,7 +133,7 @@ CASES = [
     *cases(OWNERS, "GET /v1/admin/", "key/list app/list"),
     *cases(OWNERS, "POST /v1/admin/", "key/create key/revoke"),
     *cases(OWNERS, "POST /v1/admin/migration/", "check push baseline pause resume undo forget"),
-    *cases(OWNERS, "POST /v1/admin/database/", "query-all set sleep wake undrop erase"),
+    *cases(OWNERS, "POST /v1/admin/database/", "query-all set sleep wake cancel undrop erase"),
     Case(ADMINS, "POST /v1/database/drop"),
     Case(ADMINS, f"DELETE {PLATFORM}databases/{{name}}"),
     # The cluster.

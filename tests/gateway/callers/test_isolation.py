@@ -167,9 +167,11 @@ async def test_R36_no_endpoint_or_header_reads_or_changes_the_data_of_another_ap
                     endpoint,
                     headers,
                 )
-                assert answer.status_code == {"drop-table": 400, "import": 422}.get(
-                    endpoint, 404 if endpoint in HISTORY else 200
-                ), answer.text
+                assert answer.status_code == {
+                    "drop-table": 400,
+                    "import": 422,
+                    "revert-progress": 200,
+                }.get(endpoint, 404 if endpoint in HISTORY else 200), answer.text
     asked = {(frame.app, frame.name) for frame in world.engine.of(DatabaseRequest)} | {
         (f.app, "") for f in world.engine.of(ListNames)
     }

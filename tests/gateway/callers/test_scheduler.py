@@ -19,14 +19,10 @@ from protocol.workers import Used
 from runtime.gateway.callers import scheduler as module
 from runtime.gateway.callers.scheduler import (
     ANONYMOUS,
-    BODIES,
     PER_ITERATION,
-    STRAINED_LIMIT,
     Scheduler,
-    Slots,
     Work,
 )
-from runtime.gateway.edge.exchange import Exchange
 from runtime.machine.saturation import CpuSaturation
 from runtime.requests.calls import Call, Caller
 from runtime.requests.problems import ApiError
@@ -68,17 +64,17 @@ def elapse(seconds: float) -> None:
 def new_scheduler(*, cpu_short: bool = True, cpu_share: float = 1.0) -> Scheduler:
     """``cpu_share``: the part of a core that the worker gets."""
     clock = asyncio.get_running_loop().time
-    return Scheduler(1, lambda: cpu_short, clock, lambda: cpu_share * clock())
+    return Scheduler(lambda: cpu_short, clock, lambda: cpu_share * clock())
 
 
 def held_up(scheduler: Scheduler, app: str, count: int = 100) -> list[asyncio.Future[None]]:
     """Admit ``count`` requests, and return the futures of those that have to wait."""
-    return [waiter for _ in range(count) if (waiter := scheduler.admit(app)) is not None]
+    return [waiter for _ in range(count) if (waiter := scheduler.admit((app, ""))) is not None]
 
 
 def flooded(scheduler: Scheduler, app: str, count: int = 100) -> list[asyncio.Future[None]]:
     """Saturate the worker, and return ``count`` requests that wait."""
-    scheduler.admit(app)
+    scheduler.admit((app, ""))
     elapse(2 * module.SATURATED_S)
     return held_up(scheduler, app, count + PER_ITERATION)
 
@@ -115,8 +111,8 @@ def test_a_worker_that_keeps_up_delays_no_application() -> None:
 
 def test_a_long_iteration_of_uvloop_saturates_the_worker() -> None:
     async def story() -> None:
-        scheduler = Scheduler(1, lambda: False)
-        scheduler.admit("one")
+        scheduler = Scheduler(lambda: False)
+        scheduler.admit(("one", ""))
         time.sleep(2 * module.SATURATED_S)  # noqa: ASYNC251
         waiters = held_up(scheduler, "one", 20)
         assert len(waiters) == 20 - PER_ITERATION
@@ -147,7 +143,7 @@ def test_flood_is_queued_in_order_and_other_applications_overtake_it(flooder: st
 def test_a_lone_application_never_waits_for_anonymous_clients() -> None:
     async def story() -> None:
         scheduler = new_scheduler()
-        scheduler.admit("gone")
+        scheduler.admit(("gone", ""))
         await leap(module.ALONE_AFTER_S + 1)
         flood = flooded(scheduler, ANONYMOUS)
         await asyncio.sleep(0)
@@ -196,14 +192,29 @@ def test_worker_that_was_suspended_rejects_no_waiting_request() -> None:
     play(story())
 
 
-def test_requests_in_a_transaction_go_first_and_are_never_rejected() -> None:
+def test_quiet_database_passes_the_queue_of_a_busy_one_in_its_application() -> None:
     async def story() -> None:
         scheduler = new_scheduler()
-        flood = flooded(scheduler, "one")
-        admitted = [scheduler.admit("one", in_transaction=True) for _ in range(1000)]
+        flood = flooded(scheduler, "one", 10_000)
+        await drain(flood[:2_000], module.ITERATION_S)  # The queue is standing, and rejects.
+        quiet = scheduler.admit(("one", "quiet"))
+        assert quiet is not None
+        await asyncio.sleep(0)
+        assert quiet.result() is None
+        assert not flood[-1].done()
+        await drain(flood, 0)
+
+    play(story())
+
+
+def test_requests_in_a_transaction_pass_the_queue_and_are_never_rejected() -> None:
+    async def story() -> None:
+        scheduler = new_scheduler()
+        flood = flooded(scheduler, "one", 5000)
+        admitted = [scheduler.admit(("one", ""), in_transaction=True) for _ in range(1000)]
         commits = [waiter for waiter in admitted if waiter is not None]
         assert await drain(commits, module.ITERATION_S) == 1000
-        assert await drain(flood, 0) == 0
+        assert 0 < await drain(flood, 0) < 5000
 
     play(story())
 
@@ -211,8 +222,8 @@ def test_requests_in_a_transaction_go_first_and_are_never_rejected() -> None:
 def test_heavy_work_is_throttled_only_for_its_own_application() -> None:
     async def story() -> None:
         scheduler = new_scheduler()
-        scheduler.admit("good")
-        scheduler.admit("bad")
+        scheduler.admit(("good", ""))
+        scheduler.admit(("bad", ""))
         for _ in range(2):
             await work(scheduler, "bad", "file", takes=module.BURST_S)
         hasty, patient, *others = [
@@ -238,10 +249,10 @@ def test_large_requests_that_come_together_take_one_loop_iteration_each() -> Non
     order: list[str] = []
 
     async def story() -> None:
-        scheduler = Scheduler(1, lambda: False)
+        scheduler = Scheduler(lambda: False)
 
         async def step(app: str, size: int) -> None:
-            await scheduler.yield_if_large(app, bytes(size))
+            await scheduler.yield_if_large((app, ""), bytes(size))
             order.append(app)
             time.sleep(2 * module.STEPS_S if size > module.SMALL else 0)  # noqa: ASYNC251
 
@@ -253,13 +264,6 @@ def test_large_requests_that_come_together_take_one_loop_iteration_each() -> Non
 
     asyncio.run(story())
     assert order.count("bad") == 10
-
-
-def test_slots_are_reserved_for_applications_that_hold_none() -> None:
-    places = Slots(2)
-    assert [places.take(app) for app in "aaabbcd"] == [True, True, False, True, False, True, False]
-    places.release("b")
-    assert places.take("b")
 
 
 async def test_requests_that_never_end_leave_room_for_another_application() -> None:
@@ -285,7 +289,7 @@ def test_heavy_work_is_not_throttled_while_the_cpu_has_idle_time() -> None:
     async def story() -> None:
         scheduler = new_scheduler(cpu_short=False)
         for _ in range(5):
-            scheduler.admit("other")
+            scheduler.admit(("other", ""))
             await work(scheduler, "heavy", "file", takes=1, within=0)
 
     play(story())
@@ -334,8 +338,8 @@ async def test_timed_out_writes_leave_room_for_another_application(
             world.client() as bad,
             world.client("two") as good,
         ):
-            while kind_of(await post(bad, "exec", sql="CREATE TABLE t (a)")) != "busy":
-                pass
+            for _ in range(4):
+                assert kind_of(await post(bad, "exec", sql="CREATE TABLE t (a)")) != "busy"
             while (answer := await post(good, "query", sql="SELECT 1")).status_code == 504:
                 pass
             assert answer.status_code == 200
@@ -344,44 +348,3 @@ async def test_timed_out_writes_leave_room_for_another_application(
 async def test_request_with_too_many_query_parameters_is_rejected() -> None:
     async with gateway() as world, world.client() as client:
         assert "query parameters" in (await client.get("/healthz?" + 1000 * "a&")).text
-
-
-def test_strained_node_rejects_new_work_of_an_application_with_many_requests_in_flight() -> None:
-    async def story() -> None:
-        scheduler = Scheduler(1_000, lambda: False)
-        for _ in range(STRAINED_LIMIT + 1):
-            scheduler.enter("one")
-        scheduler.strained = True
-        with pytest.raises(ApiError, match="short of CPU time"):
-            scheduler.enter("one")
-        scheduler.enter("one", continues=True)
-        scheduler.enter("other")
-
-    asyncio.run(story())
-
-
-def test_the_large_bodies_of_one_application_are_bounded_together() -> None:
-    class Endless(Exchange):
-        async def read(self) -> bytes:
-            return bytes(1 << 20)
-
-    async def read(scheduler: Scheduler, app: str) -> tuple[str, int]:
-        """How a body without an end is rejected, and how much of it counts."""
-        exchange = Endless("POST", "/", b"", {})
-        exchange.scheduler, exchange.caller = scheduler, Caller(app)
-        scheduler.enter(app)
-        with pytest.raises(ApiError) as ended:
-            await exchange.read_all(4 << 20)
-        return ended.value.type, exchange.held
-
-    async def story() -> None:
-        scheduler = Scheduler(10, lambda: False)
-        scheduler.hold("one", BODIES - (6 << 20))
-        kind, held = await read(scheduler, "one")
-        assert kind == "too-large"
-        assert (await read(scheduler, "one"))[0] == "busy"
-        assert (await read(scheduler, "two"))[0] == "too-large"
-        scheduler.leave("one", held)
-        assert (await read(scheduler, "one"))[0] == "too-large"
-
-    asyncio.run(story())

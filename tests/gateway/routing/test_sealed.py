@@ -16,7 +16,6 @@ from attrs import astuple, evolve
 
 from protocol.workers import DatabaseRequest, ReadSealed, SealedAck, WorkerLeft
 from runtime.channel.frames import SealedReplica
-from runtime.gateway.routing.sealed import READERS
 from runtime.machine.file_stat import FileStat
 from tests.gateway.gateway_world import ENDLESS, World, gateway, kind_of, post
 from tests.gateway.sealed_world import ASLEEP, sealed_copy
@@ -174,28 +173,3 @@ async def test_P34_worker_that_does_not_release_a_sealed_replica_is_killed(
         asleep.host.send(1, closed(copy))
         left = await asleep.engine.until(lambda: asleep.engine.of(WorkerLeft))
     assert left == [WorkerLeft(0, 1)]
-
-
-async def test_one_application_does_not_take_all_readers(
-    asleep: World, copy: SealedReplica
-) -> None:
-    asleep.engine.sealed["two", "users"] = evolve(copy, app="two", incarnation="two-users")
-    # The readers are spread over three databases, because most of them on one would wake it.
-    for name in ("db0", "db1", "db2"):
-        asleep.engine.sealed["one", name] = evolve(copy, name=name, incarnation=name)
-    refused = trio.Event()
-
-    async def endless(client: httpx.AsyncClient, name: str) -> None:
-        if kind_of(await post(client, "query", database=name, sql=ENDLESS)) == "busy":
-            refused.set()
-
-    async with (
-        asleep.client(limits=httpx.Limits(max_connections=None)) as bad,
-        asleep.client("two") as good,
-        trio.open_nursery() as nursery,
-    ):
-        for number in range(READERS + 1):
-            nursery.start_soon(endless, bad, f"db{number % 3}")
-        await refused.wait()
-        assert (await post(good, "query", sql="SELECT 1")).status_code == 200
-        nursery.cancel_scope.cancel()

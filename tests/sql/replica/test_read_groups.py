@@ -32,7 +32,7 @@ class Counted(Sandboxes):
     """``runs``: each message that has gone to a sandbox."""
 
     def __init__(self) -> None:
-        super().__init__(WorkerConfig({}).of_sessions)
+        super().__init__(WorkerConfig({}).of_sessions, lambda *_: None)
         self.runs: list[SandboxJob] = []
         self._reads = Reads(self, "shop", "users", Source("an empty database", ()), 0)
 

@@ -54,7 +54,7 @@ def default_limits(node: Path) -> Limits:
 
 @asynccontextmanager
 async def pool(node: Path) -> AsyncIterator[Sandboxes]:
-    sandboxes = Sandboxes(default_limits(node))
+    sandboxes = Sandboxes(default_limits(node), lambda *_: None)
     try:
         yield sandboxes
     finally:
@@ -63,7 +63,7 @@ async def pool(node: Path) -> AsyncIterator[Sandboxes]:
 
 async def read(sandboxes: Sandboxes, source: Source, sql: str = "SELECT a FROM t") -> object:
     run, deadline = SandboxJob(source.name, [request(sql)]), asyncio.get_running_loop().time() + 60
-    return rows_of(await sandboxes.run(("app", "users"), source, run, deadline))
+    return rows_of(await sandboxes.run(("app", "users"), source, run, (), deadline))
 
 
 def run_sql(node: Path, database: Path) -> None:
@@ -264,7 +264,7 @@ def test_sandbox_is_never_reused_for_another_database(tmp_path: Path) -> None:
             hibernating = sources(tmp_path, processes.SURPLUS + 8, awake=False)
             for source in hibernating:
                 sandbox = await sandboxes.for_session("app", "users", source)
-                served.add(sandbox.process.number)
+                served.add(sandbox.account.process.number)
                 sandboxes.release(sandbox)
             assert len(served) == len(hibernating)
             await until(lambda: len(forked()) == processes.SURPLUS + processes.SPARES)

@@ -25,7 +25,7 @@ from runtime.gateway.api.hrana.runs import Runs
 from runtime.gateway.api.hrana.stream import Saved, Stream, Texts, cursor_entries
 from runtime.gateway.callers.authentication import Callers, check_application, presented
 from runtime.gateway.callers.scheduler import ANONYMOUS, SMALL
-from runtime.gateway.edge.exchange import ClientRequest, Exchange, Handler
+from runtime.gateway.edge.exchange import ClientRequest, Exchange, Handler, continues
 from runtime.requests.calls import JSON, ByName, Call, Caller, checked
 from runtime.requests.problems import ApiError
 
@@ -51,7 +51,6 @@ _NO_REPLICAS: Final = (
     "embedded replicas (syncUrl) are not supported by Torpor: use its URL as the url"
 )
 _NO_NAME: Final = "name a database in the URL, with the last slash: https://HOST/db/NAME/"
-_HAS_BATON: Final = re.compile(rb'"baton": ?"').search
 _OF_TEXTS: Final = (messages.StoreSql, messages.CloseSql)
 _RUNNING: Final = (messages.Execute, messages.Batch, messages.Script)
 _ENTRIES: Final = 2_000
@@ -146,7 +145,7 @@ class Http:
         if operation in self._transfers:
             exchange.query = urlencode({"database": exchange.database}).encode()
             return caller, self._transfers[operation].answer
-        exchange.in_transaction = exchange.more_body or _HAS_BATON(exchange.body) is not None
+        exchange.in_transaction = exchange.more_body or continues(exchange.body) is not None
         return caller, self._answer
 
     async def _answer(self, exchange: Exchange) -> None:
@@ -154,7 +153,7 @@ class Http:
         body = await exchange.read_all(config.body_bytes)
         call = call_of(exchange, body, config)
         name, credential = checked(call, exchange.database), presented(exchange.headers)
-        await self._runs.scheduler.yield_if_large(call.caller.app, body)
+        await self._runs.scheduler.yield_if_large(call.ticket.tenant, body)
 
         def opened(given: str | None) -> tuple[Stream, Texts]:
             saved, texts = baton.read(credential, name, given)
@@ -188,7 +187,7 @@ class Http:
                 while lines:
                     piece, lines = b"\n".join([*lines, b""]), [*islice(entries, _ENTRIES)]
                     await exchange.write(piece, last=not lines)
-                    await self._runs.scheduler.yield_if_large(call.app, piece)
+                    await self._runs.scheduler.yield_if_large(call.ticket.tenant, piece)
                 return
             else:
                 answer = await self._version_1(operation, body, opened(None)[0])
@@ -208,7 +207,7 @@ class Http:
         last = 0  # the last request that runs statements
         for n, request in enumerate(pipeline.requests):
             if large:
-                await scheduler.yield_if_large(call.app, call.body)
+                await scheduler.yield_if_large(call.ticket.tenant, call.body)
             if closed:
                 raise violation("a request follows the close of its stream")
             closed = isinstance(request, messages.Close)
@@ -223,7 +222,7 @@ class Http:
                 last = n if isinstance(request, _RUNNING) else last
         for n, request in enumerate(pipeline.requests):
             if large:
-                await scheduler.yield_if_large(call.app, call.body)
+                await scheduler.yield_if_large(call.ticket.tenant, call.body)
             stream.closing = closed and n == last
             if isinstance(request, messages.Close):
                 await stream.close()

@@ -37,12 +37,23 @@ from runtime.gateway.api.hrana.stream import (
     cursor_entries,
     error_entry,
 )
+from runtime.gateway.callers.admission import Admission
 from runtime.gateway.callers.authentication import Callers, check_application
+from runtime.gateway.callers.scheduler import SMALL
 from runtime.gateway.edge.exchange import ClientRequest
 from runtime.gateway.edge.websocket import WebSocket
-from runtime.requests.calls import APPLICATION, SCHEMA, ByName, Call, Caller, checked
+from runtime.requests.calls import (
+    APPLICATION,
+    CLIENT_LEFT,
+    SCHEMA,
+    ByName,
+    Call,
+    Caller,
+    Ticket,
+    checked,
+)
 from runtime.requests.problems import ApiError
-from runtime.sql.sandboxes import Slots
+from runtime.requests.shares import Tenant
 
 REQUESTS: Final = 128
 """With this many requests of a socket in flight, no more are read."""
@@ -127,14 +138,14 @@ class _Open:
 
 @frozen
 class Sockets:
-    """The state that the sockets of one worker share. ``slots`` divides the connections among
-    tenants, so that the idle sockets of one tenant do not displace the connections of others."""
+    """The state that the sockets of one worker share. Each socket counts as a request in
+    flight, so that the idle sockets of one tenant do not displace the connections of others."""
 
     runs: Runs
     callers: Callers
     serve: Serve
     auditor: Auditor
-    slots: Slots
+    admission: Admission
 
     def handler(self, path: str, headers: ByName) -> Socket | None:
         """Return the handler for a WebSocket upgrade, or None if the request is not for Hrana."""
@@ -161,10 +172,10 @@ class Socket:
     ) -> None:
         self._headers = headers
         self.subprotocol = f"hrana{version}"
-        self.application = ""
-        """The client's application, which is empty until the client is authenticated."""
+        self.application = self.database = ""
+        """The client's tenant, which is empty until the client is authenticated."""
         self._shared, self._database, self._version = shared, database, version
-        self._scheduler, self._limit = shared.runs.scheduler, shared.runs.config.body_bytes
+        self._bodies, self._limit = shared.admission.bodies, shared.runs.config.body_bytes
         self._token = ""
         self._first: Caller | None = None
         """The caller of the first hello."""
@@ -174,7 +185,8 @@ class Socket:
         self._cursors: dict[int, _Open] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._arriving = 0
-        """Bytes of the next message that count towards its application's memory."""
+        """Bytes of the next message that count towards its tenant's share of memory."""
+        self._running: set[Ticket] = set()
         self._ended = False
 
     @property
@@ -190,6 +202,10 @@ class Socket:
             for socket_stream in self._streams.values()
         )
 
+    @property
+    def _tenant(self) -> Tenant:
+        return self.application, self.database
+
     def opened(self, socket: WebSocket) -> None:
         self._socket = socket
 
@@ -198,11 +214,12 @@ class Socket:
         limit = self._limit if self.application else _ANONYMOUS_BYTES
         if size > limit:
             raise ApiError("too-large", f"a message may have {limit} bytes", limit="body")
-        self._scheduler.hold(self.application, size - self._arriving)
-        self._arriving = size
+        if self.application and size > SMALL:
+            self._bodies.take(self._tenant, size - self._arriving)
+            self._arriving = size
 
     def received(self, message: bytes) -> None:
-        self._scheduler.release(self.application, self._arriving)
+        self._bodies.release(self._tenant, self._arriving)
         self._arriving = 0
         try:
             given = decode(_MESSAGE, message)
@@ -218,15 +235,16 @@ class Socket:
 
     def closed(self) -> None:
         self._end(CloseReason.GOING_AWAY, "")
-        self._scheduler.release(self.application, self._arriving)
+        self._bodies.release(self._tenant, self._arriving)
         self._arriving = 0
         if self.application:
-            assert isinstance(self._database, str)
-            self._shared.slots.release((self.application, self._database))
+            self._shared.admission.requests.release(self._tenant)
 
     def _end(self, code: int, reason: str) -> None:
         self._ended = True
         self._socket.close(code, reason)
+        for ticket in self._running:
+            ticket.cancelled = CLIENT_LEFT
         for opened in self._streams.values():
             self._start(self._close_later(opened))
         self._streams, self._cursors = {}, {}
@@ -269,10 +287,8 @@ class Socket:
                 detail = "this socket was opened for another application or scope: open a new one"
                 raise ApiError("forbidden", detail)
             if not self.application and not self._ended:
-                if not self._shared.slots.try_take(tenant):
-                    raise ApiError("rate-limited", "this database has too many sockets open here")
-                self._scheduler.release(self.application, self._arriving)
-                self.application, self._arriving = caller.app, 0
+                self._shared.admission.requests.take(tenant)
+                self.application, self.database = tenant
         except ApiError as problem:
             if problem.type == "unauthorized":
                 self._shared.auditor.rejected(self._socket.address)
@@ -333,10 +349,11 @@ class Socket:
             opened.closing = asyncio.get_running_loop().create_future()
             answer = partial(self._answer, opened.stream, request, opened.closing)
             work = partial(self._execute, opened, message, answer)
-        holder = self.application
-        self._scheduler.hold(holder, size)
+        # A small message is never rejected, because it may be a COMMIT.
+        holder, size = self._tenant, size if size > SMALL else 0
+        self._bodies.take(holder, size)
         task = self._start(self._respond(given, opened, work, self._hello))
-        task.add_done_callback(lambda _: self._scheduler.release(holder, size))
+        task.add_done_callback(lambda _: self._bodies.release(holder, size))
 
     async def _respond(
         self,
@@ -397,7 +414,12 @@ class Socket:
         request = ClientRequest("SOCKET", http.SOCKET, b"", self._headers)
         request.address = self._socket.address
         request.in_transaction = opened.stream.saved.session is not None
-        await shared.serve(request, identify, send_error)
+        request.database = self.database
+        self._running.add(request.ticket)
+        try:
+            await shared.serve(request, identify, send_error)
+        finally:
+            self._running.remove(request.ticket)
         if isinstance(answers[0], Exception):
             raise answers[0]
         return answers[0]
@@ -411,7 +433,7 @@ class Socket:
     async def _open_cursor(self, opened: _Open, batch: messages.Batch) -> bytes:
         entries = await cursor_entries(opened.stream, batch)
         try:
-            self._scheduler.hold(self.application, opened.stream.result_bytes)
+            self._bodies.take(self._tenant, opened.stream.result_bytes)
         except ApiError as problem:
             raise evolve(
                 problem, type="too-large", limit="result", may_have_committed=True
@@ -430,6 +452,6 @@ class Socket:
         return b'{"type":"fetch_cursor","entries":[%b],"done":%b}' % (b",".join(entries), done)
 
     async def _close_cursor(self, opened: _Open) -> bytes:
-        self._scheduler.release(self.application, opened.held)
+        self._bodies.release(self._tenant, opened.held)
         opened.entries, opened.held = iter(()), 0
         return b'{"type":"close_cursor"}'

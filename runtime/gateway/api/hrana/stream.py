@@ -200,7 +200,7 @@ class Stream:
         steps: list[Step] = []
         split: _Split = {}
         for n, given in enumerate(request.batch.steps):
-            await self._runs.scheduler.yield_if_large(self._call.app, self._call.body)
+            await self._runs.scheduler.yield_if_large(self._call.ticket.tenant, self._call.body)
             steps.append(await self._step(given.stmt, split))
             steps[n].condition = given.condition
         return await self._steps(steps)
@@ -232,7 +232,7 @@ class Stream:
         """Split a text as :func:`lexer.split` does. If the text is large, let other requests run
         first. Raises :class:`Error`."""
         longest = self._config.sql_bytes
-        await self._runs.scheduler.yield_if_large(self._call.caller.app, text)
+        await self._runs.scheduler.yield_if_large(self._call.ticket.tenant, text)
         if is_longer(text, longest):
             detail = f"a statement or script may have {longest} bytes (gateway.max_sql)"
             raise messages.error_of(ApiError("too-large", detail, limit="sql"))
@@ -297,7 +297,7 @@ class Stream:
         a batch again."""
         while (n := len(answers)) < len(steps):
             if n:
-                await self._runs.scheduler.yield_if_large(self._call.app, self._call.body)
+                await self._runs.scheduler.yield_if_large(self._call.ticket.tenant, self._call.body)
             if not holds(steps[n].condition, answers, not self.saved.in_transaction):
                 answers.append(None)
             elif (answer := await self._without_database(steps[n])) is not None:
