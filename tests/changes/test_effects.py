@@ -224,3 +224,12 @@ def test_transaction_over_the_row_limit_changes_nothing(db: Logged, sql: str, be
     assert error is not None
     assert (error.type, reply.changes) == ("forbidden", None)
     assert because in error.detail
+
+
+def test_session_with_a_row_limit_gets_no_temporary_virtual_table(db: Logged) -> None:
+    """Its pending rows would be written during the next statement, and hide what that writes."""
+    given = script_request("CREATE VIRTUAL TABLE temp.decoy USING fts5(body)")
+    given.row_limit = 3
+    reply = db.sandbox.run(SandboxJob("", [given], db.replica.position, session="open"))
+    assert (error := reply.outcomes[0].error) is not None
+    assert error.type == "forbidden"

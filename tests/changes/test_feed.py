@@ -309,6 +309,9 @@ def test_row_limit_holds_in_every_dialect_on_every_node(
             headers={"authorization": f"Bearer {secret}"},
         )
         assert [it["type"] for it in response.json()["results"]] == ["ok"] * 4 + ["error"]
+        upload = f"{node.gateway}/db/{database.name}/v1/upload"
+        response = httpx.post(upload, content=b"x", headers={"authorization": f"Bearer {secret}"})
+        assert "row limit" in response.text
     assert database.query("SELECT sum(v), count(*) FROM t").rows == ((4 * len(nodes), 5),)
 
 

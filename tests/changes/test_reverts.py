@@ -6,12 +6,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import closing
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
 import pytest
 
 from runtime.sql.session import effects
+from runtime.sql.session.revert.steps import Revert
 from tests.changes.logged import Logged, Rejected, logged, numbers
 from tests.sql.database import plain
 
@@ -46,6 +47,14 @@ ONLY_DELETE_TRIGGER = f"""{DOCS} CREATE VIRTUAL TABLE search USING fts5(body, co
     CREATE TRIGGER gone AFTER DELETE ON docs BEGIN
       INSERT INTO search (search, rowid, body) VALUES ('delete', old.id, old.body); END;
     INSERT INTO docs VALUES (1, 'tea', 1); INSERT INTO search (search) VALUES ('rebuild')"""
+
+PUBLISHED = f"""{DOCS} CREATE VIRTUAL TABLE search USING fts5(body);
+    INSERT INTO docs VALUES (1, 'tea', 0), (2, 'tea', 0);
+    CREATE TRIGGER published AFTER UPDATE ON docs WHEN new.live = 1 AND old.live = 0 BEGIN
+      INSERT INTO search (rowid, body) VALUES (new.id, new.body); END"""
+WITHDRAWN = """CREATE TRIGGER withdrawn AFTER UPDATE ON docs WHEN (old.live = 1) AND 0 = new.live
+    BEGIN DELETE FROM search WHERE rowid = old.id; END"""
+PUBLISH = "UPDATE docs SET live = 1 WHERE id = {}"
 
 
 class Case(NamedTuple):
@@ -146,6 +155,16 @@ EXACT = {
         ["UPDATE docs SET live = 1 WHERE id = 1"],
         TEA,
     ),
+    "index that a trigger only adds to": Case(PUBLISHED, PUBLISH.format(1), [], TEA),
+    "index that two triggers keep in both directions": Case(
+        f"{PUBLISHED}; {WITHDRAWN}", PUBLISH.format(1), [PUBLISH.format(2)], TEA
+    ),
+    "new trigger on the parent": Case(
+        USERS,
+        "DELETE FROM cards",
+        ["CREATE TRIGGER t AFTER INSERT ON users BEGIN SELECT 1; END"],
+        EVERYONE,
+    ),
     "index with only a delete trigger": Case(ONLY_DELETE_TRIGGER, "DELETE FROM docs", [], TEA),
     "index that the request and a trigger have written": Case(
         indexed(options="") + "INSERT INTO docs (body) VALUES ('tea'), ('tea')",
@@ -241,7 +260,10 @@ CONFLICTS = {
         ONLY_DELETE_TRIGGER,
         "DELETE FROM docs",
         ["INSERT INTO search (rowid, body) VALUES (5, 'tea')"],
-        "triggers do not maintain its changes of the virtual table search",
+        "no triggers would undo all its changes of virtual tables",
+    ),
+    "index that a trigger only adds to, and that was written since": Case(
+        PUBLISHED, PUBLISH.format(1), [PUBLISH.format(2)], "write at 1.2 has changed search too"
     ),
 }
 
@@ -280,6 +302,31 @@ def test_revert_names_the_later_write_that_is_in_its_way(db: Logged, case: Case)
     with pytest.raises(Rejected) as rejected:
         db.revert(wrong)
     assert (rejected.value.type, case.expected in str(rejected.value)) == ("conflict", True)
+
+
+def test_statistics_of_the_emptied_tables_do_not_make_a_revert_quadratic(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def instructions(later: str) -> int:
+        """Return the thousands of instructions that SQLite runs to put the rows back."""
+        ticks: list[None] = []
+
+        def counted(self: Revert, *arguments: Any, **named: Any) -> Any:
+            self._db.set_progress_handler(lambda: bool(ticks.append(None)), 1000, id="test")
+            return apply(self, *arguments, **named)
+
+        fill = f"""{USERS}; {numbers(500)} INSERT INTO users (name) SELECT i FROM n;
+            INSERT INTO cards (user) SELECT id FROM users"""
+        monkeypatch.setattr(Revert, "apply", counted)
+        with logged() as db:
+            db.revert(play(db, Case(fill, "DELETE FROM users WHERE id != 2", [later], "")))
+            assert db.select("SELECT count(*) FROM cards") == [(503,)]
+            if later == "ANALYZE":
+                assert db.select("SELECT stat FROM sqlite_stat1 WHERE tbl = 'cards'") == [("2",)]
+        return len(ticks)
+
+    apply = Revert.apply
+    assert instructions("ANALYZE") < 2 * instructions("SELECT 1")
 
 
 def test_write_and_its_revert_cancel_each_other(db: Logged) -> None:

@@ -59,6 +59,8 @@ class Imports:
     async def run(self, call: Call, upload: AsyncIterator[bytes]) -> bytes:
         given = bodies.parameters(call.body, bodies.Import)
         name = checked(call, given.database)
+        if call.caller.row_limit:
+            raise ApiError("forbidden", "a key or token with a row limit cannot import a file")
         call.audit("import", name=name, replace=given.replace)
         if not self.sql.storage.takes_writes:  # The upload would be stored on this node.
             raise ApiError("storage-low", "this node is short of disk: import through another one")

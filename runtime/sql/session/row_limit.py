@@ -32,9 +32,10 @@ def check(limit: int, effect: Effect, internal_rows: int) -> None:
 
 
 def check_definition(limit: int, sql: str) -> None:
-    """Raise :class:`Aborted` if a statement creates a trigger. A temporary one is no change of the
-    schema, but could empty a virtual table, whose rows are not counted."""
-    if "trigger" in lexer.words(sql, 3):
+    """Raise :class:`Aborted` if a statement creates a trigger or a virtual table. A temporary one
+    is no change of the schema, but could hide a write to a virtual table, whose rows are not
+    counted."""
+    if not {"trigger", "virtual"}.isdisjoint(lexer.words(sql, 3)):
         raise _over(limit, _NO_SCHEMA)
 
 

@@ -58,6 +58,8 @@ class Revert:
         """The tables that other requests of the same batch have changed."""
         self._altered: dict[str, str] = {}
         """The position of the later write that has altered a table, by its name in lower case."""
+        self._redefined: dict[str, str] = {}
+        """The same, without the tables that have only got other triggers."""
         self._virtual_writes: dict[str, str] = {}
         """For each later request that has changed one of the effect's virtual tables, that
         table."""
@@ -103,7 +105,7 @@ class Revert:
                 continue
             child, parent = self._track(key.child), self._track(key.parent)
             if child is not None and parent is not None:
-                self._references.append(Reference(db, key, child, parent, self._altered))
+                self._references.append(Reference(db, key, child, parent, self._redefined))
         found = filter(None, map(self._track, self._effect.tables))
         self._own = _parents_first([*found], self._references)
 
@@ -129,6 +131,8 @@ class Revert:
             effect = Effect(altered=[*self._tables, *self._effect.tables, *self._effect.virtual])
         for name in effect.altered:
             self._altered.setdefault(name.lower(), request.position)
+            if not effect.same_tables:
+                self._redefined.setdefault(name.lower(), request.position)
         is_cancelled = bool(effect.reverts) and self._cancels(request.name, effect)
         # Triggers do not put the same bytes back into a virtual table, as a direct revert does.
         if is_cancelled and effect.direct:
@@ -160,7 +164,7 @@ class Revert:
 
     def _comparable(self, effect: Effect) -> list[str]:
         """Return the tables of this revert in which a later effect has unrecorded changes."""
-        names = self._tables.keys() - self._altered.keys()
+        names = self._tables.keys() - self._redefined.keys()
         return [name for name in effect.unrecorded if name.lower() in names]
 
     def _check_later_writes(self, cookie: int) -> None:
@@ -217,10 +221,10 @@ class Revert:
     def _progress(self) -> Pending:
         if self._shadows and self._virtual_writes:
             name, table = next(iter(self._virtual_writes.items()))
-            because = (
-                f"triggers do not maintain its changes of the virtual table {table}, and the "
-                f"later write at {order_of(name)[0]} has changed that too"
-            )
+            because = "no triggers would undo all its changes of virtual tables"
+            if self._effect.direct:
+                because = "it has written a virtual table without a trigger"
+            because += f", and the later write at {order_of(name)[0]} has changed {table} too"
             raise self._irreversible(because, "conflict")
         rows = sum(counts.total for counts in self._effect.tables.values())
         return Pending(len(self._pending), next(iter(self._pending), ""), rows)
@@ -252,6 +256,7 @@ class Revert:
         assert not self._pending
         self._check_later_writes(cookie)
         with self._planning():
+            self._forget_statistics()
             for changes in (*self._own, *self._shadows):
                 changes.find_rowids()
         (effects,) = self._changed.recorders
@@ -262,6 +267,8 @@ class Revert:
         while True:
             self._mark(found, triggers, skip=step.skip_conflicts)
             db.execute("BEGIN")
+            with self._changed.ignored():
+                self._forget_statistics()
             writes = Writes(db, triggers)
             if not (found := self._attempt(writes, foreign_keys=foreign_keys)):
                 break
@@ -279,6 +286,18 @@ class Revert:
         if self._shadows:
             effects.has_written(())
         return result
+
+    def _forget_statistics(self) -> None:
+        """Make the query planner take all tables for large ones, until the schema is loaded again.
+        After an ANALYZE of the emptied tables, it would scan them for each row that is put back."""
+        select = "SELECT name FROM main.sqlite_schema WHERE name GLOB 'sqlite_stat[14]'"
+        if names := [name for (name,) in self._db.execute(select)]:
+            emptied = "".join(f"DELETE FROM main.{name}; " for name in names)
+            self._db.execute(
+                f"SAVEPOINT planner; {emptied} INSERT INTO main.sqlite_stat1 "
+                "SELECT name, NULL, '1000000' FROM main.sqlite_schema WHERE type = 'table'; "
+                "ANALYZE main.sqlite_schema; ROLLBACK TO planner; RELEASE planner"
+            )
 
     def _mark(self, found: Iterable[Conflicts], triggers: Triggers, *, skip: bool) -> None:
         """Leave out these changes, and all that later writes have overwritten. Without ``skip``,

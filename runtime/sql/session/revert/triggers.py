@@ -4,17 +4,19 @@ The changes to undo include the rows that triggers have written, so triggers are
 of a virtual table are not recorded. So the triggers that only keep a virtual table in step with an
 ordinary one do fire, as temporary copies, which SQLite runs although triggers are off.
 
-SQLite's authorizer says what a trigger writes. Nothing is concluded from its text.
+SQLite's authorizer says what a trigger writes. Its text is read only to rule a trigger out.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Generator, Iterable
 from contextlib import contextmanager
+from itertools import groupby
 from typing import Any, Final, NamedTuple
 
 import apsw
 
+from runtime.sql import lexer
 from runtime.sql.lexer import quoted
 from runtime.sql.session.tables import Table, virtual_tables
 
@@ -44,6 +46,7 @@ class Triggers:
         for table in {trigger.table for trigger in self._all}:
             if table not in only_updated:
                 self.maintained -= self._one_sided(table)
+            self.maintained -= self._one_way(table)
             for op in ("insert", "update", "delete"):
                 if len(self._of(table, op)) > _ORDERED:
                     self.maintained -= self._written(table, op)
@@ -67,6 +70,18 @@ class Triggers:
         )
         return (inserted | updated | deleted) - (inserted & deleted)
 
+    def _one_way(self, table: str) -> set[str]:
+        """Return what an update of a table writes under a condition that no trigger has the other
+        way round. For example, publishing a row adds it to an index, and nothing takes it out."""
+        updates = self._of(table, "update")
+        return {
+            name
+            for trigger in updates
+            for name in trigger.writes
+            if _conditions(trigger.sql, swapped=True)
+            not in [_conditions(other.sql) for other in updates if name in other.writes]
+        }
+
     def allows_reinsertion(self, table: str) -> bool:
         """Return whether a delete and an insert may stand in for an update of a table."""
         return self.maintained.isdisjoint(self._one_sided(table))
@@ -85,6 +100,28 @@ class Triggers:
         yield
         for trigger in copies:
             self._db.execute(f"DROP TRIGGER temp.{quoted(trigger.name)}")
+
+
+def _conditions(sql: str, *, swapped: bool = False) -> set[tuple[str, ...]]:
+    """Return the terms of a trigger's WHEN clause, and of each WHERE clause that has both ``old``
+    and ``new``. A term has its tokens in sorted order, so ``old.a != new.a`` is its own opposite.
+    With ``swapped``, the two rows change places."""
+    swaps = {"old": "new", "new": "old"} if swapped else {}
+    tokens = [swaps.get(token, token) for token in map(str.lower, lexer.tokens(sql))]
+    begin = tokens.index("begin")
+    wheres = [_after("where", statement) for statement in _split(tokens[begin:], {";"})]
+    clauses = [_after("when", tokens[:begin]), *(it for it in wheres if {"old", "new"} <= {*it})]
+    terms = (term for clause in clauses for term in _split(clause, {"and", "or"}))
+    return {tuple(sorted(token for token in term if token not in ("(", ")"))) for term in terms}
+
+
+def _after(keyword: str, tokens: list[str]) -> list[str]:
+    return tokens[tokens.index(keyword) + 1 :] if keyword in tokens else []
+
+
+def _split(tokens: list[str], separators: set[str]) -> list[list[str]]:
+    parts = groupby(tokens, key=separators.__contains__)
+    return [[*part] for is_separator, part in parts if not is_separator]
 
 
 def _triggers_of(db: Any, table: Table) -> list[_Trigger]:
