@@ -23,8 +23,8 @@ pattern for a key that opens several."""
 Report = Callable[[Tenant, str], None]
 """Notes that a tenant has reached its share of the pool with this name."""
 
-GREED: Final = 32
-"""A holder leaves at least one unit free for every ``GREED`` units that it has."""
+HELD_PER_FREE: Final = 32
+"""A holder leaves at least one unit free for every ``HELD_PER_FREE`` units that it has."""
 RESERVE: Final = 1 / 8
 """The part of an application's room that only its light databases may take."""
 LIGHT: Final = 1 / 4
@@ -50,12 +50,12 @@ class Shares:
         of_app, held = self._of_app.get(app, 0) + amount, self._of_tenant.get(tenant, 0) + amount
         if self.used + amount > self.total or held > self._most:
             return False
-        room = (self.total - self.used - amount + of_app) * GREED / (GREED + 1)
+        room = (self.total - self.used - amount + of_app) * HELD_PER_FREE / (HELD_PER_FREE + 1)
         unused = room - of_app
         if held == 1:  # the first unit of a database, or even of its application
             allowed = unused >= 0 or of_app == 1
         else:
-            allowed = held <= unused * LIGHT or unused >= room * RESERVE + held / GREED
+            allowed = held <= unused * LIGHT or unused >= room * RESERVE + held / HELD_PER_FREE
         if allowed:
             self.used += amount
             self._of_app[app], self._of_tenant[tenant] = of_app, held

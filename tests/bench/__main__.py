@@ -20,7 +20,7 @@ from rich.console import Console
 from protocol.limits import REPLICA_COUNTS, WHY_REPLICA_COUNTS
 from runtime.rqlited.binary import RqlitedMissing, find_binary
 from runtime.spawned.node import NodeDidNotStart
-from tests.bench import figures, tenants
+from tests.bench import attacks, figures, tenants
 from tests.bench.baseline import BaselineFailed
 from tests.bench.failover import failover
 from tests.bench.figures import BenchFailed, Figure
@@ -28,6 +28,7 @@ from tests.bench.fleet import fleet
 from tests.bench.followed import followed
 from tests.bench.idle import idle
 from tests.bench.lifecycle import lifecycle
+from tests.bench.neighbours import neighbours
 from tests.bench.query import CASES, query
 from tests.bench.revert import revert
 from tests.bench.scale import scale
@@ -149,6 +150,7 @@ def _parsed(arguments: Sequence[str] | None) -> Any:
     command.set_defaults(run=_revert, shown=("rows",), beside="their insert")
 
     _add_tenants(commands.add_parser("tenants", help="many tenants, of which few are busy"))
+    _add_neighbours(commands.add_parser("neighbours", help="a quiet tenant beside attacks"))
 
     for command in commands.choices.values():
         command.add_argument("--json", action="store_true", help="one JSON object, nothing else")
@@ -205,6 +207,20 @@ def _add_tenants(command: argparse.ArgumentParser) -> None:
     command.set_defaults(run=_tenants, shown=shown, beside="against")
 
 
+def _add_neighbours(command: argparse.ArgumentParser) -> None:
+    for option, choices in (("--case", tuple(attacks.CASES)), ("--path", attacks.PATHS)):
+        command.add_argument(
+            option, action="append", choices=choices, help="may be repeated (default: all)"
+        )
+    command.add_argument(
+        "--requests",
+        type=_at_least(1),
+        default=40,
+        help="of the quiet tenant on each path during each attack (default: 40)",
+    )
+    command.set_defaults(run=_neighbours, shown=("requests",), beside="usually")
+
+
 def _setting(text: str) -> str:
     if not re.fullmatch(r"\w+\.\w+=.*", text):
         raise argparse.ArgumentTypeError("write it as section.key=value")
@@ -239,6 +255,11 @@ async def _followed(directory: Path, given: Any, console: Console) -> list[Figur
 
 async def _revert(directory: Path, given: Any, console: Console) -> list[Figure]:
     return await revert(directory, given.rows, console)
+
+
+async def _neighbours(directory: Path, given: Any, console: Console) -> list[Figure]:
+    cases, paths = given.case or tuple(attacks.CASES), given.path or attacks.PATHS
+    return await neighbours(directory, cases, paths, given.requests, console)
 
 
 async def _scale(directory: Path, given: Any, console: Console) -> list[Figure]:

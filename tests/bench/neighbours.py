@@ -1,0 +1,128 @@
+"""``python -m tests.bench neighbours``: a quiet tenant's latency during each attack of
+:mod:`tests.bench.attacks`, beside its usual latency. No request of that tenant may fail.
+
+Three nodes have TLS and their default limits. The load balancer is HAProxy with the shipped file.
+The attackers run on the same machine, so their own CPU time is part of the figures.
+"""
+
+from __future__ import annotations
+
+import math
+import shutil
+import statistics
+import subprocess
+from collections import Counter
+from collections.abc import AsyncGenerator, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from pathlib import Path
+from typing import Final
+
+import httpx
+import trio
+from rich.console import Console
+
+from tests.bench.attacks import CASES, OPTIONS, Sample, Work, prepare, quiet_tenant
+from tests.bench.figures import BenchFailed, Figure, Objective
+from tests.bench.measured import until
+from tests.gateway.tls_world import Authority
+from tests.launcher import WAIT_TIMEOUT, Node, cluster
+from tests.ports import free_port
+from tests.spawned.leftovers import REPOSITORY
+from tests.waits import listening
+
+_HOST: Final = "gateway.test"
+"""The name in the gateways' certificate."""
+_WARM_UP: Final = 3
+"""So many requests on each path open the connections before the usual latency is measured."""
+
+
+async def neighbours(
+    directory: Path, cases: Sequence[str], paths: Sequence[str], requests: int, console: Console
+) -> list[Figure]:
+    """Send ``requests`` on each of ``paths`` during each of ``cases``. Raises
+    :class:`BenchFailed`."""
+    authority = Authority()
+    certificate, key = authority.pair(host=_HOST).write(directory)
+    gateway = {"tls_certificate": str(certificate), "tls_key": str(key)}
+    tls = authority.trusting()
+    tls.check_hostname = False  # Only HAProxy knows the nodes by name.
+    figures: list[Figure] = []
+    usual: dict[tuple[Work, bool], dict[str, Sample]] = {}
+    async with AsyncExitStack() as stack:
+        nodes = await stack.enter_async_context(
+            cluster(directory, replayed=False, gateway=gateway, **OPTIONS)
+        )
+        site = await prepare(nodes, tls)
+        if "haproxy" in paths:
+            site.balancer = await stack.enter_async_context(_haproxy(directory, nodes, authority))
+        for name in cases:
+            case = CASES[name]
+            kind = case.work, case.one_key
+            with console.status(name):
+                async with quiet_tenant(site, case) as quiet:
+                    await quiet.sample(paths, _WARM_UP)
+                    if kind not in usual:
+                        usual[kind] = await quiet.sample(paths, requests)
+                    async with case.attack(site):
+                        during = await quiet.sample(paths, requests)
+            figures += _figures(name, during, usual[kind])
+    return figures
+
+
+def _figures(case: str, during: dict[str, Sample], usual: dict[str, Sample]) -> list[Figure]:
+    figures: list[Figure] = []
+    failures = Counter[str]()
+    for path, sample in during.items():
+        if usual[path].failures:
+            raise BenchFailed(f"{path}: a request failed with no attack: {usual[path].failures[0]}")
+        failures.update(f"{path}: {failure}" for failure in sample.failures)
+        ordered = sorted(sample.milliseconds)
+        p99 = ordered[math.ceil(0.99 * len(ordered)) - 1]
+        figures.append(
+            Figure(
+                f"{case}_{path}",
+                statistics.median(ordered),
+                "ms",
+                statistics.median(usual[path].milliseconds),
+                Objective(most=3, of="ratio"),
+                f"p99 {p99:,.0f} ms",
+                {"p99": round(p99, 3), "failures": len(sample.failures)},
+            )
+        )
+    note = "; ".join(f"{count} of {failure}" for failure, count in failures.most_common(2))
+    no_failure = Objective(most=0, binding=True)
+    return [*figures, Figure(f"{case}_failures", failures.total(), "", None, no_failure, note)]
+
+
+@asynccontextmanager
+async def _haproxy(directory: Path, nodes: list[Node], authority: Authority) -> AsyncGenerator[str]:
+    """Run HAProxy with the shipped file, in which only addresses and names are replaced. Yields its
+    URL. Raises :class:`BenchFailed`."""
+    program = shutil.which("haproxy") or shutil.which("haproxy", path="/usr/sbin")
+    if program is None:
+        raise BenchFailed("haproxy is not installed: install it, or choose other paths with --path")
+    port = free_port()
+    replacements = {"bind 127.0.0.1:8080": f"bind 127.0.0.1:{port}"}
+    for number, node in enumerate(nodes, 1):
+        address = httpx.URL(node.gateway).netloc.decode()
+        replacements[f"10.0.0.{number}:9443 verifyhost db{number}"] = (
+            f"{address} verifyhost {_HOST}"
+        )
+    text = (REPOSITORY / "configs/install/haproxy.cfg").read_text()
+    for shipped, ours in replacements.items():
+        if shipped not in text:
+            raise BenchFailed(f"haproxy.cfg no longer has {shipped!r}")
+        text = text.replace(shipped, ours)
+    (directory / "haproxy.cfg").write_text(text)
+    (directory / "torpor-ca.pem").write_text(authority.certificate())
+    # HAProxy's warnings go to standard error, where they show a node that it has marked down.
+    process = await trio.lowlevel.open_process(
+        [program, "-f", "haproxy.cfg", "-db"], cwd=directory, stdin=subprocess.DEVNULL
+    )
+    try:
+        await until(lambda: listening(port), WAIT_TIMEOUT, "haproxy does not listen")
+        yield f"http://127.0.0.1:{port}"
+    finally:
+        process.kill()
+        with trio.CancelScope(shield=True):
+            await process.wait()
