@@ -83,7 +83,7 @@ def test_oversized_message_is_rejected_by_encoder_and_decoder() -> None:
 
 class Grammar:
     """A reader of the part of CDDL that ``specs/reference/messages.cddl`` uses, written apart from what
-    generates it: rules, named array entries, ``*`` repetition, choices, literals and the prelude's
+    generates it: rules, named array entries, ``*`` repetition, ``?`` at the end, choices, literals and the prelude's
     types."""
 
     PRELUDE: ClassVar[dict[str, Callable[[Any], bool]]] = {
@@ -120,8 +120,9 @@ class Grammar:
             return False
         if len(entries) == 1 and entries[0].startswith("* "):
             return all(self.matches(item, entries[0][2:]) for item in value)
-        kinds = [re.sub(r"^[a-z0-9-]+: ", "", entry) for entry in entries]
-        return len(value) == len(kinds) and all(map(self.matches, value, kinds))
+        kinds = [re.sub(r"^(\? )?[a-z0-9-]+: ", "", entry) for entry in entries]
+        required = sum(not entry.startswith("? ") for entry in entries)
+        return required <= len(value) <= len(kinds) and all(map(self.matches, value, kinds))
 
     @staticmethod
     def _bare(text: str) -> str:
