@@ -3,9 +3,9 @@
 Each sandbox has limits of its own, but a database may have many of them. So the worker watches the
 sandboxes that are in use:
 
-- At most one long statement for each core runs at a time. The others are stopped, and take turns:
-  first among applications, then among an application's databases. A short statement therefore never
-  competes with more than one long statement for a core.
+- At most one long statement for each core runs at a time. The others are stopped. The next turn
+  goes to the application that has lately had the fewest, and there to such a database. A short
+  statement therefore never competes with more than one long statement for a core.
 - All sandboxes of a database together may have as much memory, and as many temporary files, as a
   single one. Beyond that, the largest is ended. The kernel measures both, so a sandbox cannot lie.
 - A long statement is ended when nobody wants its result any more. Nothing of it has been replicated
@@ -17,8 +17,8 @@ See ``specs/design/overload.md#budgets-of-a-database``.
 from __future__ import annotations
 
 import asyncio
-import itertools
 import shutil
+from collections import defaultdict
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
@@ -27,18 +27,24 @@ from attrs import define
 
 from runtime.channel.sql_limits import Limits
 from runtime.machine import clock, cores
-from runtime.requests.calls import Call
+from runtime.requests.calls import CLIENT_LEFT, Call
 from runtime.requests.problems import ApiError
 from runtime.requests.shares import Report, Tenant
 from runtime.sql.sandbox.processes import Confined
 
 LONG_S: Final = 0.1
 """A statement that has run for this long is a long one. This is also the length of its turns."""
+_DECAY: Final = 0.997
+"""The weight of earlier turns is multiplied by this at each turn, so it halves in 23 seconds."""
+_FORGOTTEN: Final = 0.1
+REPEATED_WITHIN_S: Final = 2.0
+"""How long the step of a session goes on after its client has left, because the client may repeat
+it on another connection."""
 _REPORTED_S: Final = 1.0
 """A statement that is stopped counts as a use of its share only after it has run for this long."""
-MEASURED_S: Final = 0.01
-"""A session is measured again after this much CPU time, because a measurement costs as much as a
-short statement."""
+MEASURED_S: Final = 0.002
+"""A session is measured after its first step, and again after this much CPU time,
+because a measurement costs as much as a short statement."""
 
 
 @define(eq=False)
@@ -56,12 +62,16 @@ class Account:
     memory: int = 0
     files: int = 0
     """The bytes of its memory and of its temporary files, when they were last measured."""
-    unmeasured_s: float = 0.0
+    unmeasured_s: float = MEASURED_S
     """The CPU time that it has taken since then."""
+    repeatable: bool = False
+    """Whether its present job is a step that the client can repeat."""
+    wanted_at: float = 0.0
+    """The monotonic time at which that job was last seen to have a client."""
 
     def end(self, problem: ApiError) -> None:
         """Kill the process. Its present or next job fails with ``problem``."""
-        self.problem, self.memory, self.files = problem, 0, 0
+        self.problem, self.memory, self.files = self.problem or problem, 0, 0
         self.process.kill()
 
 
@@ -74,9 +84,8 @@ class Budgets:
         self.accounts: set[Account] = set()
         self.timer: asyncio.TimerHandle | None = None
         """Is set while the sandboxes are being watched."""
-        self._numbers = itertools.count(1)
-        self._turns: dict[str | Tenant | Account, int] = {}
-        """The number of the last turn of each application, database and long statement."""
+        self._used: dict[str | Tenant | Account, float] = {}
+        """The recent turns of each application, database and long statement."""
 
     def watch(self) -> None:
         """Watch the sandboxes until none is running a statement. :attr:`timer` must be None."""
@@ -96,7 +105,11 @@ class Budgets:
         if any(account.began is not None for account in self.accounts):
             self.watch()
         for account in self.long():
-            if (problem := unwanted(account.calls)) is not None:
+            if (problem := unwanted(account.calls)) is None:
+                account.wanted_at = clock.monotonic()
+            elif not (account.repeatable and problem.detail == CLIENT_LEFT) or (
+                clock.monotonic() > account.wanted_at + REPEATED_WITHIN_S
+            ):
                 account.end(problem)
         if long := self._take_turns(self.long()):
             self.measure(long)
@@ -105,13 +118,14 @@ class Budgets:
         """Let those statements run whose turn it is, and stop the others. Return the statements
         that have run since the last call."""
         ran = [account for account in long if not account.process.stopped]
-        turns = self._turns = {
-            holder: self._turns.get(holder, 0) for account in long for holder in _holders(account)
-        }
         waiting = set(long)
+        # Use counts only while statements compete, so nobody pays later for an idle machine.
+        kept = self._used.items() if len(long) > self._cores else ()
+        used = self._used = defaultdict(float, {h: n * _DECAY for h, n in kept if n > _FORGOTTEN})
         for _ in range(min(self._cores, len(long))):
-            chosen = min(waiting, key=lambda account: [*map(turns.get, _holders(account))])
-            turns.update(dict.fromkeys(_holders(chosen), next(self._numbers)))
+            chosen = min(waiting, key=lambda account: [used[h] for h in _holders(account)])
+            for holder in _holders(chosen):
+                used[holder] += 1
             waiting.remove(chosen)
             chosen.process.resume()
         for account in waiting:
@@ -130,8 +144,9 @@ class Budgets:
     def measure(self, accounts: list[Account]) -> None:
         """Measure these accounts, and enforce the budgets of their databases."""
         for account in accounts:
-            account.memory, account.files = account.process.usage()
-            account.unmeasured_s = 0.0
+            if account.problem is None:
+                account.memory, account.files = account.process.usage()
+                account.unmeasured_s = 0.0
         for tenant in {account.tenant for account in accounts}:
             own = [account for account in self.accounts if account.tenant == tenant]
             self._enforce(own, "memory", self._limits.memory_bytes)
@@ -154,7 +169,7 @@ class Budgets:
                 f"the statements and sessions of this database need more than {budget} bytes of "
                 f"{what} together, so the largest was rolled back: run fewer at a time"
             )
-            largest.end(ApiError("limit-exceeded", detail))
+            largest.end(ApiError("busy", detail))
 
 
 def unwanted(calls: Sequence[Call]) -> ApiError | None:

@@ -116,7 +116,8 @@ class Sandbox:
         loop, channel = asyncio.get_running_loop(), account.process.channel
         self.reusable = False
         if not job.quick:  # A group of quick reads limits its own CPU time.
-            account.calls, account.began = calls, clock.monotonic()
+            account.calls, account.repeatable = calls, job.session == "resume"
+            account.began = account.wanted_at = clock.monotonic()
             if self.budgets.timer is None:
                 self.budgets.watch()
         try:
@@ -266,9 +267,7 @@ class Sandboxes:
         possible, and killed otherwise."""
         account, process, source = sandbox.account, sandbox.account.process, sandbox.source
         self._budgets.accounts.remove(account)
-        if account.problem is not None:
-            pass  # The process has been killed already.
-        elif not sandbox.reusable or process.channel.has_ended:
+        if account.problem is not None or not sandbox.reusable or process.channel.has_ended:
             process.kill()
         else:
             if sandbox.pool is self._sessions:

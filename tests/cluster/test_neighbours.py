@@ -290,6 +290,22 @@ async def test_cancel_through_another_node_ends_the_work_of_one_database_only(
     await until_idle(site.nodes)
 
 
+async def test_long_step_is_repeated_through_another_node_after_its_connection_breaks(
+    site: Site,
+) -> None:
+    name = site.loud[0]
+    key = await site.token(name, "write")
+    step = await begin_transaction(site, key, name, "repeated")
+    step["queries"].insert(0, f"{series(10_000_000)} SELECT count(*) FROM c")
+    async with clients(site) as first:
+        await first.begin(key, SESSION, step)
+        await until_busy(site.nodes, 1)
+    async with site.other.client() as client:
+        reply = await client.post(SESSION, json=step, headers={"Authorization": f"Bearer {key}"})
+    assert (reply.status_code, reply.json().get("error")) == (200, None), reply.text
+    assert await rows_with(site, name, "repeated") == 1
+
+
 # The budget of temporary files.
 
 

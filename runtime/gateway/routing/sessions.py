@@ -138,6 +138,8 @@ class Session:
     steps: asyncio.Lock = field(factory=asyncio.Lock)
     number: int = 0
     """The number of the last step."""
+    calls: list[Call] = field(factory=list[Call])
+    """The call of the step that is running, and those that have repeated it."""
     texts: int = 0
     """A hash of the last step's statements. A repeated step must match it, because the kept outcome
     would be wrong for other statements."""
@@ -244,7 +246,7 @@ class Sessions:
         raises :class:`ApiError`; or :class:`Retry`, if nothing of the step has happened."""
         call = msgspec.structs.replace(call, stand_in=session.stand_in)
         outcome = Outcome([], state=request.state)
-        session.committed = False
+        session.committed, session.calls = False, [call]
         try:
             await self._statements(call, session, request, outcome)
         except BaseException as error:
@@ -258,6 +260,8 @@ class Sessions:
             if not (session.committed or isinstance(error, Crashed) or problem.type == "conflict"):
                 raise
             outcome.error = Failure(problem.type, problem.detail, problem.code, problem.limit)
+        finally:
+            session.calls = []
         if step.close or not session.holds_something:
             self.end(session)
         else:
@@ -335,7 +339,7 @@ class Sessions:
             restrict(request, call)
             message = SandboxJob(replica.source.name, [request], lock, batches, mode)
             stages = None if session.locked_at is None else session.local.writer.stages
-            return sandbox.run(message, [call], call.deadline, stages)
+            return sandbox.run(message, session.calls, call.deadline, stages)
 
         last = session.last
         if session.locked_at is not None and (last is None or last.status == "lock"):
@@ -401,6 +405,8 @@ class Sessions:
         """Run a step after all earlier ones, and return its outcome. A repeated step gets the kept
         answer. Return None if the session has ended without an answer for this step."""
         number = step.number
+        if number == session.number and session.calls:
+            session.calls.append(call)
         try:
             async with asyncio.timeout_at(call.deadline):
                 await session.steps.acquire()
@@ -419,12 +425,15 @@ class Sessions:
                 if session.sandbox is None:
                     return None
                 session.number, session.texts, session.answer = number, request.texts(), None
+                account = session.sandbox.account
                 try:
                     session.answer = await self._step(call, session, request, step)
                 except Retry:
                     return None
                 except ApiError as problem:
-                    if session.committed is None:
+                    # If its sandbox was ended, the whole transaction has to be run again.
+                    ended = problem is account.problem and problem.type != "unauthorized"
+                    if session.committed is None or ended:
                         return None
                     session.answer = problem
             elif session.texts != request.texts():

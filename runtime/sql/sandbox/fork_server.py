@@ -49,7 +49,7 @@ def main(serve: Serve) -> int:
                 _become(own, sockets[0], serve)
             os.close(sockets[0])
             running[number] = pid
-        else:
+        elif number in running:
             # The child has not been reaped yet, so no other process can have its pid.
             os.kill(running[number], signal_number)
             if signal_number == signal.SIGKILL:

@@ -146,7 +146,7 @@ class Confined:
             self.server.signal(self.number, signal.SIGCONT)
 
     def kill(self) -> None:
-        """End it, whatever it is doing, without waiting. Call this only once."""
+        """End it, whatever it is doing, without waiting. A second call does nothing."""
         self.stopped = False
         self.server.signal(self.number, signal.SIGKILL)
         with self._giving:

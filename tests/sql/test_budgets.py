@@ -1,0 +1,56 @@
+"""The turns and budgets of databases, with real sandboxes and without a gateway."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from pathlib import Path
+
+from runtime.machine import cores
+from runtime.requests.problems import ApiError
+from runtime.sql.messages import SandboxJob
+from runtime.sql.sandboxes import Sandbox, Sandboxes, Source
+from tests.pages.replica import request, rows_of
+from tests.sql.sandbox.test_confinement import pool
+
+
+async def session(sandboxes: Sandboxes, name: str) -> Sandbox:
+    return await sandboxes.for_session("shop", name, Source.empty("shop", name))
+
+
+def test_database_that_has_had_few_turns_goes_before_those_that_have_had_many(
+    tmp_path: Path,
+) -> None:
+    async def story() -> None:
+        async with pool(tmp_path) as sandboxes:
+            count = 4 * cores.usable()
+            loud = [(await session(sandboxes, f"loud{n}")).account for n in range(count)]
+            quiet, budgets = (await session(sandboxes, "quiet")).account, sandboxes._budgets
+            turns = Counter[object]()
+            for _ in range(40):
+                budgets._take_turns(loud)
+                turns.update(account for account in loud if not account.process.stopped)
+            assert [turns[account] for account in loud] == [10] * count
+            for _ in range(8):
+                budgets._take_turns([*loud, quiet])
+                assert not quiet.process.stopped
+
+    asyncio.run(story())
+
+
+def test_sandbox_that_is_ended_twice_takes_no_other_one_with_it(tmp_path: Path) -> None:
+    """A sandbox can be ended for its database's budget while its reply is on the way."""
+
+    async def story() -> None:
+        async with pool(tmp_path) as sandboxes:
+            loud, quiet = await session(sandboxes, "loud"), await session(sandboxes, "quiet")
+            for _ in range(2):
+                loud.account.end(ApiError("busy", "it is over its budget"))
+            sandboxes.release(loud)
+            # The fork server takes its orders in sequence, so it has seen those above by now.
+            await sandboxes._processes.take("another", fresh=True)
+            job = SandboxJob(quiet.source.name, [request("SELECT 7")], session="open")
+            reply = await quiet.run(job, (), asyncio.get_running_loop().time() + 60)
+            assert rows_of(reply) == [[7]]
+
+    asyncio.run(story())
