@@ -34,6 +34,8 @@ def test_database_that_has_had_few_turns_goes_before_those_that_have_had_many(
             for _ in range(8):
                 budgets._take_turns([*loud, quiet])
                 assert not quiet.process.stopped
+            for account in (*loud, quiet):
+                account.process.kill()
 
     asyncio.run(story())
 
@@ -48,9 +50,10 @@ def test_sandbox_that_is_ended_twice_takes_no_other_one_with_it(tmp_path: Path) 
                 loud.account.end(ApiError("busy", "it is over its budget"))
             sandboxes.release(loud)
             # The fork server takes its orders in sequence, so it has seen those above by now.
-            await sandboxes._processes.take("another", fresh=True)
+            (await sandboxes._processes.take("another", fresh=True)).kill()
             job = SandboxJob(quiet.source.name, [request("SELECT 7")], session="open")
             reply = await quiet.run(job, (), asyncio.get_running_loop().time() + 60)
-            assert rows_of(reply) == [[7]]
+            assert rows_of(reply) == [(7,)]
+            sandboxes.release(quiet)
 
     asyncio.run(story())
