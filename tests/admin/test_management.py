@@ -352,6 +352,7 @@ def test_R70_both_python_clients_have_every_operation(three: Cluster, tmp_path: 
         assert (await call("node_usage")).machines
         assert (await call("top", **a)).missing == []
         assert "is awake" in await call("wake", **a)
+        assert "are cancelled" in await call("cancel", **a)
         await call("sleep", **a)
         await call("sleep_all")
         with pytest.raises(NoSuchDatabase):
@@ -400,7 +401,9 @@ def test_R70_both_python_clients_have_every_operation(three: Cluster, tmp_path: 
         assert (await call("status")).backup.waived
         assert (await call("status")).secret.number == 0
         assert await call("restart_gateway") >= 1
-        assert (await call("audit", limit=1)).entries[0].operation == "restart-gateway"
+        # A worker reports its rejected credentials when it leaves, which may be after the restart.
+        latest = {entry.operation for entry in (await call("audit", limit=2)).entries}
+        assert "restart-gateway" in latest
         await call("disconnect")
         assert called == {name for name in vars(type(admin)) if not name.startswith("_")}
 

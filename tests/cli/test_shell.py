@@ -216,7 +216,8 @@ def _a_session(node: Node, tmp_path: Path) -> None:
     orphan = ("sql", name, "-c", "INSERT INTO c VALUES (8)", "-c", "SELECT count(*) AS n FROM c")
     code, _, err = torpor(node, *orphan)
     assert (code, "FOREIGN KEY constraint failed" in err) == (1, True)
-    shown = "foreign keys are on\nsleeps after: database.hibernation_timeout\nreplicas: 1\n"
+    shown = "foreign keys are on\nsleeps after: database.hibernation_timeout\n"
+    shown += "max size: default\nreplicas: 1\n"
     assert torpor(node, "set", name) == (0, f"{name}: {shown}", "")
     code, out, _ = torpor(node, "set", name, "--foreign-keys", "off", "--json")
     assert (code, json.loads(out)) == (0, {"foreign_keys": False})

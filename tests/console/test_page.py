@@ -106,11 +106,15 @@ def add_filter(page: Page, column: int, operator: str, value: str | None = None)
     press(page, "Apply")
 
 
-def run(page: Page, sql: str) -> None:
+def enter(page: Page, sql: str) -> None:
     # Chromium would give a text that replaces a coloured one an inline style, and then block that.
     page.get_by_role("textbox", name="SQL").press("Control+a")
     page.keyboard.press("Backspace")
     page.keyboard.insert_text(sql)
+
+
+def run(page: Page, sql: str) -> None:
+    enter(page, sql)
     page.keyboard.press("Control+Enter")
 
 
@@ -405,7 +409,7 @@ def test_wrong_drizzle_delete_with_a_cascade_is_found_and_reverted_after_good_wr
         run(page, "SELECT count(*) FROM authors UNION ALL SELECT count(*) FROM posts")
         expect_column(page, 1, [98 + 1, 196 + 1])
 
-        page.get_by_role("textbox", name="SQL").fill("DELETE FROM authors")
+        enter(page, "DELETE FROM authors")
         press(page, "Preview")
         expect(page.locator("#preview .counts")).to_have_text(
             re.compile(r"authors −99\s*posts −197")
