@@ -108,7 +108,8 @@ class Inspected:
 
 @frozen
 class KeyInfo:
-    """An API key, without its secret. ``expires`` is 0 for never."""
+    """An API key, without its secret. ``expires`` is 0 for never, and ``row_limit`` 0 for
+    none."""
 
     id: str
     name: str
@@ -116,6 +117,7 @@ class KeyInfo:
     scope: Scope
     databases: str
     expires: int
+    row_limit: int
     revoked: bool
 
 
