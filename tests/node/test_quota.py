@@ -27,7 +27,7 @@ async def test_full_database_accepts_writes_again_after_rows_are_deleted(tmp_pat
         await w.execute("users", TABLE, app=ELSE)
         await w.execute("others", TABLE)
         assert (await answer(w, "status"))["full"] == [
-            f"{APP}/users holds as much as database.max_size allows"
+            f"{APP}/users holds as much as its size limit allows"
         ]
         sizes = {
             f"{database['app']}/{database['name']}": database["size"]
