@@ -34,7 +34,7 @@ class Counted(Sandboxes):
     def __init__(self) -> None:
         super().__init__(WorkerConfig({}).of_sessions, lambda *_: None)
         self.runs: list[SandboxJob] = []
-        self._reads = Reads(self, "shop", "users", Source("an empty database", ()), 0)
+        self._grouped = Reads(self, "shop", "users", Source("an empty database", ()), 0)
 
     async def run(self, tenant: Any, source: Source, run: SandboxJob, *more: Any) -> Reply:
         self.runs.append(run)
@@ -45,7 +45,7 @@ class Counted(Sandboxes):
         statements = [Statement(sql, verb, None, 0) for sql, verb in lexer.split(script, 10)]
         request = Request(statements, Form(rows=True), state, database="users")
         call = Call(Caller("shop"), "0" * 16, "", b"", 60, time.monotonic() + 60)
-        (outcome,) = (await self._reads.run(call, request)).outcomes
+        (outcome,) = (await self._grouped.run(call, request)).outcomes
         if outcome.error is not None:
             return outcome.error.detail
         return json.loads(outcome.results[-1].json())["rows"][0][0]
@@ -84,7 +84,7 @@ def test_slow_read_leaves_its_group_and_the_others_are_answered(slow: str) -> No
         texts = ("SELECT 1", slow, "SELECT 3")
         before, stuck, after = [asyncio.create_task(sandboxes.value(text)) for text in texts]
         assert (await before, await after, await sandboxes.value("SELECT 4")) == (1, 3, 4)
-        assert not stuck.done()
+        assert not stuck.done(), stuck.result()
         assert len(sandboxes.runs[0].requests) == len(texts)
         assert sandboxes.runs[-1].quick, "later reads form groups again"
         stuck.cancel()
