@@ -17,6 +17,7 @@ from typing import Any
 import pytest
 from wsproto import events
 
+from runtime.requests.shares import Shares
 from runtime.sql.sandboxes import SESSIONS
 from tests.cli.command import answer
 from tests.cluster.actions import die
@@ -386,7 +387,8 @@ def test_read_only_transaction_and_read_key_cannot_write(three: list[Node], db: 
 def test_a_transaction_waits_when_its_database_has_too_many(db: Database) -> None:
     db.run(TABLE)
     with Socket(db.nodes[0].gateway, db.name, db.key) as socket:
-        for stream in range(2, 2 + math.ceil(SESSIONS / 3)):  # the share of one database
+        share = Shares("sessions", SESSIONS, print)
+        for stream in range(2, 2 + sum(share.try_take(("a", "b")) for _ in range(SESSIONS))):
             socket.request({"type": "open_stream", "stream_id": stream})
             socket.request(execute("BEGIN") | {"stream_id": stream})
         socket.post(execute("BEGIN"))
@@ -541,7 +543,7 @@ def test_idle_sockets_keep_nothing_awake_and_leave_room(three: list[Node], db: D
     stream.run(TABLE)
     with ExitStack() as sockets:
         opened = []
-        with pytest.raises(Failed, match="too many sockets"):  # noqa: PT012
+        with pytest.raises(Failed, match="reached its share"):  # noqa: PT012
             while True:
                 opened.append(sockets.enter_context(Socket(node.gateway, db.name, node.key)))
                 opened[-1].run("SELECT * FROM t")

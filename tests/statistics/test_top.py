@@ -113,4 +113,4 @@ def test_erasure_also_removes_the_statements_of_a_newer_database_of_that_name(
         blocking(three[0].execute, "people", "CREATE TABLE people (id, name)")
         until_counted(admin.top, 1)
         assert admin.erase("people").done
-        assert admin.top() == Top((), (), [])
+        assert admin.top() == Top((), (), [], ())

@@ -37,6 +37,8 @@ class Admission:
         self.bodies = Shares("memory for request bodies", BODIES, report)
         self._essential = Shares("requests in flight", max(4, limit // 6), report)
         """Takes the essential requests for which the first pool has no room."""
+        self._sockets = Shares("WebSockets", max(1, limit // 2), report)
+        """Sockets may have only half of the first pool, so that their own requests find room."""
         self.strained = False
         """Whether the node has last reported that it is strained."""
         self._tickets: set[Ticket] = set()
@@ -99,6 +101,17 @@ class Admission:
             ticket.tenant = ticket.tenant[0], name
             self.enter(ticket)
             self.hold(ticket, size)
+
+    def open_socket(self, tenant: Tenant) -> None:
+        """Count a WebSocket until :meth:`close_socket`. Raises :class:`ApiError` (``busy``)."""
+        self._sockets.take(tenant)
+        if not self.requests.try_take(tenant):
+            self._sockets.release(tenant)
+            raise self.requests.rejection(tenant)
+
+    def close_socket(self, tenant: Tenant) -> None:
+        self._sockets.release(tenant)
+        self.requests.release(tenant)
 
     def cancel(self, app: str, name: str, because: str) -> None:
         """Cancel all requests for this database. See :attr:`Ticket.cancelled`."""

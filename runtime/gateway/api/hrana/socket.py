@@ -238,7 +238,7 @@ class Socket:
         self._bodies.release(self._tenant, self._arriving)
         self._arriving = 0
         if self.application:
-            self._shared.admission.requests.release(self._tenant)
+            self._shared.admission.close_socket(self._tenant)
 
     def _end(self, code: int, reason: str) -> None:
         self._ended = True
@@ -287,7 +287,7 @@ class Socket:
                 detail = "this socket was opened for another application or scope: open a new one"
                 raise ApiError("forbidden", detail)
             if not self.application and not self._ended:
-                self._shared.admission.requests.take(tenant)
+                self._shared.admission.open_socket(tenant)
                 self.application, self.database = tenant
         except ApiError as problem:
             if problem.type == "unauthorized":
