@@ -4,25 +4,33 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from pathlib import Path
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 
+from runtime.channel.worker_config import WorkerConfig
 from runtime.machine import cores
 from runtime.requests.problems import ApiError
 from runtime.sql.messages import SandboxJob
 from runtime.sql.sandboxes import Sandbox, Sandboxes, Source
 from tests.pages.replica import request, rows_of
-from tests.sql.sandbox.test_confinement import pool
+
+
+@asynccontextmanager
+async def pool() -> AsyncIterator[Sandboxes]:
+    sandboxes = Sandboxes(WorkerConfig({}).of_sessions, lambda *_: None)
+    try:
+        yield sandboxes
+    finally:
+        await sandboxes.end()
 
 
 async def session(sandboxes: Sandboxes, name: str) -> Sandbox:
     return await sandboxes.for_session("shop", name, Source.empty("shop", name))
 
 
-def test_database_that_has_had_few_turns_goes_before_those_that_have_had_many(
-    tmp_path: Path,
-) -> None:
+def test_database_that_has_had_few_turns_goes_before_those_that_have_had_many() -> None:
     async def story() -> None:
-        async with pool(tmp_path) as sandboxes:
+        async with pool() as sandboxes:
             count = 4 * cores.usable()
             loud = [(await session(sandboxes, f"loud{n}")).account for n in range(count)]
             quiet, budgets = (await session(sandboxes, "quiet")).account, sandboxes._budgets
@@ -40,11 +48,11 @@ def test_database_that_has_had_few_turns_goes_before_those_that_have_had_many(
     asyncio.run(story())
 
 
-def test_sandbox_that_is_ended_twice_takes_no_other_one_with_it(tmp_path: Path) -> None:
+def test_sandbox_that_is_ended_twice_takes_no_other_one_with_it() -> None:
     """A sandbox can be ended for its database's budget while its reply is on the way."""
 
     async def story() -> None:
-        async with pool(tmp_path) as sandboxes:
+        async with pool() as sandboxes:
             loud, quiet = await session(sandboxes, "loud"), await session(sandboxes, "quiet")
             for _ in range(2):
                 loud.account.end(ApiError("busy", "it is over its budget"))
