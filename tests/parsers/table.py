@@ -334,7 +334,7 @@ def _blocks(data: bytes) -> None:
 
 
 def _object(data: bytes) -> None:
-    prefix._unpack(data, Catalog, Stored("catalog/1", 0, 0))
+    prefix.unpack(data, Catalog, Stored("catalog/1", 0, 0))
 
 
 def _request(command: bytes) -> None:
