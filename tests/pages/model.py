@@ -86,8 +86,15 @@ class Model:
         return texts
 
     def commit(self, *group: list[str], sandbox: Sandbox | None = None) -> None:
+        """A request whose rows are not recorded needs a batch of its own. So the sandbox may end a
+        group early, or give it up, and the rest is sent again, as the writer does."""
         reply = (sandbox or self.sandbox()).write(*(request(*texts) for texts in group))
-        for texts, outcome in zip(group, reply.outcomes, strict=True):
+        if reply.status == "aborted":
+            assert (len(group) > 1, reply.outcomes[-1].error, reply.changes) == (True, None, None)
+            for texts in group:
+                self.commit(texts, sandbox=sandbox)
+            return
+        for texts, outcome in zip(group, reply.outcomes, strict=False):
             try:
                 self.oracle.execute("; ".join(texts)).fetchall()
                 assert outcome.error is None, outcome.error
@@ -95,6 +102,8 @@ class Model:
                 assert outcome.error is not None
                 assert outcome.error.code == "SQLITE_MISMATCH"
                 self.oracle.execute("ROLLBACK" if self.oracle.in_transaction else "")
+        if rest := group[len(reply.outcomes) :]:
+            self.commit(*rest, sandbox=sandbox)
 
     # The steps.
 
