@@ -402,8 +402,8 @@ def test_R70_both_python_clients_have_every_operation(three: Cluster, tmp_path: 
         assert (await call("status")).secret.number == 0
         assert await call("restart_gateway") >= 1
         # A worker reports its rejected credentials when it leaves, which may be after the restart.
-        latest = {entry.operation for entry in (await call("audit", limit=2)).entries}
-        assert "restart-gateway" in latest
+        latest = [entry.operation for entry in (await call("audit", limit=100)).entries]
+        assert next(name for name in latest if name != "authenticate") == "restart-gateway"
         await call("disconnect")
         assert called == {name for name in vars(type(admin)) if not name.startswith("_")}
 
