@@ -132,6 +132,18 @@ def seconds_of(option: str, text: str, least: float, most: float, otherwise: str
         raise click.BadParameter(f"{unfit}{otherwise}") from None
 
 
+def max_size_of(text: str, otherwise: str) -> int:
+    """Parse the value of ``--max-size``, and return it in bytes. Errors and ``otherwise`` are as in
+    :func:`seconds_of`."""
+    from runtime.settings.file import Location, Value
+    from runtime.settings.kinds import InvalidValue, size
+
+    try:
+        return size(1 << 20, 1 << 50).read(Value(Location("--max-size"), text, text))
+    except InvalidValue as unfit:
+        raise click.BadParameter(f"{unfit}{otherwise}") from None
+
+
 def name_of(database: str) -> dict[str, str]:
     app, slash, name = database.partition("/")
     if not slash:

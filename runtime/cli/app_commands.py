@@ -7,9 +7,8 @@ from collections.abc import Callable
 
 import click
 
-from runtime.cli.admin import Admin, new_table, pass_admin
-from runtime.settings.file import Location, Value
-from runtime.settings.kinds import InvalidValue, format_size, size
+from runtime.cli.admin import Admin, max_size_of, new_table, pass_admin
+from runtime.settings.kinds import format_size
 
 _WORDS = {"none": 0, "default": -1}
 
@@ -17,10 +16,7 @@ _WORDS = {"none": 0, "default": -1}
 def _bytes(_context: click.Context, _parameter: click.Parameter, text: str | None) -> int | None:
     if text is None or text in _WORDS:
         return _WORDS.get(text or "")
-    try:
-        return size(1 << 20, 1 << 50).read(Value(Location("--max-size"), text, text))
-    except InvalidValue as unfit:
-        raise click.BadParameter(f"{unfit}, or none, or default") from None
+    return max_size_of(text, ", or none, or default")
 
 
 def _count(_context: click.Context, _parameter: click.Parameter, text: str | None) -> int | None:

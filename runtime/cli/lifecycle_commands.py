@@ -11,11 +11,9 @@ import click
 from rich.table import Table
 
 from runtime.admin.operations import Idle
-from runtime.cli.admin import Admin, name_of, new_table, pass_admin, seconds_of
+from runtime.cli.admin import Admin, max_size_of, name_of, new_table, pass_admin, seconds_of
 from runtime.cli.simulator_commands import timeline
 from runtime.encoding.node_names import with_names
-from runtime.settings.file import Location, Value
-from runtime.settings.kinds import InvalidValue, size
 
 _FALLS_ASLEEP_S: Final = 10.0
 """How long ``torpor sleep`` waits."""
@@ -228,10 +226,7 @@ def cancel(admin: Admin, database: str) -> None:
 def _bytes(_context: click.Context, _parameter: click.Parameter, text: str | None) -> int | None:
     if text is None or text == "default":
         return None if text is None else 0
-    try:
-        return size(1 << 20, 1 << 50).read(Value(Location("--max-size"), text, text))
-    except InvalidValue as unfit:
-        raise click.BadParameter(f"{unfit}, or default") from None
+    return max_size_of(text, ", or default")
 
 
 def _rest(_context: click.Context, _parameter: click.Parameter, text: str | None) -> Idle | None:

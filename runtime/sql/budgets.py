@@ -107,9 +107,9 @@ class Budgets:
         for account in self.long():
             if (problem := unwanted(account.calls)) is None:
                 account.wanted_at = clock.monotonic()
-            elif not (account.repeatable and problem.detail == CLIENT_LEFT) or (
-                clock.monotonic() > account.wanted_at + REPEATED_WITHIN_S
-            ):
+                continue
+            may_return = account.repeatable and problem.detail == CLIENT_LEFT
+            if not may_return or clock.monotonic() > account.wanted_at + REPEATED_WITHIN_S:
                 account.end(problem)
         if long := self._take_turns(self.long()):
             self.measure(long)

@@ -240,7 +240,9 @@ class Sandboxes:
     def reads_long(self, file: str) -> bool:
         """Whether a request without a session has been running for a while on this database."""
         long = self._budgets.long()
-        return any(file in one.source.paths and one.account in long for one in self._running)
+        return any(
+            file in sandbox.source.paths and sandbox.account in long for sandbox in self._running
+        )
 
     async def for_session(self, app: str, name: str, source: Source) -> Sandbox:
         """Reserve a sandbox for a session, until :meth:`release` is called. Raises

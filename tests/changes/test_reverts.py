@@ -285,7 +285,7 @@ def play(db: Logged, case: Case) -> int:
 
 
 @pytest.mark.parametrize("case", EXACT.values(), ids=EXACT)
-def test_revert_leaves_what_the_other_writes_have_made(db: Logged, case: Case) -> None:
+def test_revert_gives_the_rows_of_sqlite_without_the_wrong_write(db: Logged, case: Case) -> None:
     wrong = play(db, case)
     with_wrong_write = db.select(case.expected)
     assert db.revert(wrong, dry_run=True) == db.revert(wrong)

@@ -201,17 +201,20 @@ class Platform:
     async def _usage(self, request: _Request) -> object:
         """Report a database's size. Torpor does not count the rows that were read or written, so
         the response has no such members."""
+        id_, listed = await self._listed(request)
+        if listed is None or listed["size"] is None:
+            raise ApiError("unavailable", "no member has reported the size yet: retry")
+        usage = {"storage_bytes": listed["size"]}
+        return {"database": {"uuid": id_, "instances": [], "usage": usage, "total": usage}}
+
+    async def _listed(self, request: _Request) -> tuple[str, dict[str, Any] | None]:
+        """Return the id of the request's database, and its row of the listing if it has one."""
         info = await self._run(request, "info", database=request.name)
         page = await self._run(
             request, "admin/database/list", app=request.call.app, prefix=request.name, limit=1
         )
-        sizes = [
-            database["size"] for database in page["items"] if database["incarnation"] == info["id"]
-        ]
-        if not sizes or sizes[0] is None:
-            raise ApiError("unavailable", "no member has reported the size yet: retry")
-        usage = {"storage_bytes": sizes[0]}
-        return {"database": {"uuid": info["id"], "instances": [], "usage": usage, "total": usage}}
+        rows = (row for row in page["items"] if row["incarnation"] == info["id"])
+        return info["id"], next(rows, None)
 
     async def _create(self, request: _Request) -> object:
         body = bodies.decode(request.call.body, _Create)
@@ -248,12 +251,8 @@ class Platform:
         return {"database": self._shown(request, name, orjson.loads(created)["id"], False)}
 
     async def _configuration(self, request: _Request) -> object:
-        info = await self._run(request, "info", database=request.name)
-        page = await self._run(
-            request, "admin/database/list", app=request.call.app, prefix=request.name, limit=1
-        )
-        sizes = [row["max_size"] for row in page["items"] if row["incarnation"] == info["id"]]
-        return {"size_limit": str(max(sizes, default=0))} | dict.fromkeys(
+        _, listed = await self._listed(request)
+        return {"size_limit": str(0 if listed is None else listed["max_size"])} | dict.fromkeys(
             ("allow_attach", "block_reads", "block_writes", "delete_protection"), False
         )
 

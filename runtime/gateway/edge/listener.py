@@ -249,8 +249,11 @@ class Listener:
             (connection for connection in self.connections if connection.unread_bytes),
             key=lambda connection: connection.blocked_since,
         )
-        while len(slow) > 1 and sum(one.unread_bytes for one in slow) > UNREAD_BYTES:
-            oldest = _largest(_largest(slow, attrgetter("application")), attrgetter("database"))[0]
+        unread = sum(connection.unread_bytes for connection in slow)
+        while len(slow) > 1 and unread > UNREAD_BYTES:
+            of_application = _largest(slow, attrgetter("application"))
+            oldest = _largest(of_application, attrgetter("database"))[0]
+            unread -= oldest.unread_bytes
             slow.remove(oldest)
             oldest.transport.abort()
 
