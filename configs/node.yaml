@@ -29,7 +29,6 @@ database:
   replace_after: 10m            # a node that is down or unhealthy for this long is replaced; 0 = only after `torpor node retire`
   rebalance_after: 10m          # hibernating replicas move to emptier nodes once all were up for this long; 0 = never
   max_databases: 100            # awake on this node at one time; asleep they count for nothing but disk
-  keep_running: 10              # the most recently written; other awake databases are paused a second after their last write
   max_size: 10GiB               # of one database; then it takes only writes that need no more pages; 0B = no limit
   max_size_per_app: 0B          # of all databases of one application together, on this node; 0B = no limit
   port_range_http_start: 5001   # rqlited's HTTP, on loopback only
@@ -74,7 +73,7 @@ rqlite:
   binary: ""                    # else $TORPOR_RQLITED, else rqlited on PATH, else the one that `make` installed
   allow_untested: false         # true: run another rqlite 8 than 8.26.7 or 8.26.8
   confine: auto                 # each to its own directories, by Landlock; require: not without it; off
-  heartbeat_timeout: 1s         # shorter: a faster failover, more CPU while idle
+  leader_timeout: 400ms         # a leader that does not respond for this long is replaced
   max_memory: 2GiB              # of one rqlited: one that takes more is killed and restarted
 
 history:

@@ -32,8 +32,6 @@ class Config:
     hibernation_timeout: int = 60 * limits.SECOND
     """The idle time after which a database hibernates. 0 means that databases never sleep (R4)."""
     max_databases: int = 100
-    keep_running: int = 10
-    """How many replicas may run on this node before the least recently written are paused."""
     starts: int = 4
     """How many databases may start concurrently."""
     replace_after: int = 0
@@ -50,8 +48,8 @@ class Config:
     stop_timeout: int = 5 * limits.SECOND
     """The time from SIGTERM to SIGKILL."""
     wake_deadline: int = limits.WAKE_DEADLINE
-    leader_lease: int = 400 * limits.MILLISECOND
-    """A Raft leader steps down when it has not reached a majority for this long."""
+    leader_timeout: int = 400 * limits.MILLISECOND
+    """A check of a leader fails when the leader has not responded for this long."""
     addresses: tuple[str, ...] = ()
     """The addresses at which other nodes reach this one. Its heartbeats carry them, together with
     ``gateway`` and ``fingerprint``."""

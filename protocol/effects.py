@@ -27,7 +27,6 @@ from protocol.wire.records import (
     FIRST_GENERATION,
     AppLimit,
     Generation,
-    LogEnd,
     Position,
     Record,
     Seal,
@@ -38,8 +37,7 @@ from protocol.workers import (
     Forget,
     Hop,
     Keys,
-    PausedAs,
-    ReadConfirmed,
+    LeaseGranted,
     Route,
     TrustGateways,
 )
@@ -94,9 +92,6 @@ class Start:
     join: tuple[str, ...] = ()
     sources: tuple[str, ...] = ()
     """The other members of the database."""
-    yields: bool = False
-    """If true, this rqlited gets a longer election timeout, so it leads only if the others cannot
-    (R68)."""
     votes: bool = True
     """If false, the member joins as a non-voter."""
     incomplete: bool = False
@@ -210,45 +205,62 @@ class CheckRestore:
 @frozen
 class Probe:
     """Read a ready rqlited's index, leader, voters and sizes, after a strong read if ``strong``.
-    → Probed with the same ``token``, always. A paused rqlited is resumed first, unless the probe is
-    ``passive``: then the outcome has the values that it had when it was stopped."""
+    → Probed with the same ``token``, always. A paused rqlited is resumed only if the values may have
+    changed since the last probe."""
 
     incarnation: str
     run: int
     token: int
     strong: bool = False
-    passive: bool = False
 
 
 @frozen
 class Pause:
-    """Send SIGSTOP to a ready rqlited. → ProcessPaused, always.
-
-    The process is left running if a request is under way, or if its Raft configuration has other
-    members than these ``voters``. A follower's log must end at ``end`` once it is stopped. Without
-    ``end``, the member must lead, and must have applied its whole log (P80). If that log ends with
-    the entry of an election, which is never applied, a strong read prepares the next try.
-
-    A follower must also have applied every write in its log, because its replica is read too.
-
-    While the process is stopped, any effect or other request that needs it causes a ResumeNeeded,
-    and waits. SIGTERM stays pending, so :class:`Terminate` ends it only with its SIGKILL."""
+    """Treat an rqlited as paused, unless it is in use again. With ``stops`` it gets SIGSTOP. The
+    next use ends the pause at once, so no other effect has to know about it."""
 
     incarnation: str
     run: int
-    voters: tuple[str, ...]
-    end: LogEnd | None
+    stops: bool
 
 
 @frozen
 class Resume:
-    """Send SIGCONT to a paused rqlited. With ``campaign``, it then starts an election two terms
-    ahead of its log. So it denies the pre-votes of the other members, whose timers have all
-    expired. → ProcessResumed, if ``campaign``."""
+    """Use an rqlited for a moment, which ends its pause. → UsageChanged."""
 
     incarnation: str
     run: int
-    campaign: bool
+
+
+@frozen
+class CheckFollowers:
+    """Compare the logs and terms of the members at these Raft addresses with this leader's log. The
+    leader is not resumed for that. → FollowersChecked with the same ``token``, unless the run ends."""
+
+    incarnation: str
+    run: int
+    token: int
+    addresses: tuple[str, ...]
+
+
+@frozen
+class StepDown:
+    """Make this rqlited a follower without a leader, in the next term. The writes that wait in it
+    end with an unknown outcome. → LeaderChanged, unless that fails."""
+
+    incarnation: str
+    run: int
+
+
+@frozen
+class Depose:
+    """If the members at ``needed`` of these Raft addresses respond, and none leads, make those
+    members and this one step down. → Deposed, only if that has succeeded."""
+
+    incarnation: str
+    run: int
+    addresses: tuple[str, ...]
+    needed: int
 
 
 @frozen
@@ -265,13 +277,14 @@ class Campaign:
 
 @frozen
 class CheckLeader:
-    """Try to reach the member at this Raft address, for as long as a leader's lease lasts. →
-    LeaderChecked with the same ``token``, always."""
+    """Ask the member at this Raft address whether it leads, until it says so, or for
+    ``timeout`` µs. → LeaderChecked with the same ``token``, unless the run ends."""
 
     incarnation: str
     run: int
     token: int
     address: str
+    timeout: int
 
 
 @frozen
@@ -335,8 +348,7 @@ class RemoveReplica:
 @frozen
 class Gate:
     """Open or close the database's gate at ``worker`` (None: all). An open gate admits queries to
-    the rqlited at port ``http``. Generations only grow within a process. While it is
-    ``paused``, a worker sends it nothing. → GateAck from each."""
+    the rqlited at port ``http``. Generations only grow within a process. → GateAck from each."""
 
     worker: int | None
     app: str
@@ -345,7 +357,6 @@ class Gate:
     generation: int
     open: bool
     http: int
-    paused: PausedAs = ""
 
 
 @frozen
@@ -424,7 +435,10 @@ Action = (
     | Probe
     | Pause
     | Resume
-    | ReadConfirmed
+    | CheckFollowers
+    | StepDown
+    | Depose
+    | LeaseGranted
     | Campaign
     | CheckLeader
     | RemoveVoters

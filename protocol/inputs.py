@@ -25,9 +25,8 @@ from protocol.workers import (
     DescribeDatabase,
     GateAck,
     LeaderSuspected,
-    ReadPaused,
+    LeaseWanted,
     ReadSealed,
-    ResumeNeeded,
     RevokeTokens,
     SealedAck,
     SealedReadServed,
@@ -353,28 +352,43 @@ class LeaderChecked:
     now: int
     incarnation: str
     token: int
-    reachable: bool
+    leads: bool
 
 
 @frozen
-class ProcessPaused:
-    """The outcome of :class:`protocol.effects.Pause`. ``end`` is the last entry in the log of the
-    stopped process, or None if the process goes on running."""
+class Deposed:
+    """A :class:`protocol.effects.Depose` has succeeded."""
 
     now: int
     incarnation: str
     run: int
-    end: LogEnd | None
+
+
+FollowerState = Literal["current", "behind", "later term", "unreachable"]
+"""A ``current`` follower has every entry that the leader had when the check began. One that is too
+busy to say, as while it receives a snapshot, counts as ``behind``."""
 
 
 @frozen
-class ProcessResumed:
-    """The outcome of a :class:`protocol.effects.Resume` with a campaign. The member has requested
-    its votes, unless that has failed."""
+class FollowersChecked:
+    """The outcome of :class:`protocol.effects.CheckFollowers`, in the order of its addresses."""
+
+    now: int
+    incarnation: str
+    token: int
+    states: tuple[FollowerState, ...]
+
+
+@frozen
+class UsageChanged:
+    """A ready rqlited has become unused, or is in use again. It is unused when it has applied its
+    log, and no worker, no other member and no effect has needed it for a moment. A new run is in
+    use. If the process was paused, it has been resumed already."""
 
     now: int
     incarnation: str
     run: int
+    in_use: bool
 
 
 @frozen
@@ -572,10 +586,10 @@ Input = (
     | LeaderChanged
     | LeaderSuspected
     | LeaderChecked
-    | ProcessPaused
-    | ProcessResumed
-    | ResumeNeeded
-    | ReadPaused
+    | Deposed
+    | UsageChanged
+    | FollowersChecked
+    | LeaseWanted
     | Probed
     | Snapshotted
     | ContentsRead

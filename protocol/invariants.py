@@ -68,10 +68,8 @@ def _reads_retained_copy(replica: Replica) -> bool:
 def _of_replica(state: NodeState, replica: Replica) -> Iterator[str]:
     if replica.gate.open and (not replica.serving or not replica.process.ready):
         yield f"its gate is open although its process is {replica.process.state}"
-    if (replica.process.pause is None) == (
-        replica.process.suspended or replica.process.state == "resuming"
-    ):
-        yield f"its pause does not match its process, which is {replica.process.state}"
+    if replica.process.paused and not (replica.process.ready and replica.process.unused_since):
+        yield f"it is paused although its process is {replica.process.state}, or in use"
     if replica.vote and (replica.gate.open or replica.vote != replica.epochs.promise.epoch):
         yield (
             f"voted for {replica.vote} with the gate open or {replica.epochs.promise.epoch} "
@@ -122,8 +120,7 @@ def _of_replica(state: NodeState, replica: Replica) -> Iterator[str]:
     full = len(state.starting) >= overload.start_slots(state)
     full = full or admission.running(state) >= state.config.max_databases
     if replica.process.queued is not None and not replica.gate.readers.workers and not full:
-        promised = state.timers.is_set("resume", incarnation)
-        held = promised or not rollback.may_start(state, replica.record)
+        held = not rollback.may_start(state, replica.record)
         if not held and not admission.has_its_share(state, replica.record.creation.app):
             yield "its start is queued although nothing blocks it (P34)"
     if replica.awake != (incarnation in state.awake):

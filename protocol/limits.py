@@ -155,28 +155,35 @@ PROMISE_DOUBLES: Final = 2
 PRE_VOTE_WINDOW: Final = 300 * MILLISECOND
 """How long a member supports one candidate. The election itself has to fit into this time too."""
 PRE_VOTE_ROUNDS: Final = 4
-"""How many pre-votes a member without a leader holds. After that many, Raft's timer has made the
-member a candidate, and a candidate ignores ``TimeoutNow``."""
+"""How many pre-votes a member holds in quick succession when it has lost its leader."""
+ELECTION_RETRY: Final = 1 * SECOND
+"""Further pre-votes, and any after a campaign, follow after once to twice this time."""
+CAMPAIGN_DOUBLINGS: Final = 2
+"""That time doubles with each campaign of the member, but only this often."""
+YIELDED_ROUNDS: Final = 8
+"""How many rounds a member that should not lead leaves to the others. They take about 7 s."""
+UNANSWERED_ROUNDS: Final = 5
+"""After this many pre-votes in a row without a majority of responses, a candidate turns to the
+members' Raft ports. They take about 4 s."""
+STRAINED_CHECK: Final = 5 * SECOND
+"""On a strained node, slow requests cause a check of a leader at most this often."""
 
-# This constant concerns reads of sleeping databases.
-PAUSE_AFTER: Final = SECOND
-"""A database may be paused when it has not been written for this long."""
-PAUSE_REJECTIONS: Final = 6
-"""That time doubles with each pause that a member has refused, but only this often."""
-PAUSE_POLL: Final = 500 * MILLISECOND
-PAUSE_PROMISE: Final = 400 * MILLISECOND
-"""A member that confirms a pause takes no part in Raft for this long (P80)."""
-PAUSE_LEASE: Final = 350 * MILLISECOND
-"""Default reads rely on a confirmation for this long. The rest of the promise covers the worker's
-own lease of 20 ms, and clocks that run at different speeds."""
-PAUSE_RETRY: Final = 100 * MILLISECOND
-"""A request for a confirmation is repeated after this time at the earliest."""
-SHORT_PAUSE: Final = 200 * MILLISECOND
-"""After a pause of less than this, none of Raft's timers has expired, so no election is needed."""
-RESUME_STEP: Final = 150 * MILLISECOND
-"""A resuming member first repeats its order after this time, and then at doubling intervals."""
-RESUME_TIMEOUT: Final = 2 * SECOND
-"""After this time without a leader, a resume is left to the ordinary elections."""
+# These constants concern pauses (P81) and leases (P80).
+PAUSE_RETRY: Final = 1 * SECOND
+"""A pause that was not possible is tried again after this time."""
+LEASE_PROMISE: Final = 400 * MILLISECOND
+"""A member that vouches for its leader supports no other candidate for this long."""
+READ_LEASE: Final = 350 * MILLISECOND
+"""Default reads rely on that for this long. The rest of the promise covers clocks that run at
+different speeds."""
+LEASE_SHARED: Final = 10 * MILLISECOND
+"""A node sends another one at most one request for a lease within this time."""
+SUPPORT_BINDS: Final = 2 * SECOND
+"""A member that has supported a candidate vouches for no other node for this long."""
+LEADERS_PAGE: Final = 400
+"""How many databases one message about leases or leaders names."""
+
+# These constants concern reads of sleeping databases.
 CURRENT_TIMEOUT: Final = 500 * MILLISECOND
 """How long a current read waits for the members before it wakes the database (P35). They usually
 respond within 2 ms. If not, the nodes are busy, and a wake would take much longer."""
@@ -230,8 +237,8 @@ RECEIPTS: Final = 8
 RECOVERY_GAP: Final = 1000
 """A recovery raises the generation by this much, like etcd's ``--bump-revision`` (P68)."""
 LEASE: Final = 2 * SECOND
-"""The least time that a drop waits for a Raft leader without a majority to step down. It waits
-longer if ``Config.leader_lease`` requires that."""
+"""How long a drop waits until a leader that has missed it serves no more reads. That is longer than
+any promise (P80)."""
 ORPHAN_GRACE: Final = 1800 * SECOND
 """Data that belongs to no replica is checked again after this time, before it is given up."""
 KILL_GRACE: Final = 500 * MILLISECOND
@@ -352,7 +359,7 @@ assert KNOWN_NODES * (PEER_BYTES + 30) < MESSAGE_BYTES / 2, (
 assert OFFER_WINDOW + CREATION_RETRY < CREATION_DEADLINE
 assert OFFER_WINDOW + REBUILD_WINDOW <= OFFERED_SPACE
 assert WAKE_REPEAT < WAKE_DEADLINE
-assert PAUSE_LEASE < PAUSE_PROMISE
+assert READ_LEASE < LEASE_PROMISE < SUPPORT_BINDS <= LEASE
 assert DRAIN_WINDOW < VOTE_WINDOW
 assert SEAL_WINDOW < VOTE_WINDOW
 assert COMPARE_WINDOW < VOTE_WINDOW, "a vote is void after that"

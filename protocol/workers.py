@@ -7,14 +7,9 @@ would make its start a fifth slower.
 
 from __future__ import annotations
 
-from typing import Literal
-
 from attrs import frozen
 
 from protocol.wire.records import ApiKey, Phase
-
-PausedAs = Literal["", "leader", "follower"]
-"""The role of a replica whose rqlited is paused, or empty if it runs."""
 
 # Inputs.
 
@@ -90,37 +85,24 @@ class GateAck:
 
 @frozen
 class Used:
-    """``count`` queries passed a worker's gate since its last report; ``in_flight`` still run.
-    ``wrote`` says whether any has written to the local replica."""
+    """``count`` queries passed a worker's gate since its last report; ``in_flight`` still run."""
 
     now: int
     worker: int
     incarnation: str
     count: int
     in_flight: int
-    wrote: bool = False
 
 
 @frozen
-class ResumeNeeded:
-    """A request waits for a paused rqlited, or was already under way when the pause began. A worker
-    or the node itself sends this, and repeats it while it waits."""
+class LeaseWanted:
+    """A worker has a default read of a database that this node leads, and its lease is over, or
+    will be soon (P80). ``again`` means that the read has already waited for one. The response is a
+    :class:`LeaseGranted`, or nothing."""
 
     now: int
     incarnation: str
-
-
-@frozen
-class ReadPaused:
-    """A worker requests to read the files of a paused leader (P80). The response is
-    :class:`ReadConfirmed`, or a gate that is no longer paused. The worker repeats the request with
-    the same ``token`` while it waits."""
-
-    now: int
-    worker: int
-    incarnation: str
-    token: int
-    strong: bool
+    again: bool = False
 
 
 @frozen
@@ -199,13 +181,12 @@ class ExtendWake:
 
 
 @frozen
-class ReadConfirmed:
-    """The files have every write that was acknowledged before the :class:`ReadPaused` with this
-    ``token``."""
+class LeaseGranted:
+    """Notify all workers that these databases get no leader on another node before ``until`` (µs,
+    the machine's monotonic clock). Any later :class:`protocol.effects.Gate` ends the lease."""
 
-    worker: int
-    incarnation: str
-    token: int
+    until: int
+    incarnations: tuple[str, ...]
 
 
 @frozen

@@ -16,9 +16,6 @@ Range = tuple[int, int]
 PROCESS_UP: Final[Range] = (30 * MILLISECOND, 50 * MILLISECOND)
 """The time from exec until rqlited has bound its HTTP and Raft ports. It was measured with
 /readyz?noleader, at 37-46 ms."""
-HEARTBEAT: Final = 1 * SECOND
-"""The value of -raft-timeout, unless a scenario sets another one. Raft's own timer starts an
-election after one to two such timeouts."""
 HANDSHAKE: Final[Range] = (2 * MILLISECOND, 6 * MILLISECOND)
 """The time to open a TLS connection to a Raft port."""
 ELECTION: Final[Range] = (5 * MILLISECOND, 15 * MILLISECOND)
@@ -71,14 +68,10 @@ HEAD_START: Final = 40 * MILLISECOND
 between the start times of any two members."""
 EXIT_SEEN: Final[Range] = (200, 2 * MILLISECOND)
 PROBE_TIMEOUT: Final = 2 * SECOND
-PAUSE: Final[Range] = (1 * MILLISECOND, 5 * MILLISECOND)
-"""The time to check and stop a process, or to continue it and start its campaign."""
-PAUSE_CATCH_UP: Final = 100 * MILLISECOND
-PAUSE_POLL: Final = 20 * MILLISECOND
-"""A follower has ``PAUSE_CATCH_UP`` to reach the end of its leader's log, and is polled at the
-interval ``PAUSE_POLL``."""
-RESUME_REPEAT: Final = 500 * MILLISECOND
-"""The interval at which a request of the node repeats that it needs a paused rqlited."""
+LINGER: Final = 250 * MILLISECOND
+"""An rqlited is unused this long after its last request."""
+FOLLOWER_TIMEOUT: Final = 1250 * MILLISECOND
+"""How long a check of the followers waits for one that does not respond."""
 
 # The CPU costs apply to scenarios that set ``cores`` (``sim.cpu``). They were measured while three
 # nodes created, woke and hibernated databases of three replicas.
@@ -92,9 +85,8 @@ TIMER_WORK: Final = 100
 STEP_WORK: Final = 4 * MILLISECOND
 """The CPU time that a node needs for one input, including libp2p and the effects of the step. A
 wake and a sleep cost three nodes 380 ms for 100 inputs."""
-PAUSE_STEP_WORK: Final = 1500
-"""The same for an input of a pause, which stores nothing and starts no process. A read of a paused
-database has three of them, which adds about 5 ms on real nodes too."""
+PAUSE_STEP_WORK: Final = 1000
+"""The same for an input of a pause or a lease, which stores nothing and starts no process."""
 QUERY_WORK: Final = 1 * MILLISECOND
 """The CPU time that a gateway worker needs for one query. A real query takes 0.3 ms if there are
 many, and 2 ms if it comes alone."""
@@ -156,12 +148,12 @@ APPLY_TIMEOUT: Final = 1 * SECOND
 """How long a member waits for its replica to apply a committed entry. This is an estimate."""
 STALL_TIMEOUT: Final = 1 * SECOND
 """A local rqlited that does not respond for this long counts as stalled."""
-PAUSED_TIMEOUT: Final = 3 * SECOND
-"""How long a query waits at a paused replica, for a confirmation or for a resume."""
-PAUSED_RETRY: Final = 100 * MILLISECOND
-"""The worker repeats its request after this time, and then at doubling intervals."""
-WORKER_LEASE: Final = 20 * MILLISECOND
-"""Default reads may use a confirmation for this long from when it was requested."""
+LEASE_RENEWAL: Final = 175 * MILLISECOND
+"""A read that finds less of its lease left than this requests the next one."""
+LEASE_REPEAT: Final = 25 * MILLISECOND
+"""The worker repeats that request after this time, and then at doubling intervals."""
+LEASE_WAIT: Final = 500 * MILLISECOND
+"""A read that has waited this long for a lease goes through the log."""
 
 # Clients and the network between machines.
 TO_GATEWAY: Final[Range] = (50, 150)
@@ -183,14 +175,6 @@ ROUTE_TTL: Final = 5 * SECOND
 CONNECT: Final[Range] = (20 * MILLISECOND, 200 * MILLISECOND)
 """The time from the start of a node, or the repair of a link, until the connection is
 established."""
-
-
-def leader_lease(heartbeat: int) -> int:
-    """Return the -raft-leader-lease-timeout that a real node sets when its -raft-timeout is
-    ``heartbeat``. Both are in µs."""
-    return min(heartbeat, max(250 * MILLISECOND, heartbeat * 2 // 5))
-
-
 HEALTH_POLL: Final = 1_000_000
 """The time until a node notices that its rqlited binary cannot be executed, or that it can
 again."""

@@ -5,7 +5,7 @@ story: |
   creation restarted it, so the member never started.
 seed: 8002552
 lasts: 62125ms
-nodes: {count: 4, replication_factor: 3, hibernation_timeout: 10s, heartbeat: 1s}
+nodes: {count: 4, replication_factor: 3, hibernation_timeout: 10s}
 workload:
   - {database: shop/orders, at: 11s, node: n1}
   - {database: shop/users, at: 11s, node: n4}

@@ -4,7 +4,7 @@ story: |
   The coordinator requests a later one, and the restore completes.
 seed: 7000272
 lasts: 22s
-nodes: {count: 3, replication_factor: 3, health_interval: 3s, hibernation_timeout: 4s, keep_running: 0}
+nodes: {count: 3, replication_factor: 3, health_interval: 3s, hibernation_timeout: 4s}
 workload:
   - {database: shop/orders, at: 2s, node: n1}
   - {database: shop/orders, at: 11s, node: n3}

@@ -4,7 +4,7 @@ story: |
   whose pause has begun, and the restore completes.
 seed: 7000084
 lasts: 22s
-nodes: {count: 4, replication_factor: 3, health_interval: 1s, hibernation_timeout: 0, keep_running: 0}
+nodes: {count: 4, replication_factor: 3, health_interval: 1s, hibernation_timeout: 0}
 workload:
   - {database: shop/orders, at: 11882ms, node: n4}
 faults:

@@ -21,21 +21,13 @@ class Process(StateMachine):
     class running(State.Compound):  # noqa: N801
         starting = State(initial=True)  # This state begins when the start is queued.
         ready = State()  # A strong read has succeeded.
-        pausing = State()  # The workers are notified, and then SIGSTOP is sent.
-        paused = State()
-        resuming = State()  # SIGCONT has been sent, and the member campaigns.
         snapshotting = State()
         stopping = State()  # SIGTERM has been sent.
 
         started = starting.to(ready)
-        # :mod:`protocol.replica.pause` sends these four events.
-        pause = ready.to(pausing)
-        suspended = pausing.to(paused)
-        campaign = paused.to(resuming)
-        resume = ready.from_(pausing, paused, resuming)
         snapshot = ready.to(snapshotting)
         keep = snapshotting.to(ready)
-        terminate = stopping.from_(starting, ready, pausing, paused, resuming, snapshotting)
+        terminate = stopping.from_(starting, ready, snapshotting)
 
     request = none.to(requesting)
     launch = running.starting.from_(none, requesting)

@@ -23,7 +23,7 @@ from protocol.ids import derived
 from protocol.inputs import Boot
 from protocol.local import hibernation
 from protocol.reconfigure import fence
-from protocol.replica import archive, origin, pause
+from protocol.replica import archive, lease, origin
 from protocol.replica.transitions import fire
 from protocol.state.replica import (
     DropState,
@@ -156,7 +156,7 @@ def _resume(turn: Turn, records: list[Record], loaded: dict[type, list[Any]]) ->
             drop=DropState(prepared.get(key, 0)),
             fence=FenceState(accepted.get(key)),
         )
-        pause.on_boot(turn, replica)
+        lease.on_boot(turn, replica)
         if resting:
             hibernation.begin(turn, replica, "assume", record.version.epoch)
         turn.state.add_replica(replica)

@@ -20,7 +20,7 @@ from protocol.local import bootstrap, gates
 from protocol.membership import change, join, startup
 from protocol.planner import observe
 from protocol.reconfigure import fence
-from protocol.replica import pause, process
+from protocol.replica import election, process
 from protocol.replica.transitions import fire
 from protocol.serve import sealed
 from protocol.state.replica import Replica
@@ -47,7 +47,6 @@ def on_ready(turn: Turn, ready: ProcessReady) -> None:
     replica.process.ready_at, replica.process.http = turn.now, ready.http
     replica.process.voters, replica.process.leader = ready.voters, ready.leader
     replica.process.hung = replica.process.overdue = 0
-    pause.note_write(turn, replica)
     because = "a strong read passed for the first time"
     raft = turn.state.config.raft
     turn.decide("instance started", replica, because, http_port=ready.http, raft_port=raft)
@@ -75,6 +74,8 @@ def on_probed(turn: Turn, probed: Probed) -> None:
         replica.process.voters, replica.process.leader = probed.voters, probed.leader
         replica.process.size, replica.process.applied = probed.file_bytes, probed.applied
         observe.note_probe(replica, probed)
+    else:
+        election.suspect(turn, replica)
     schedule.update_state(turn, replica)
     match purpose:
         case "idle":
@@ -135,6 +136,8 @@ def on_exited(turn: Turn, exited: ProcessExited) -> None:
         bootstrap.on_written(turn, replica)
     elif exited.cause == "origin_missing":
         bootstrap.on_origin_missing(turn, replica)
+    if replica.leads:
+        election.step_aside(turn, replica)
     # The process may have taken part in a write, even if it was never ready.
     sealed.revoke(turn, replica)
     process.fire(turn, replica, "exited")

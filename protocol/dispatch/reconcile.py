@@ -18,7 +18,6 @@ from protocol.local import bootstrap, endings, gates, hibernation
 from protocol.membership import change, join
 from protocol.planner import observe
 from protocol.reconfigure import coordinator, fence, orders
-from protocol.replica import pause
 from protocol.replica.transitions import Subject, fire
 from protocol.state.replica import SERVING, Replica
 from protocol.turn import Turn
@@ -142,7 +141,6 @@ def on_status_request(turn: Turn, sender: Peer, message: ReplicaStatusRequest) -
     replica = turn.state.replicas.get(message.incarnation)
     if replica is not None:
         observe.note_present(replica, sender)
-        pause.on_member_active(turn, replica)
     replica_status.send(turn, sender, message.incarnation)
 
 

@@ -15,7 +15,7 @@ from protocol.ids import DatabaseName, InvalidName, label_of
 from protocol.inputs import DatabaseRequest, GateAck, Used
 from protocol.membership import join, unhealthy
 from protocol.reconfigure import fence
-from protocol.replica import admission, orphans, pause
+from protocol.replica import admission, orphans
 from protocol.serve import lookup, room, routing
 from protocol.state.node import RoomWait
 from protocol.state.replica import Replica
@@ -239,8 +239,6 @@ def on_used(turn: Turn, report: Used) -> None:
     if replica is None or report.worker not in turn.state.workers:
         return
     replica.gate.in_flight[report.worker] = report.in_flight
-    if report.wrote:
-        pause.note_write(turn, replica)
     if report.count or report.in_flight:
         voting.on_query(turn, replica)
 
@@ -256,5 +254,4 @@ def on_gate_ack(turn: Turn, ack: GateAck) -> None:
     ):
         return
     replica.gate.acks[ack.worker] = replica.gate.in_flight[ack.worker] = ack.in_flight
-    pause.advance(turn, replica)
     voting.consider_vote(turn, replica)

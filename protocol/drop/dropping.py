@@ -220,12 +220,7 @@ def on_prepared(turn: Turn, sender: Peer, message: DropPrepared) -> None:
     if work.prepared >= {member.peer for member in replica.record.joined}:
         _announce(turn, replica)
     elif not before and _stopped(replica, work):
-        turn.after("prepared", replica.incarnation, lease_wait(turn))
-
-
-def lease_wait(turn: Turn) -> int:
-    """Return the time (µs) after which a leader without a majority no longer answers any read."""
-    return max(limits.LEASE, turn.state.config.leader_lease * 3 // 2)
+        turn.after("prepared", replica.incarnation, limits.LEASE)
 
 
 def _stopped(replica: Replica, work: DropRound) -> bool:

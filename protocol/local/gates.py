@@ -9,7 +9,6 @@ from protocol import limits
 from protocol.effects import Forget, Gate
 from protocol.state.replica import Replica
 from protocol.turn import Turn
-from protocol.workers import PausedAs
 
 
 def _notify(turn: Turn, replica: Replica, worker: int | None = None) -> None:
@@ -23,15 +22,8 @@ def _notify(turn: Turn, replica: Replica, worker: int | None = None) -> None:
             replica.gate.generation,
             replica.gate.open,
             replica.process.http,
-            _paused_as(turn, replica),
         )
     )
-
-
-def _paused_as(turn: Turn, replica: Replica) -> PausedAs:
-    if (pause := replica.process.pause) is None:
-        return ""
-    return "leader" if pause.leader == turn.me else "follower"
 
 
 def open(turn: Turn, replica: Replica) -> None:  # noqa: A001
@@ -43,8 +35,7 @@ def close(turn: Turn, replica: Replica) -> None:
 
 
 def refresh(turn: Turn, replica: Replica) -> None:
-    """Notify the workers that rqlited is about to pause, or runs again. A closed gate carries that
-    news when it opens."""
+    """Begin a new generation of an open gate, which ends the workers' leases (P80)."""
     if replica.gate.open:
         _set(turn, replica, True)
 

@@ -27,7 +27,6 @@ from attrs import evolve
 from protocol import limits
 from protocol.charts.reconfiguration import RECONFIGURATION
 from protocol.cluster import epochs, health, maintenance, placement
-from protocol.drop import dropping
 from protocol.effects import Problem
 from protocol.ids import Peer
 from protocol.local import bootstrap, promises
@@ -484,7 +483,7 @@ def _choose(turn: Turn, work: ReconfigurationRound, waited: bool) -> None:
 
 def _lease_ends(turn: Turn) -> int:
     """Return the time until which a leader that is not fenced may still answer reads."""
-    return turn.now + dropping.lease_wait(turn)
+    return turn.now + limits.LEASE
 
 
 def _chosen(work: ReconfigurationRound, got: dict[Peer, AcceptResponse]) -> bool:

@@ -17,7 +17,7 @@ from protocol.effects import Fetch, ReadLogEnd
 from protocol.hibernate import wake
 from protocol.local import bootstrap, endings, gates, hibernation, promises
 from protocol.membership import join
-from protocol.replica import archive, origin, process
+from protocol.replica import archive, lease, origin, process
 from protocol.replica.transitions import fire
 from protocol.serve import sealed
 from protocol.state.replica import EpochState, Replica
@@ -99,13 +99,25 @@ def follow(turn: Turn, replica: Replica) -> None:
     if replica.record.fenced and not turn.state.timers.is_set("fenced", replica.incarnation):
         replica.fence.waits_since = turn.now
         await_coordinator(turn, replica)
-    if replica.process.state != "none":
+    if not has_stopped(turn, replica):
         return
     if replica.fence.superseded and replica.state == "fenced":
         _resume(turn, replica)
     for request, task in sorted(turn.state.tasks.items()):
         if task.waits == "exit" and task.incarnation == replica.incarnation:
             read_log(turn, request, task)
+
+
+def has_stopped(turn: Turn, replica: Replica) -> bool:
+    """Return whether this member's rqlited has exited, and no leader serves reads because of its
+    promise (P80). If only the promise is left, :func:`follow` runs again when that ends. The next
+    generation would otherwise begin while a leader that has missed the fence reads the old one."""
+    if replica.process.state != "none":
+        return False
+    if lease.promised_to(turn, replica):
+        turn.state.timers.set("vouched", replica.incarnation, replica.process.promised_until)
+        return False
+    return True
 
 
 def await_coordinator(turn: Turn, replica: Replica) -> None:

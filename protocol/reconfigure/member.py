@@ -148,12 +148,8 @@ def on_fence(turn: Turn, sender: Peer, message: FenceRequest) -> None:
 def _read_after_exit(turn: Turn, request: int, task: Task) -> None:
     replica = turn.state.replicas.get(task.incarnation)
     task.waits = "exit"
-    if replica is None or _exited(replica):
+    if replica is None or fence.has_stopped(turn, replica):
         fence.read_log(turn, request, task)
-
-
-def _exited(replica: Replica) -> bool:
-    return replica.process.state == "none"
 
 
 def on_log_end(turn: Turn, read: LogEndRead) -> None:

@@ -25,7 +25,7 @@ from protocol.cluster import rollback
 from protocol.ids import Peer
 from protocol.inputs import PutToSleep, SetPreference
 from protocol.local import gates, hibernation
-from protocol.replica import overload, pause, process
+from protocol.replica import overload, process
 from protocol.serve import room, sealed
 from protocol.state.node import NodeState
 from protocol.state.replica import Replica
@@ -48,7 +48,7 @@ def idle_timeout(turn: Turn, replica: Replica) -> int:
     cost of the database's last wake, unless an operator has set its timeout. On a node that lags,
     a paused database stays as it is, because only its hibernation would take CPU time."""
     timeout = replica.sleeps_after(turn.state.config)
-    if overload.lags(turn.state) and replica.process.suspended:
+    if overload.lags(turn.state) and replica.process.paused:
         return timeout * limits.MOST_TIMEOUTS
     if replica.record.preference.sleep_after < 0:
         proportional = timeout * _wake_cost(replica) // limits.RESTORE_PER_TIMEOUT
@@ -191,9 +191,7 @@ def _begin(turn: Turn, evict: bool) -> None:
         [
             other
             for other in waiting
-            if sealed.revoked(other)
-            and not pause.promised(turn, other)
-            and rollback.may_start(state, other.record)
+            if sealed.revoked(other) and rollback.may_start(state, other.record)
         ],
         key=lambda other: (
             not _urgent(turn, other),

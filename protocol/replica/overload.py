@@ -5,11 +5,11 @@ runs takes CPU time even while nobody uses it, and a slow one takes more, for el
 So beyond some number of running databases, a machine would never recover
 (``specs/design/overload.md#short-of-cpu-time``).
 
-- A node that *lags* puts off what can wait. It runs fewer starts at a time, exempts no database
-  from pauses, and lets paused ones stay awake.
-- A node is *strained* if it lags more, and many databases run. Then it lets no further one run: it
-  rejects wakes and creations, and resumes wait. Its gateway workers shed load, and it holds no
-  pre-vote for a slow query. All that ends as soon as enough databases have paused."""
+- A node that *lags* puts off what can wait. It runs fewer starts at a time, and lets paused
+  databases stay awake.
+- A node is *strained* if it lags more, and many databases run. Then it rejects wakes and creations,
+  its gateway workers shed load, and it rarely checks a leader for a slow query. All that ends as
+  soon as enough databases have paused."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def _running_by_app(state: NodeState) -> Counter[str]:
 
 
 def _takes_cpu(replica: Replica) -> bool:
-    """A sole member sends no heartbeats. It is never paused either, so if it counted, nothing would
-    end the strain."""
+    """A sole member sends nothing. It is never paused either, so if it counted, nothing would end
+    the strain."""
     alone = len(replica.record.members) == 1
-    return replica.process.state != ("ready" if alone else "paused")
+    return not (replica.process.ready if alone else replica.process.paused)

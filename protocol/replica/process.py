@@ -11,7 +11,6 @@ from typing import Final
 
 from protocol import limits
 from protocol.charts.process import PROCESS
-from protocol.cluster import maintenance
 from protocol.effects import (
     Mode,
     Probe,
@@ -31,7 +30,7 @@ from protocol.wire.rows import ReplicaDirectory
 TIMERS = (
     *("backoff", "idle", "wake", "quorum", "drain", "votes", "stops", "reach", "doubt", "promise"),
     *("reprobe", "resolve", "origin", "activate", "rebuild", "change", "start"),
-    *("current", "behind", "prepared", "resume"),
+    *("current", "behind", "prepared"),
 )
 """The kinds of all deadlines that a database can have on this node."""
 
@@ -48,17 +47,17 @@ def fire(turn: Turn, replica: Replica, event: str) -> None:
         state.vanished.discard(incarnation)
     else:
         replica.process.election = None
-        turn.cancel("election", incarnation)
-        turn.cancel("transfer", incarnation)
+        replica.process.unused_since = 0
+        for kind in ("election", "transfer", "pause"):
+            turn.cancel(kind, incarnation)
         archive.on_process_ended(turn, replica)
     if replica.process.state != "starting":
         replica.process.queued = None
         state.queued_starts.discard(incarnation)
         state.starting.discard(incarnation)
         turn.cancel("start", incarnation)
-    if replica.process.state not in ("pausing", "paused", "resuming"):
-        replica.process.pause = None
-        turn.cancel("resume", incarnation)
+    if replica.process.state != "ready":
+        replica.process.paused_at = 0
     state.reindex(replica)
 
 
@@ -178,7 +177,6 @@ def launch(turn: Turn, replica: Replica, mode: Mode, join: tuple[str, ...] = ())
     sources = tuple(peer for peer in record.peers if peer != turn.me)
     first = replica.process.unstarted if mode == "bootstrap" else None
     who = creation.internal, creation.incarnation, replica.process.run
-    yields = maintenance.yields(turn)
     votes, incomplete = own.raft != 0, replica.membership.joining != 0
     start = Start(
         *who,
@@ -186,7 +184,6 @@ def launch(turn: Turn, replica: Replica, mode: Mode, join: tuple[str, ...] = ())
         node_id,
         join,
         sources,
-        yields,
         votes,
         incomplete,
         record.generation,
@@ -201,8 +198,6 @@ def launch(turn: Turn, replica: Replica, mode: Mode, join: tuple[str, ...] = ())
         return
     replica.process.queued = start
     turn.state.queued_starts.add(replica.incarnation)
-    if turn.now < replica.process.promised_until:
-        turn.state.timers.set("resume", replica.incarnation, replica.process.promised_until)
     if not sealed.revoked(replica):
         turn.decide(
             "start waits",
@@ -228,30 +223,23 @@ def probe(turn: Turn, replica: Replica, purpose: ProbeFor) -> None:
     turn.state.probes += 1
     replica.process.probe = (turn.state.probes, purpose)
     who = replica.incarnation, replica.process.run, turn.state.probes
-    turn.act(Probe(*who, strong=purpose not in WEAK, passive=purpose in ("idle", "vote")))
+    turn.act(Probe(*who, strong=purpose not in WEAK))
 
 
 def stop(turn: Turn, replica: Replica) -> None:
-    """Send SIGTERM, and SIGKILL after the stop timeout, whatever the process is doing. A paused
-    process cannot handle SIGTERM. It is killed as soon as its promise has ended, so that whatever
-    waits for its exit, such as a fence, also waits for that promise (P80)."""
+    """Send SIGTERM, and SIGKILL after the stop timeout, whatever the process is doing."""
     end_join_requests(turn, replica)
     if replica.process.queued is not None:
         fire(turn, replica, "cancel")
     elif replica.process.runs or replica.process.state == "snapshotting":
-        pause = replica.process.pause
-        stopped = replica.process.suspended and pause is not None and pause.signalled
-        kill_after = _promise_left(turn, replica) if stopped else turn.state.config.stop_timeout
         fire(turn, replica, "terminate")
         turn.cancel("reprobe", replica.incarnation)
-        turn.act(Terminate(replica.incarnation, replica.process.run, kill_after))
+        turn.act(
+            Terminate(replica.incarnation, replica.process.run, turn.state.config.stop_timeout)
+        )
     elif replica.process.state == "requesting":
         fire(turn, replica, "cancel")
         turn.cancel("rebuild", replica.incarnation)
-
-
-def _promise_left(turn: Turn, replica: Replica) -> int:
-    return max(0, replica.process.promised_until - turn.now)
 
 
 def end_join_requests(turn: Turn, replica: Replica) -> None:
@@ -275,8 +263,7 @@ def kill_soon(turn: Turn, replica: Replica) -> None:
     milliseconds, but rqlited may hang on a member whose machine is down. Killing rqlited loses
     nothing, since every write that it has acknowledged is on disk."""
     if replica.process.state == "stopping":
-        kill_after = max(limits.KILL_GRACE, _promise_left(turn, replica))
-        turn.act(Terminate(replica.incarnation, replica.process.run, kill_after))
+        turn.act(Terminate(replica.incarnation, replica.process.run, limits.KILL_GRACE))
 
 
 def retry_later(turn: Turn, replica: Replica) -> None:
@@ -299,6 +286,7 @@ def remove(turn: Turn, replica: Replica) -> None:
     sealed.revoke(turn, replica)
     for kind in TIMERS:
         turn.cancel(kind, incarnation)
+    turn.cancel("vouched", incarnation)
     archive.forget(turn, incarnation)
     turn.erase(f"promise/{incarnation}")
     turn.erase(f"instance/{incarnation}")

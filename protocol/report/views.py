@@ -238,7 +238,7 @@ def names(
 
 def paused(state: NodeState) -> int:
     """Return how many of this node's awake replicas are paused."""
-    return sum(state.replicas[incarnation].process.state == "paused" for incarnation in state.awake)
+    return sum(state.replicas[incarnation].process.paused for incarnation in state.awake)
 
 
 def directory(state: NodeState, records: Iterable[Record]) -> tuple[DatabaseView, ...]:

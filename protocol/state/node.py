@@ -368,6 +368,8 @@ class NodeState:
     again."""
     runs: int = 0
     probes: int = 0
+    leases_requested: dict[Peer, int] = Factory(dict[Peer, int])
+    """When this node has last requested a lease from each other node."""
     proofs: int = 0
     queued_starts: set[str] = Factory(set[str])
     """The replicas with ``process.queued``."""

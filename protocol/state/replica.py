@@ -94,22 +94,23 @@ class ProcessState:
     """How many deadlines this start has passed."""
     hung: int = 0
     """How many starts in a row have timed out. Each one doubles the time for the next."""
-    pause: rounds.Pause | None = None
-    """It is set exactly while ``state`` is ``pausing``, ``paused`` or ``resuming``."""
-    written_at: int = 0
-    """When this replica was last written through this node, or was started or resumed."""
-    rejections: int = 0
-    """How many pauses in a row another member has refused. Each doubles the wait for the next."""
+    unused_since: int = 0
+    """When the runtime has reported that nobody needs this rqlited, or 0 if it is in use."""
+    paused_at: int = 0
+    """When the replica was paused, or 0. Its log cannot change while this stays the same."""
+    promised_to: Peer = ""
     promised_until: int = 0
-    """No rqlited of this replica may take part in Raft before this time, unless the paused leader
-    orders that (P80). The promise outlives the process."""
-    maybe_paused: frozenset[Peer] = frozenset()
-    """The members that this one has to resume, and that have not confirmed that they run."""
+    """Until this time, the node ``promised_to`` may serve reads because this member has vouched for
+    it (P80). The promise outlives the process."""
+    supported: Peer = ""
+    supported_until: int = 0
+    """Until this time, this member vouches only for ``supported``, the last candidate that it has
+    supported in a pre-vote."""
 
     @property
     def ready(self) -> bool:
         """Whether rqlited serves. A paused one does, because any request to it resumes it."""
-        return self.state in ("ready", "pausing", "paused", "resuming")
+        return self.state == "ready"
 
     @property
     def runs(self) -> bool:
@@ -117,15 +118,9 @@ class ProcessState:
         return self.state == "starting" or self.ready
 
     @property
-    def suspended(self) -> bool:
-        """Whether rqlited is stopped, or may be at any moment."""
-        return self.state in ("pausing", "paused")
-
-    @property
-    def stopped_by(self) -> rounds.Pause | None:
-        """The pause that has stopped rqlited, if any. Its log cannot change while this stays the
-        same object."""
-        return self.pause if self.state == "paused" else None
+    def paused(self) -> bool:
+        """Whether rqlited takes no CPU time: it is a stopped leader, or an idle follower."""
+        return self.paused_at != 0
 
 
 @define

@@ -13,9 +13,9 @@ from attrs import Factory, define, frozen
 
 from protocol.effects import Problem
 from protocol.ids import Peer
-from protocol.inputs import CreateFrom
+from protocol.inputs import CreateFrom, FollowerState
 from protocol.wire import messages
-from protocol.wire.records import Attempt, Creation, LogEnd, Member, Position, Record
+from protocol.wire.records import Attempt, Creation, Member, Position, Record
 
 
 @define
@@ -39,56 +39,46 @@ class Election:
     """The member that this run follows, or its own node if it leads. It is empty if the run knows
     no leader."""
     leads: bool = False
+    since: int = 0
+    """When rqlited has reported the leader."""
+    suspects: bool = False
+    """Whether this member believes that its leader has gone, and so repeats its pre-votes."""
+    suspected_at: int = 0
+    """When a slow or failed request has last caused a check."""
     candidate: Peer = ""
     """The member to whose pre-vote request this member has responded, until that round ends."""
     token: int = 0
     """The candidate's number for the round."""
     check: int = 0
-    """The token of the last :class:`protocol.effects.CheckLeader`."""
+    """The token of the :class:`protocol.effects.CheckLeader` that is under way, or 0."""
+
+    # These fields are a candidate's. The counts begin when the member loses its leader.
     responses: dict[Peer, messages.PreVoteResponse] = Factory(dict[Peer, messages.PreVoteResponse])
-    rounds: int = 0
-    """The number of this member's pre-votes since it last knew a leader."""
     campaigned: bool = False
+    """Whether the current round has led to a campaign."""
+    rounds: int = 0
+    campaigns: int = 0
+    unanswered_rounds: int = 0
+    """How many rounds in a row no majority has responded to."""
+    next_round_at: int = 0
+    has_deposed: bool = False
+    """Whether a majority has given up its leader because of :class:`protocol.effects.Depose`."""
 
-
-@define
-class Pause:
-    """One member's part in the pause of a database (:mod:`protocol.replica.pause`)."""
-
-    leader: Peer
-    """The member that has decided on the pause."""
-    record: Record
-    """The database's record at that time. Its members are Raft's voters."""
-    end: LogEnd | None = None
-    """The last entry of the leader's log. The leader knows it once its rqlited is stopped."""
-    signalled: bool = False
-    """Whether the runtime has been ordered to stop the process."""
-    since: int = 0
-    """When the process was stopped, or in the state ``resuming``, when it was continued."""
-    asked_at: int = 0
-    """The leader's time of its last :class:`~protocol.wire.messages.PauseRequest`."""
-    order: Literal["", "continue", "campaign"] = ""
-    """How this member resumes as soon as its promise allows it, or empty if it stays paused."""
-    ordered: frozenset[Peer] = frozenset()
-    """The members that were the first to be resumed for this member's campaign."""
-
-    # The other fields are the leader's.
-    confirmed: dict[Peer, int] = Factory(dict[Peer, int])
-    """For each follower, the time of the last request that it has confirmed."""
-    reads: dict[tuple[int, bool], PausedRead] = Factory(dict[tuple[int, bool], "PausedRead"])
-    """The reads that wait for a confirmation, by their worker and by whether they are strong."""
-    needed_at: int = 0
-    """When a resume was first requested, or 0."""
-    refused_at: int = 0
-    """When a follower first refused, or 0."""
+    # These fields are a leader's.
+    vouched: dict[Peer, int] = Factory(dict[Peer, int])
+    """For each follower, the time of the last request for a lease that it has granted."""
+    follower_check: FollowerCheck | None = None
+    followers: dict[Peer, FollowerState] = Factory(dict[Peer, FollowerState])
+    """The result of the last check."""
 
 
 @frozen
-class PausedRead:
-    """A worker's request to read. It needs a majority that was paused at ``since`` or later."""
+class FollowerCheck:
+    """A :class:`protocol.effects.CheckFollowers` that is under way."""
 
     token: int
-    since: int
+    began: int
+    peers: tuple[Peer, ...]
 
 
 @define

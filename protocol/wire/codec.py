@@ -113,11 +113,9 @@ TAGS: Final[dict[int, type]] = {
     213: messages.AcceptResponse,
     214: messages.Reconfiguring,
     233: messages.HistoryUploaded,
-    234: messages.PauseRequest,
-    235: messages.PauseResponse,
-    236: messages.ResumeRequest,
-    237: messages.ResumeOrder,
-    238: messages.Resumed,
+    234: messages.LeaseRequest,
+    235: messages.LeaseResponse,
+    236: messages.Following,
     # Durable rows are never on the wire. They have the same encoding, so that tools that read
     # messages can read a store too.
     65: rows.NamePromise,

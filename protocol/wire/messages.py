@@ -647,49 +647,29 @@ class CurrentResponse:
 
 
 @frozen
-class PauseRequest:
-    """The node of a paused leader sends this to a follower, whose log must end at ``end``. The
-    follower stops its rqlited, unless it has done so already, and confirms that. ``at`` is the
-    sender's time, which only the sender interprets (P80)."""
+class LeaseRequest:
+    """A node requests a lease for all databases that it leads (P80). ``at`` is the sender's time,
+    which only the sender interprets."""
 
-    incarnation: str
-    end: LogEnd
     at: int
 
 
 @frozen
-class PauseResponse:
-    """The response to the `PauseRequest` with this ``end`` and ``at``. With ``paused``, the member
-    promises to take no part in Raft for a while. Otherwise it refuses, and needs its leader."""
+class LeaseResponse:
+    """The response to the `LeaseRequest` with this ``at``. The sender follows the requester in
+    these ``databases``, and promises to support no other candidate in them for a while. Each is
+    named by its incarnation and the stamp of its members. A long list takes several responses."""
 
-    incarnation: str
-    end: LogEnd
     at: int
-    paused: bool
+    databases: tuple[str, ...]
 
 
 @frozen
-class ResumeRequest:
-    """A paused follower sends this to its leader's node, because its own rqlited is needed."""
+class Following:
+    """With each heartbeat, a node sends this to each node that its replicas have as their leader.
+    For each database that the receiver does not lead, it sends a `PreVoteResponse`."""
 
-    incarnation: str
-
-
-@frozen
-class ResumeOrder:
-    """A member that is not paused orders another one to continue its rqlited. ``at`` is the
-    sender's time. An order from the leader releases the promises for its requests up to then
-    (P80)."""
-
-    incarnation: str
-    at: int
-
-
-@frozen
-class Resumed:
-    """The response to a `ResumeOrder` that has found the member running."""
-
-    incarnation: str
+    incarnations: tuple[str, ...]
 
 
 @frozen
@@ -733,9 +713,11 @@ class PreVoteRequest:
 @frozen
 class PreVoteResponse:
     """A member that does not lead responds to a `PreVoteRequest` with this. ``votes`` means that
-    its rqlited is running. ``leader`` is the member that it follows, or empty if it knows none or
-    cannot reach it. If ``token`` is 0, the message responds to no request, and says that the sender
-    leaves the lead to others."""
+    its rqlited is running. ``leader`` is the member that it follows, or to which it has
+    made a promise. It is empty if there is none, or if a check of that leader has failed.
+
+    If ``token`` is 0, the message responds to no request, and says that the sender
+    does not lead."""
 
     incarnation: str
     token: int
@@ -1079,11 +1061,9 @@ Message = (
     | JoinRequest
     | CurrentRequest
     | CurrentResponse
-    | PauseRequest
-    | PauseResponse
-    | ResumeRequest
-    | ResumeOrder
-    | Resumed
+    | LeaseRequest
+    | LeaseResponse
+    | Following
     | ReplacementNeeded
     | ReplacementOffer
     | JoinOrder

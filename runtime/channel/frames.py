@@ -29,11 +29,9 @@ from protocol.workers import (
     Hop,
     Keys,
     LeaderSuspected,
-    PausedAs,
-    ReadConfirmed,
-    ReadPaused,
+    LeaseGranted,
+    LeaseWanted,
     ReadSealed,
-    ResumeNeeded,
     RevokeTokens,
     Route,
     SealedAck,
@@ -132,7 +130,6 @@ class Gate:
     baseline: int = 0
     """How many batches the database had when this rqlited became ready. A follower is ready before
     it has applied its log, and until then its files show its last snapshot, however old that is."""
-    paused: PausedAs = ""
 
 
 @frozen
@@ -368,6 +365,16 @@ class Unpinned:
 
 
 @frozen
+class RqlitedInUse:
+    """A worker has begun to send requests to this database's rqlited, or has had all its responses.
+    The node keeps the process running in between (:mod:`runtime.rqlited.usage`)."""
+
+    worker: int
+    incarnation: str
+    in_use: bool
+
+
+@frozen
 class ReplicaDamaged:
     """The replica of this database has a wrong page, as ``because`` says. If that is empty, its
     file differs from its log, which the node verifies for itself."""
@@ -423,7 +430,7 @@ ToWorker = (
     | Leave
     | Gate
     | NewLeader
-    | ReadConfirmed
+    | LeaseGranted
     | SnapshotPending
     | Hold
     | TokenKeys
@@ -459,12 +466,11 @@ WorkerInput = (
     | GateAck
     | Used
     | LeaderSuspected
-    | ReadPaused
-    | ResumeNeeded
+    | LeaseWanted
 )
 """The only inputs that a worker can give the engine. No other input can be decoded."""
 
-FromWorker = WorkerInput | ListNames | ReplicaDamaged
+FromWorker = WorkerInput | ListNames | ReplicaDamaged | RqlitedInUse
 
 ToHost = Alive | Unpinned | Served | Operate | EndPoll | Audited | Submitted
 

@@ -28,7 +28,7 @@ from protocol.workers import (
     ExtendWake,
     Forget,
     Keys,
-    ReadConfirmed,
+    LeaseGranted,
     Route,
     TrustGateways,
     WorkerJoined,
@@ -376,15 +376,15 @@ class Worker:
                 parts.gates.protocol = frame.protocol
                 parts.admission.strained = frame.strained
                 self._channel.send(Alive(parts.gates.worker))
-            case ReadConfirmed():
-                parts.router.read_confirmed(frame)
+            case LeaseGranted():
+                parts.gates.leases.grant(frame)
             case Gate():
-                parts.router.before_gate(frame)
                 if parts.gates.update(frame):
                     parts.router.opened(frame)
                     parts.queues.opened(frame.app, frame.name)
                     self._set_url(frame.incarnation, frame.url)
             case NewLeader():
+                parts.gates.leases.end(frame.incarnation)
                 if url := self._urls.get(frame.incarnation):
                     parts.upstream.leader_changed(url)
                 parts.router.new_leader(frame.incarnation)

@@ -27,6 +27,7 @@ from protocol.inputs import (
     Boot,
     Input,
     LeaderChanged,
+    UsageChanged,
 )
 from protocol.node import Config, Node
 from protocol.replica import overload
@@ -78,11 +79,10 @@ from runtime.node.store import Store
 from runtime.observability import logs
 from runtime.requests.operations import Identity as Caller
 from runtime.requests.registry import OPERATIONS
-from runtime.rqlited import pause
 from runtime.rqlited.binary import Binary
 from runtime.rqlited.confinement import ConfinementStatus
 from runtime.rqlited.relay import Relay
-from runtime.rqlited.supervisor import StartSpec, Supervisor, Timers
+from runtime.rqlited.supervisor import StartSpec, Supervisor
 from runtime.scans.scanner import Scanner, ScanSandbox
 from runtime.scans.tasks import F, Program, T
 from runtime.services.audit import AuditLog
@@ -226,9 +226,8 @@ def engine_config(means: Prerequisites) -> Config:
         rebalance_after=round(database.rebalance_after * 1e6),
         maintenance=round(settings.node.maintenance * 1e6),
         max_databases=database.max_databases,
-        keep_running=database.keep_running,
         starts=STARTS_PER_CORE * cores.usable(),
-        leader_lease=round(Timers(settings.rqlite.heartbeat_timeout).lease * 1e6),
+        leader_timeout=round(settings.rqlite.leader_timeout * 1e6),
         wake_deadline=round(wake * 1e6),
         bucket=settings.history.url and place(settings.history.url, means.cluster),
         evict_after=round(settings.history.evict_after * 1e6),
@@ -289,9 +288,10 @@ async def assemble(
 
     def leader_changed(spec: StartSpec, leader: str) -> None:
         feed(LeaderChanged(0, spec.incarnation, spec.run, leader))
-        run = supervisor.run_of(spec.incarnation)
-        if run is not None and pause.changes_leader(run, leader):
-            gateway.send(None, NewLeader(spec.incarnation))
+        gateway.send(None, NewLeader(spec.incarnation))
+
+    def usage_changed(spec: StartSpec, in_use: bool) -> None:
+        feed(UsageChanged(0, spec.incarnation, spec.run, in_use))
 
     network = platform.network(
         means.identity,
@@ -313,12 +313,12 @@ async def assemble(
     supervisor = platform.supervisor(
         means.binary,
         means.directories,
-        heartbeat_timeout=settings.rqlite.heartbeat_timeout,
         reserve=reserve,
         confine=means.walls.confine,
         secret=lambda: means.identity.keyring.current.key,
         on_line=log_line,
         on_leader=leader_changed,
+        on_usage=usage_changed,
         relay=relay,
         replay=replay_log,
     )

@@ -11,7 +11,7 @@ decisions say why something happened, these lines say when."""
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -34,7 +34,7 @@ from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.machine.ports import Ports, PortsExhausted
 from runtime.machine.quota import AppLimits
 from runtime.node.driver import monotonic
-from runtime.rqlited import contents, pause, sealed_files
+from runtime.rqlited import contents, sealed_files
 from runtime.rqlited.bootstrap import OriginMissing
 from runtime.rqlited.running import Run
 from runtime.rqlited.supervisor import Exit, Ready, StartSpec, Supervisor
@@ -146,11 +146,14 @@ class Executor:
             effects.CheckRestore: self._check_restore,
             effects.ExtendWake: self._waking,
             effects.Probe: self._probe,
-            effects.Pause: partial(processes.start_soon, self._pause),
+            effects.Pause: self._pause,
             effects.Resume: self._resume,
-            effects.ReadConfirmed: lambda action: gateway.send(action.worker, action),
-            effects.Campaign: self._campaign,
-            effects.CheckLeader: self._check_leader,
+            effects.LeaseGranted: partial(gateway.send, None),
+            effects.Campaign: partial(self._on_raft_port, self._campaign),
+            effects.CheckLeader: partial(self._on_raft_port, self._check_leader),
+            effects.CheckFollowers: partial(self._on_raft_port, self._check_followers),
+            effects.StepDown: partial(self._on_raft_port, self._step_down),
+            effects.Depose: partial(self._on_raft_port, self._depose),
             effects.RemoveVoters: self._remove_voters,
             effects.Snapshot: self._snapshot,
             effects.Contents: self._contents,
@@ -221,6 +224,13 @@ class Executor:
                 self._gateway.send(frames.worker_of(request), names)
             case frames.ReplicaDamaged(_, incarnation, because):
                 self._damaged(incarnation, because)
+            case frames.RqlitedInUse(worker, incarnation, in_use):
+                if (run := self._supervisor.run_of(incarnation)) is not None:
+                    run.usage.set(worker, in_use=in_use)
+            case inputs.WorkerLeft(_, worker):
+                for run in self._supervisor.running():
+                    run.usage.set(worker, in_use=False)
+                self._report(frame)
             case _:
                 self._report(frame)
 
@@ -231,10 +241,9 @@ class Executor:
     async def stop_all(self, kill_after: float) -> None:
         """Stop every rqlited when the node shuts down: send SIGTERM, and SIGKILL after
         ``kill_after`` seconds. Returns when all are reaped. The driver no longer runs, so none of
-        them is restarted. A paused one is killed at once, because it cannot handle SIGTERM."""
-        paused = {run.spec.incarnation for run in self._supervisor.running() if run.paused}
+        them is restarted."""
         for incarnation, run in self._runs.items():
-            self._supervisor.terminate(incarnation, run, 0 if incarnation in paused else kill_after)
+            self._supervisor.terminate(incarnation, run, kill_after)
         while self._runs:
             await self._all_ended.wait()
 
@@ -297,7 +306,6 @@ class Executor:
             voters=action.voters,
             join=action.join,
             sources=action.sources,
-            yields=action.yields,
             votes=action.votes,
             incomplete=action.incomplete,
             accepts=action.accepts,
@@ -370,7 +378,6 @@ class Executor:
             action.incarnation,
             strong=action.strong,
             timeout=PROBE_TIMEOUT,
-            passive=action.passive,
         )
         self._report(
             inputs.Probed(
@@ -388,38 +395,37 @@ class Executor:
             )
         )
 
-    def _run_of(self, action: effects.Pause | effects.Resume) -> Run | None:
-        run = self._supervisor.run_of(action.incarnation)
-        return run if run is not None and run.spec.run == action.run else None
-
-    async def _pause(self, action: effects.Pause) -> None:
-        end = None
-        if (run := self._run_of(action)) is not None:
-            on_needed = partial(self._report, inputs.ResumeNeeded(0, action.incarnation))
-            end = await pause.stop(run, action.voters, action.end, on_needed)
-        self._report(inputs.ProcessPaused(0, action.incarnation, action.run, end))
+    def _pause(self, action: effects.Pause) -> None:
+        if (run := self._supervisor.started(action.incarnation, action.run)) is not None:
+            run.usage.pause(run.process if action.stops else None)
 
     def _resume(self, action: effects.Resume) -> None:
-        requested = partial(self._report, inputs.ProcessResumed(0, action.incarnation, action.run))
-        if (run := self._run_of(action)) is None:
-            return  # The engine is about to learn of its exit.
-        if action.campaign:
-            self._processes.start_soon(pause.resume_and_campaign, run, requested)
-        else:
-            pause.resume(run)
+        if (run := self._supervisor.started(action.incarnation, action.run)) is not None:
+            run.usage.use()
 
-    def _campaign(self, action: effects.Campaign) -> None:
-        within = (action.deadline - monotonic()) / 1e6
-        self._processes.start_soon(
-            self._supervisor.campaign, action.incarnation, action.run, within, action.leader
-        )
+    def _on_raft_port(self, task: Callable[[Any, Run], Awaitable[object]], action: Any) -> None:
+        """Run an effect on a Raft port. If its run has ended, the engine is about to learn that,
+        and needs no outcome."""
+        if (run := self._supervisor.started(action.incarnation, action.run)) is not None:
+            self._processes.start_soon(task, action, run)
 
-    def _check_leader(self, action: effects.CheckLeader) -> None:
-        async def check() -> None:
-            reachable = await self._supervisor.reaches(action.incarnation, action.address)
-            self._report(inputs.LeaderChecked(0, action.incarnation, action.token, reachable))
+    async def _campaign(self, action: effects.Campaign, run: Run) -> None:
+        await self._supervisor.campaign(run, (action.deadline - monotonic()) / 1e6, action.leader)
 
-        self._processes.start_soon(check)
+    async def _check_leader(self, action: effects.CheckLeader, run: Run) -> None:
+        leads = await self._supervisor.check_leader(run, action.address, action.timeout / 1e6)
+        self._report(inputs.LeaderChecked(0, action.incarnation, action.token, leads))
+
+    async def _check_followers(self, action: effects.CheckFollowers, run: Run) -> None:
+        states = await self._supervisor.check_followers(run, action.addresses)
+        self._report(inputs.FollowersChecked(0, action.incarnation, action.token, states))
+
+    async def _step_down(self, _action: effects.StepDown, run: Run) -> None:
+        await self._supervisor.step_down(run)
+
+    async def _depose(self, action: effects.Depose, run: Run) -> None:
+        if await self._supervisor.depose(run, action.addresses, action.needed):
+            self._report(inputs.Deposed(0, action.incarnation, action.run))
 
     def _remove_voters(self, action: effects.RemoveVoters) -> None:
         self._processes.start_soon(self._remove, action)
@@ -561,7 +567,7 @@ class Executor:
         # closed gate.
         where = self._served.get(action.incarnation, _Served())
         whose = (action.incarnation, action.app, action.name)
-        gate = frames.Gate(*whose, action.generation, action.open, *where, action.paused)
+        gate = frames.Gate(*whose, action.generation, action.open, *where)
         if action.open and (size := self._max_size_of(action.incarnation)):
             self._gateway.send(action.worker, frames.MaxSize(action.incarnation, size))
         self._gateway.send(action.worker, gate)

@@ -4,31 +4,29 @@ rqlite reports errors with status 200 too, in ``error`` or ``results[i].error``,
 checked. Every read carries ``db_timeout``, since rqlited ignores a client's disconnect. No
 connection is opened in advance: an unused one delays rqlited's shutdown by five seconds.
 
-Every request of the node passes :meth:`RqliteHttp.request`, which has a paused rqlited resumed
-first. So no caller needs to know about pauses."""
+Every request of the node passes :meth:`RqliteHttp.request`, which resumes a paused rqlited.
+So no caller needs to know about pauses."""
 
 from __future__ import annotations
 
 import json
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from types import TracebackType
 from typing import Any, Final, Literal, cast
 from urllib.parse import quote
 
 import httptools
 import trio
-from attrs import define, field, frozen
+from attrs import frozen
 
-from runtime.machine.directories import WalState
 from runtime.rqlited.credentials import authorization
+from runtime.rqlited.usage import Usage
 
 _BODY: Final = 4 * 1024 * 1024
 """The size limit of a response body in bytes. ``/status`` needs only a few KB."""
 _IDLE: Final = 2
 _CHUNK: Final = 65536
-_REPEAT_S: Final = 0.5
-"""How often a request that waits for a paused rqlited repeats its need."""
 _BATCHES: Final = quote("SELECT batches FROM state")
 
 
@@ -89,20 +87,6 @@ class Store:
         return tuple(sorted(self.addresses))
 
 
-@define
-class Paused:
-    """What a paused rqlited reported just before it was stopped. It cannot have changed since."""
-
-    store: Store
-    on_needed: Callable[[], None]
-    """Has the process resumed."""
-    stopped: bool = False
-    """All threads were seen to have stopped. On a busy machine, that is long after SIGSTOP."""
-    ended: trio.Event = field(factory=trio.Event)
-    wal_state: WalState | None = None
-    """See :attr:`runtime.rqlited.running.Run.wal_state`."""
-
-
 class _Response:
     """Collects one response from the parser's callbacks."""
 
@@ -125,10 +109,9 @@ class RqliteHttp:
     def __init__(self, host: str, port: int, password: str = "") -> None:
         self.password = password
         """See :mod:`runtime.rqlited.credentials`."""
-        self.paused: Paused | None = None
-        """It is set from the SIGSTOP until rqlited can serve requests again."""
-        self.active = 0
-        """How many requests are under way."""
+        self.usage = Usage()
+        self._paused_store: tuple[int, Store] | None = None
+        """The store's state during a pause, and :attr:`Usage.uses` at that time."""
         self._host = host
         self._port = port
         self._idle: list[trio.SocketStream] = []
@@ -147,22 +130,8 @@ class RqliteHttp:
     def close(self) -> None:
         """Close the idle keep-alive connections. This is synchronous, because there is nothing to
         flush."""
-        self.end_pause()
         while self._idle:
             self._idle.pop().socket.close()
-
-    def end_pause(self) -> None:
-        """Let the requests go on that have waited for a resume."""
-        paused, self.paused = self.paused, None
-        if paused is not None:
-            paused.ended.set()
-
-    async def resumed(self) -> None:
-        """Have a paused rqlited resumed, and wait for that."""
-        while (paused := self.paused) is not None:
-            paused.on_needed()
-            with trio.move_on_after(_REPEAT_S):
-                await paused.ended.wait()
 
     async def strong_read(self, within: float) -> int:
         """Read through the Raft log, which succeeds only when a quorum has committed every entry
@@ -186,9 +155,15 @@ class RqliteHttp:
 
     async def store(self, within: float) -> Store:
         """The store's state. Call it rarely: rqlited walks through its data directory for it, which
-        takes a few milliseconds. This resumes nothing."""
-        if self.paused is not None:
-            return self.paused.store
+        takes a few milliseconds. A paused rqlited is asked only once until its next use."""
+        uses, was_paused = self.usage.uses, self.usage.paused
+        if self._paused_store is not None and self._paused_store[0] == uses:
+            return self._paused_store[1]
+        store = await self._request_store(within)
+        self._paused_store = (uses, store) if was_paused else None
+        return store
+
+    async def _request_store(self, within: float) -> Store:
         try:
             store = (await self.request("GET", "/status", within)).json()["store"]
             leader = store["leader"]["node_id"]
@@ -226,10 +201,8 @@ class RqliteHttp:
     async def request(self, method: str, target: str, within: float, body: bytes = b"") -> Reply:
         """Send one request, and return the response whatever its status is. Only a transport
         failure, a timeout or an oversized response raises :class:`RqliteError`."""
-        self.active += 1
         try:
-            with trio.fail_after(within):
-                await self.resumed()
+            with trio.fail_after(within), self.usage.request(changes=target != "/status"):
                 # A kept connection may be dead already. So a GET is retried, and a POST never
                 # uses one.
                 while self._idle and method == "GET":
@@ -253,8 +226,6 @@ class RqliteHttp:
             httptools.HttpParserUpgrade,
         ) as error:
             raise RqliteError(f"{method} {target.partition('?')[0]}: {error!r}") from error
-        finally:
-            self.active -= 1
 
     async def _connect(self) -> trio.SocketStream:
         # This does not use open_tcp_stream, because the address needs neither a resolver nor a

@@ -110,6 +110,7 @@ class ProcessConfig:
     secret: Callable[[], bytes]
     on_line: Callable[[str, str], None] | None
     on_leader: Callable[[StartSpec, str], None] | None
+    on_usage: Callable[[StartSpec, bool], None] | None
     relay: Relay | None
     replay: verification.Replay | None
     spawn: Spawn
@@ -339,7 +340,8 @@ def _admit(run: Run, config: ProcessConfig, stack: ExitStack) -> None:
             raise _NotStarted("killed", "before it was started")
         if config.relay is not None and spec.accepts:
             route = Route(spec.raft_port, files.tls.read_text("ascii"))
-            stack.enter_context(config.relay.route(server_name(spec.incarnation), route))
+            name = server_name(spec.incarnation)
+            stack.enter_context(config.relay.route(name, route, run.usage))
         orphans.record(files, spec.run, str(config.binary.path), None)
     except OSError as error:
         raise _NotStarted("disk", _describe(error)) from error
@@ -349,7 +351,6 @@ async def spawn(run: Run, config: ProcessConfig, stack: ExitStack) -> trio.abc.R
     """Create ``run.process``, which is killed when ``stack`` ends. Returns its stderr. Raises
     OSError."""
     spec, files, binary = run.spec, run.files, config.binary
-    timers = config.timers.yielding() if spec.yields else config.timers
     left = JOIN_WITHIN - (trio.current_time() - run.began)
     stdin, lifeline = os.pipe()
     stack.callback(os.close, lifeline)
@@ -364,7 +365,7 @@ async def spawn(run: Run, config: ProcessConfig, stack: ExitStack) -> trio.abc.R
         with trio.CancelScope(shield=True):
             run.process = process = await confined_start.open_process(
                 confinement(binary, files, spec) if config.confine else None,
-                arguments(binary, spec, timers, files.rqlite, files, left),
+                arguments(binary, spec, config.timers, files.rqlite, files, left),
                 timer_slack=TIMER_SLACK,
                 stdin=stdin,
                 stdout=subprocess.DEVNULL,
@@ -446,6 +447,8 @@ async def _drain(
 
 def _note_leader(run: Run, config: ProcessConfig, leader: str) -> None:
     run.leader = leader
+    run.usage.use()
+    run.close_connections()
     if config.on_leader is not None:
         config.on_leader(run.spec, leader)
 
@@ -454,6 +457,7 @@ def _note_leader(run: Run, config: ProcessConfig, leader: str) -> None:
 
 
 async def _await_ready(run: Run, config: ProcessConfig, on_ready: Callable[[Ready], None]) -> None:
+    """Report that the process is ready, and from then on whether it is in use."""
     assert run.process is not None
     spec, files = run.spec, run.files
     async with trio.open_nursery() as nursery:
@@ -483,6 +487,8 @@ async def _await_ready(run: Run, config: ProcessConfig, on_ready: Callable[[Read
     run.ready = True
     url = credentials.url(f"{LOOPBACK}:{spec.http_port}", run.http.password)
     on_ready(Ready(url, store.fsm_index, store.voters, store.leads, run.process.pid, batches))
+    if config.on_usage is not None:
+        await run.usage.track(run.has_applied_log, partial(config.on_usage, spec))
 
 
 async def _ready_state(run: Run) -> tuple[Store, int] | None:

@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import ClassVar, Final, Literal
 
 import structlog
-from attrs import Factory, field, frozen, validators
+from attrs import field, frozen, validators
 
 from runtime.machine.directories import Directories, ReplicaFiles, write_atomic
 from runtime.machine.ports import LOOPBACK
@@ -70,25 +70,23 @@ class DataForeign(DataMissing):
     cause = "data_foreign"
 
 
-LONGEST: Final = 60.0
+TEN_YEARS: Final = 10 * 365 * 86400.0
+"""Seconds after which Raft's timers expire on a node. They never do, because the engine starts all
+elections, and so that a paused leader stays the leader (:mod:`protocol.replica.election`)."""
 
 
 @frozen
 class Timers:
-    """Raft's timers in seconds, for the whole life of a process. The election timeout equals the
-    heartbeat timeout. rqlite demands election ≥ heartbeat ≥ lease ≥ 5 ms."""
+    """Raft's timers in seconds, for the whole life of a process. Only an rqlited without an engine
+    needs short ones. The election timeout equals the heartbeat timeout. rqlite demands
+    election ≥ heartbeat ≥ lease ≥ 5 ms."""
 
-    heartbeat: float = field(default=1.0, validator=[validators.ge(0.005), validators.le(LONGEST)])
-    lease: float = Factory(
-        lambda self: min(self.heartbeat, max(0.25, 0.4 * self.heartbeat)), takes_self=True
-    )
-    """A leader steps down when it has not reached a majority for so long. It sends a heartbeat at
-    least every fifth of the heartbeat timeout, so by default one may be lost."""
+    heartbeat: float = field(default=TEN_YEARS, validator=validators.ge(0.005))
 
-    def yielding(self) -> Timers:
-        """Return the timers for a member that leaves the leadership to others. It waits longer
-        before it stands for election."""
-        return Timers(min(8 * self.heartbeat, self.heartbeat + 2, LONGEST), self.lease)
+    @property
+    def lease(self) -> float:
+        """A leader steps down when it has not reached a majority for so long."""
+        return min(self.heartbeat, max(0.25, 0.4 * self.heartbeat))
 
 
 @frozen
@@ -118,9 +116,6 @@ class StartSpec:
     """Raft addresses of members to join. On a restart, they may not know this member yet."""
     sources: tuple[str, ...] = ()
     """The peers of the other members."""
-    yields: bool = False
-    """If true, the member stands for election later than the others, so it leads only if they
-    cannot."""
     votes: bool = True
     """If false, the member joins as a non-voter, in order to catch up."""
     incomplete: bool = False
@@ -219,6 +214,8 @@ def arguments(
         "raft-leader-lease-timeout": _duration(timers.lease),
         "raft-snap": str(NEVER),
         "raft-snap-wal-size": "0",
+        # Otherwise an idle process would wake up to see whether one of those limits is reached.
+        "raft-snap-int": _duration(TEN_YEARS),
     }
     if secrets is not None:
         flags |= {"auth": str(secrets.users), "join-as": USER}

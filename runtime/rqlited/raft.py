@@ -1,4 +1,4 @@
-"""Operations on a database's Raft group: quorum checks, elections, and removal of voters.
+"""Operations on a database's Raft group: checks of members, elections, and removal of voters.
 
 A configuration change is attempted only while a majority of the remaining members is reachable;
 otherwise the group might never elect a leader again (P51). Reachable means that the member's
@@ -7,15 +7,14 @@ rqlited responds to a request. A handshake would show only that its node's relay
 A dead member is removed before its replacement joins. So are voters that no record names (P52), and
 a non-voter that has caught up, since rqlite does not promote a known member.
 
-rqlited has no API for elections, but accepts Raft's ``TimeoutNow`` and ``RequestVote`` RPCs. That
-interface is private to rqlite 8 and hashicorp/raft 1.7, so a conformance script tests it. If it
-fails, Raft's own timer starts the election."""
+rqlited has no API for elections, but accepts Raft's own RPCs at its Raft port. That interface is
+private to rqlite 8 and hashicorp/raft 1.7, so a conformance script tests it."""
 
 from __future__ import annotations
 
 import ssl
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import AsyncGenerator, Sequence
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -23,16 +22,38 @@ import msgspec
 import trio
 from attrs import frozen
 
+from protocol.inputs import FollowerState
+from runtime.encoding.protobuf import delimited, integer
+from runtime.machine import threads
 from runtime.machine.ports import LOOPBACK
+from runtime.rqlited import raft_log
+from runtime.rqlited.credentials import USER
 from runtime.rqlited.http import RqliteError
 from runtime.rqlited.running import Run
 from runtime.rqlited.tls import server_name
 
 _RESPONSE_TIMEOUT: Final = 1.0
 """Seconds to wait for one member's response. A member that takes longer counts as absent."""
-_NODE_URL: Final = b"\x02" + (2).to_bytes(8, "little") + b"\x08\x01"
-"""A request that changes nothing: rqlite's header byte for its cluster service, the length, and the
-command GET_NODE_API_URL in Protocol Buffers."""
+_RAFT: Final = b"\x01"
+_CLUSTER_SERVICE: Final = b"\x02"
+"""The first byte of a connection to rqlited's Raft port selects one of these two."""
+_NODE_URL: Final = integer(1, 1)
+"""A command of the cluster service that changes nothing: GET_NODE_API_URL."""
+_WEAK_READ: Final = integer(1, 3) + delimited(
+    3, delimited(1, delimited(2, delimited(1, b"SELECT 1"))), integer(3, 1)
+)
+"""The command QUERY at the level ``weak``, which only a leader runs."""
+_NOT_LEADER: Final = delimited(1, b"not leader")
+_APPEND_ENTRIES: Final = b"\x00"
+_REQUEST_VOTE: Final = b"\x01"
+_TIMEOUT_NOW: Final = b"\x03"
+"""These are the types of Raft's RPCs."""
+TIMEOUT_NOW: Final = _RAFT + _TIMEOUT_NOW + msgspec.msgpack.encode({"ProtocolVersion": 3})
+"""All that a new connection sends for that RPC."""
+_BROKEN: Final = (OSError, trio.BrokenResourceError, msgspec.DecodeError)
+_STEPS: Final = 8
+_BUSY_AFTER: Final = 0.25
+"""Seconds after which a follower that has not reported its log is asked whether it is there."""
 _POLL: Final = 0.05
 
 
@@ -91,100 +112,242 @@ def _context_of(run: Run) -> ssl.SSLContext:
     return run.tls_context
 
 
+# --- requests to a Raft port ----------------------------------------------------------------------
+
+Stream = trio.SSLStream[trio.SocketStream]
+
+
+async def _connect(address: str, context: ssl.SSLContext, name: str, service: bytes) -> Stream:
+    """Connect to one service of the rqlited at this Raft address. Raises one of ``_BROKEN``."""
+    host, _, port = address.rpartition(":")
+    plain = await trio.open_tcp_stream(host.strip("[]"), int(port))
+    stream = trio.SSLStream(plain, context, server_hostname=name, https_compatible=True)
+    try:
+        await stream.send_all(service)
+    except BaseException:
+        plain.socket.close()
+        raise
+    return stream
+
+
+@asynccontextmanager
+async def _connected(run: Run, address: str, service: bytes) -> AsyncGenerator[Stream]:
+    stream = await _connect(address, _context_of(run), server_name(run.spec.incarnation), service)
+    with stream.transport_stream.socket:
+        yield stream
+
+
+async def _receive(stream: Stream) -> bytes:
+    if received := await stream.receive_some():
+        return bytes(received)
+    raise trio.BrokenResourceError("the connection was closed")
+
+
+async def _command(stream: Stream, command: bytes) -> bytes:
+    """Send a command to the cluster service, and return its response in Protocol Buffers."""
+    await stream.send_all(len(command).to_bytes(8, "little") + command)
+    response = b""
+    while len(response) < 8 or len(response) < 8 + int.from_bytes(response[:8], "little"):
+        response += await _receive(stream)
+    return response[8:]
+
+
+async def _rpc(stream: Stream, kind: bytes, **fields: object) -> dict[str, msgspec.Raw]:
+    """Send one RPC of Raft, and return its response. rqlited writes that in one piece: an error,
+    which is an empty string of one byte, and then the fields."""
+    await stream.send_all(kind + msgspec.msgpack.encode({"ProtocolVersion": 3, **fields}))
+    response = await _receive(stream)
+    return msgspec.msgpack.decode(response[1:], type=dict[str, msgspec.Raw])
+
+
+async def _term_and_index(stream: Stream) -> tuple[int, int]:
+    """Return a member's current term, and the index of its last entry. It reports both when it
+    rejects entries of the term 0. Its state does not change, unless it is still in that term."""
+    response = await _rpc(stream, _APPEND_ENTRIES, Term=0)
+    term, index = (msgspec.msgpack.decode(response[name], type=int) for name in ("Term", "LastLog"))
+    return term, index
+
+
+async def _raise_term(stream: Stream) -> None:
+    """Make a member a follower without a leader, in its next term. It adopts the term of any
+    ``RequestVote``, but gives no vote to a candidate without a log."""
+    term, _ = await _term_and_index(stream)
+    await _rpc(stream, _REQUEST_VOTE, Term=term + 1, LeadershipTransfer=True)
+
+
 async def responds(address: str, context: ssl.SSLContext, name: str) -> bool:
     """Whether the database's rqlited at this Raft address responds within a second."""
-    host, _, port = address.rpartition(":")
-    with trio.move_on_after(_RESPONSE_TIMEOUT):
-        try:
-            stream = await trio.open_tcp_stream(host.strip("[]"), int(port))
-            async with trio.SSLStream(
-                stream, context, server_hostname=name, https_compatible=True
-            ) as secure:
-                await secure.send_all(_NODE_URL)
-                return bool(await secure.receive_some())
-        except (OSError, trio.BrokenResourceError):
-            return False
+    with trio.move_on_after(_RESPONSE_TIMEOUT), suppress(*_BROKEN):
+        stream = await _connect(address, context, name, _CLUSTER_SERVICE)
+        with stream.transport_stream.socket:
+            await _command(stream, _NODE_URL)
+            return True
     return False
 
 
-_RAFT: Final = b"\x01"
-"""rqlite's header byte for a connection to Raft."""
-_REQUEST_VOTE: Final = b"\x01"
-"""The type of that RPC."""
-TIMEOUT_NOW: Final = _RAFT + b"\x03\x81\xafProtocolVersion\x03"
-"""The header byte, the type of the RPC, and its own header in MessagePack."""
-_TIMEOUT: Final = 1.0
-_STEPS: Final = 8
+async def _leads(run: Run, address: str) -> bool | None:
+    """Return whether the member at this Raft address believes that it leads, or None if it does not
+    respond. A paused leader is resumed by this, as by any request."""
+    login = delimited(4, delimited(1, USER.encode()), delimited(2, run.http.password.encode()))
+    with suppress(*_BROKEN):
+        async with _connected(run, address, _CLUSTER_SERVICE) as stream:
+            return await _command(stream, _WEAK_READ + login) != _NOT_LEADER
+    return None
+
+
+# --- elections ------------------------------------------------------------------------------------
+
+
+def _own_address(run: Run) -> str:
+    return f"{LOOPBACK}:{run.spec.raft_port}"
 
 
 async def campaign(run: Run, deadline: float, leader: str) -> bool:
-    """Make this rqlited start an election, unless its leader is not the peer ``leader``, or
-    ``deadline`` (trio's clock) passes. Returns whether it has taken the request."""
-    with trio.move_on_at(deadline) as scope, suppress(OSError, trio.BrokenResourceError):
-        context, name = _context_of(run), server_name(run.spec.incarnation)
-        plain = await trio.open_tcp_stream(LOOPBACK, run.spec.raft_port)
-        async with plain:
-            stream = trio.SSLStream(plain, context, server_hostname=name, https_compatible=True)
-            await stream.do_handshake()
-            known = (run.leader or "").partition(".")[0]
-            if known in (leader, "") and trio.current_time() < deadline:
-                scope.deadline = trio.current_time() + _TIMEOUT
-                await stream.send_all(TIMEOUT_NOW)
-                return bool(await stream.receive_some())
+    """Make this rqlited start an election, unless it knows a leader on another peer than
+    ``leader``, or ``deadline`` (trio's clock) passes. Returns whether it has taken the request."""
+
+    def is_wanted() -> bool:
+        return (run.leader or "").partition(".")[0] in (leader, "")
+
+    with trio.move_on_at(deadline) as scope, suppress(*_BROKEN), run.usage.request(changes=True):
+        async with _connected(run, _own_address(run), _RAFT) as stream:
+            if not is_wanted():
+                return False
+            scope.deadline = trio.current_time() + _RESPONSE_TIMEOUT
+            if run.has_campaigned:
+                # A candidate ignores TimeoutNow. One that has lost stays a candidate for the rest
+                # of its term, even while it follows the winner.
+                await _raise_term(stream)
+            if not is_wanted():
+                return False
+            run.has_campaigned = True
+            await _rpc(stream, _TIMEOUT_NOW)
+            return True
     return False
 
 
-async def campaign_ahead(run: Run, term: int) -> None:
-    """Make an rqlited that has just been resumed in ``term`` start an election two terms later.
-
-    The other members' timers have expired too, so they send pre-votes for the next term as soon as
-    they run. A member that is two terms ahead denies those, and wins the election itself.
-
-    1. A ``RequestVote`` with an empty log is refused, but raises the term.
-    2. ``TimeoutNow`` starts the election in the term after that.
-    3. A candidate ignores a second ``TimeoutNow``, but responds to it only after it has sent its
-       requests for votes. So those are under way when this function returns.
-
-    All three are sent at once. If a busy node sent the last one late, it would depose the winner.
-    """
-    vote = {"ProtocolVersion": 3, "Term": term + 1, "LeadershipTransfer": True}
-    request_vote = _RAFT + _REQUEST_VOTE + msgspec.msgpack.encode(vote)
-    timeout_now = TIMEOUT_NOW.removeprefix(_RAFT)
-    with trio.move_on_after(_TIMEOUT), suppress(OSError, trio.BrokenResourceError):
-        context, name = _context_of(run), server_name(run.spec.incarnation)
-        async with await trio.open_tcp_stream(LOOPBACK, run.spec.raft_port) as plain:
-            stream = trio.SSLStream(plain, context, server_hostname=name, https_compatible=True)
-            await stream.send_all(request_vote + 2 * timeout_now)
-            responses = b""
-            while responses.count(b"ProtocolVersion") < 3 and (more := await stream.receive_some()):
-                responses += more
+async def step_down(run: Run, address: str = "") -> bool:
+    """Make the member at this Raft address, by default this one, a follower without a leader in its
+    next term. Returns whether it has confirmed that."""
+    with trio.move_on_after(_RESPONSE_TIMEOUT), suppress(*_BROKEN), run.usage.request(changes=True):
+        async with _connected(run, address or _own_address(run), _RAFT) as stream:
+            await _raise_term(stream)
+            return True
+    return False
 
 
-async def reachable(run: Run, address: str, seconds: float) -> bool:
-    """Whether a member of this database responds at ``address`` within so many seconds.
-    False comes only after the whole time, even if connections are refused: by then a
-    leader that is cut off has lost its lease, and answers no more reads."""
-    try:
-        context = _context_of(run)
-    except OSError:
-        return True  # The member cannot be probed, so nothing shows that it is unreachable.
-    answered = False
+async def depose(run: Run, addresses: Sequence[str], needed: int) -> bool:
+    """Run a :class:`protocol.effects.Depose`, and return whether it has succeeded."""
+    leads: dict[str, bool] = {}
 
-    async def connect(scope: trio.CancelScope) -> None:
-        nonlocal answered
-        while not await responds(address, context, server_name(run.spec.incarnation)):  # noqa: ASYNC110 (another process)
+    async def check(address: str) -> None:
+        if (response := await _leads(run, address)) is not None:
+            leads[address] = response
+
+    with trio.move_on_after(_RESPONSE_TIMEOUT):
+        async with trio.open_nursery() as nursery:
+            for address in addresses:
+                nursery.start_soon(check, address)
+    if len(leads) < needed or any(leads.values()) or run.leader == run.spec.node_id:
+        return False
+    stepped_down = [address for address in leads if await step_down(run, address)]
+    return len(stepped_down) >= needed and await step_down(run)
+
+
+async def confirms_leadership(run: Run, address: str, seconds: float) -> bool:
+    """Return whether the member at ``address`` says within so many seconds that it leads. False
+    comes only after the whole time, even if connections are refused, since its relay may be
+    restarting. By then this member's promise to it has ended."""
+    confirmed = False
+
+    async def ask(scope: trio.CancelScope) -> None:
+        nonlocal confirmed
+        while not await _leads(run, address):  # noqa: ASYNC110 (another process)
             await trio.sleep(seconds / _STEPS)
-        answered = True
+        confirmed = True
         scope.cancel()
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(connect, nursery.cancel_scope)
-        # Sleep in steps, so that a pause of this process does not count as waiting.
-        for _ in range(_STEPS):
-            await trio.sleep(seconds / _STEPS)
+        nursery.start_soon(ask, nursery.cancel_scope)
+        await _sleep_in_steps(seconds)
         nursery.cancel_scope.cancel()
-    return answered
+    return confirmed
 
+
+async def _sleep_in_steps(seconds: float) -> None:
+    """Sleep so that a time in which this process does not run hardly counts."""
+    for _ in range(_STEPS):
+        await trio.sleep(seconds / _STEPS)
+
+
+# --- a leader's followers -------------------------------------------------------------------------
+
+
+async def check_followers(run: Run, addresses: Sequence[str]) -> tuple[FollowerState, ...]:
+    """Run a :class:`protocol.effects.CheckFollowers`. This takes up to 1.25 s."""
+    term, index = await threads.run(raft_log.end_of, run.files, abandon_on_cancel=True)
+    states = dict[str, FollowerState].fromkeys(addresses, "unreachable")
+    pending = set(addresses)
+
+    async def compare(address: str, scope: trio.CancelScope) -> None:
+        with suppress(*_BROKEN):
+            their_term, their_index = await _report_of(run, address)
+            # The log's last entry has the leader's term, as soon as that has stored its first one.
+            if their_term > term and their_term > await _own_term(run):
+                states[address] = "later term"
+            elif their_term == term and their_index >= index:
+                states[address] = "current"
+            else:
+                states[address] = "behind"
+        pending.remove(address)
+        if not pending:
+            scope.cancel()
+
+    async def find_busy(address: str) -> None:
+        # Raft responds to nothing while it receives a snapshot, but the cluster service does.
+        await trio.sleep(_BUSY_AFTER)
+        with suppress(OSError):
+            name = server_name(run.spec.incarnation)
+            if address in pending and await responds(address, _context_of(run), name):
+                states[address] = "behind" if address in pending else states[address]
+
+    async with trio.open_nursery() as nursery:
+        for address in addresses:
+            nursery.start_soon(compare, address, nursery.cancel_scope)
+            nursery.start_soon(find_busy, address)
+        await _sleep_in_steps(_BUSY_AFTER + _RESPONSE_TIMEOUT)
+        nursery.cancel_scope.cancel()
+    return tuple(states[address] for address in addresses)
+
+
+async def _own_term(run: Run) -> int:
+    with run.usage.request(changes=False):
+        async with _connected(run, _own_address(run), _RAFT) as stream:
+            term, _ = await _term_and_index(stream)
+            return term
+
+
+async def _report_of(run: Run, address: str) -> tuple[int, int]:
+    """Return :func:`_term_and_index` of a follower. The connection is kept for the next check,
+    because its two handshakes cost ten times as much as the request. Raises one of ``_BROKEN``."""
+
+    async def request(stream: Stream) -> tuple[int, int]:
+        try:
+            report = await _term_and_index(stream)
+        except BaseException:
+            stream.transport_stream.socket.close()
+            raise
+        run.keep_connection(address, stream)
+        return report
+
+    if (kept := run.connections.pop(address, None)) is not None:
+        with suppress(*_BROKEN):  # The follower may have restarted since.
+            return await request(kept)
+    name = server_name(run.spec.incarnation)
+    return await request(await _connect(address, _context_of(run), name, _RAFT))
+
+
+# --- removing voters ------------------------------------------------------------------------------
 
 _QUORUM_TIMEOUT: Final = 1.0
 """Seconds in which a quorum of the other members has to respond. This is short, because all of them

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from itertools import islice, takewhile
+from itertools import islice
 from typing import Final
 
 from runtime.machine.directories import ReplicaFiles
@@ -31,15 +31,6 @@ def end_of(files: ReplicaFiles) -> tuple[int, int]:
     except (OSError, Unreadable):
         last = []
     return max([*last, snapshot_end(files)])
-
-
-def has_write_after(files: ReplicaFiles, index: int) -> bool:
-    """Whether the log has a write after this index. An unreadable log may have one."""
-    try:
-        later = takewhile(lambda entry: entry.index > index, backwards(files.raft_log))
-        return any(entry.write() is not None for entry in later)
-    except (OSError, Unreadable):
-        return True
 
 
 def is_blank(files: ReplicaFiles) -> bool:

@@ -28,6 +28,7 @@ import trio
 from runtime.machine.ports import Range
 from runtime.rqlited import relay_server
 from runtime.rqlited.relay_server import Route
+from runtime.rqlited.usage import MEMBERS, Usage
 
 RESTART_INTERVAL: Final = 0.5
 """The fewest seconds between two starts of the relay, in case it dies at once."""
@@ -47,18 +48,20 @@ class Relay:
     def __init__(self, listener: socket.socket, backends: Range) -> None:
         self._listener, self._backends = listener, backends
         self._routes: dict[str, Route] = {}
+        self._usages: dict[str, Usage] = {}
         self._changed = trio.Event()
 
     @contextmanager
-    def route(self, name: str, route: Route) -> Generator[None]:
+    def route(self, name: str, route: Route, usage: Usage) -> Generator[None]:
         """Within this context, clients that send the TLS server name ``name`` and prove the route's
-        identity reach its port."""
+        identity reach its port. ``usage`` learns whether they need the process."""
+        self._usages[name] = usage
         self._routes[name] = route
         self._changed.set()
         try:
             yield
         finally:
-            del self._routes[name]
+            del self._routes[name], self._usages[name]
             self._changed.set()
 
     async def run(self) -> None:
@@ -93,13 +96,25 @@ class Relay:
             try:
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(self._send_routes, channel)
+                    nursery.start_soon(self._receive_usage, channel)
                     status = await process.wait()
                     nursery.cancel_scope.cancel()
             finally:
                 process.kill()
                 with trio.CancelScope(shield=True):
                     await process.wait()
+        for usage in self._usages.values():
+            usage.set(MEMBERS, in_use=False)
+            usage.use()  # The process may have forwarded a request without reporting it.
         return status
+
+    async def _receive_usage(self, channel: trio.socket.SocketType) -> None:
+        """Pass on the relay's reports. That process faces the network, so they may be malformed."""
+        with suppress(OSError):
+            while report := await channel.recv(1024):
+                state, name = report[:1], report[1:].decode(errors="replace")
+                if (usage := self._usages.get(name)) is not None:
+                    usage.set(MEMBERS, in_use=state == relay_server.IN_USE)
 
     async def _send_routes(self, channel: trio.socket.SocketType) -> None:
         """Send whatever differs from the routes that this process has, so a new one gets all."""

@@ -10,6 +10,9 @@ A connection goes through three stages:
 
 Nothing that a client sends reaches rqlited before the third stage.
 
+A leader's rqlited may be stopped (:mod:`runtime.rqlited.usage`). So the relay reports to the node
+when a member begins to need an rqlited, and when it has had all its responses.
+
 The process faces the network and has the keys of all awake databases. So it opens no file, starts
 no program, and connects only to rqlited's Raft ports. It uses epoll directly, because it runs for
 every Raft message of the node. :mod:`runtime.rqlited.relay` starts it, and sends it its routes."""
@@ -36,6 +39,12 @@ from runtime.network.admission import Pending
 
 HANDSHAKE_TIMEOUT: Final = 5.0
 """Seconds from a new connection until both of its handshakes are complete."""
+IN_USE: Final = b"+"
+UNUSED: Final = b"-"
+"""A report to the node is one of these, and then a TLS server name."""
+_LINGER: Final = 0.2
+"""Seconds without bytes after which an rqlited is unused. A leader that runs sends some to each
+follower at least every 0.1 s."""
 _RECORD: Final = 1 << 14
 """The most bytes in a TLS record. A read of this size leaves nothing in OpenSSL's buffer, where
 epoll would not see it."""
@@ -63,13 +72,17 @@ class Route(NamedTuple):
     """The key and the certificate of its members, in PEM."""
 
 
-class _Backend(NamedTuple):
+class _Backend:
     """A route, with its identity loaded for both handshakes."""
 
-    name: str
-    port: int
-    accepting: ssl.SSLContext
-    connecting: ssl.SSLContext
+    def __init__(self, name: str, route: Route) -> None:
+        self.name = name
+        self.port = route.port
+        self.accepting = _context(server=True, identity=route.identity)
+        self.connecting = _context(server=False, identity=route.identity)
+        self.used_at = 0.0
+        self.awaited_by: set[_Connection] = set()
+        """The connections on which a client waits for a handshake or a response."""
 
 
 def _context(*, server: bool, identity: str = "") -> ssl.SSLContext:
@@ -110,6 +123,9 @@ class _Connection:
 
     def __init__(self) -> None:
         self.ends: list[_End] = []
+        self.backend: _Backend | None = None
+        self.has_header = False
+        """Whether the client has sent its first byte, which selects a service of rqlited."""
         self.admission = ExitStack()
         """Counts the connection among the pending ones until the third stage."""
 
@@ -128,6 +144,9 @@ class Server:
         """The backend whose identity each client is asked for, until its handshake ends."""
         self._ends: dict[int, _End] = {}
         """The sockets of all connections, by file descriptor."""
+        self._in_use: dict[_Backend, bool] = {}
+        """The backends that members need, each with whether the node has been notified of it."""
+        self._reviewed_at = 0.0
         self._pending = Pending()
         self._deadlines: dict[_Connection, float] = {}
         """The connections in their first two stages, oldest first."""
@@ -143,7 +162,7 @@ class Server:
         """Relay connections until the node closes the channel."""
         listener, channel = self._listener.fileno(), self._channel.fileno()
         while True:
-            ready = dict(self._epoll.poll(HANDSHAKE_TIMEOUT / 10 if self._deadlines else -1))
+            ready = dict(self._epoll.poll(_LINGER / 2 if self._deadlines or self._in_use else -1))
             handshakes: list[_End] = []
             for descriptor, events in ready.items():
                 if (end := self._ends.get(descriptor)) is None:
@@ -162,6 +181,8 @@ class Server:
                 self._accept()
             if self._deadlines:
                 self._expire()
+            if self._in_use and time.monotonic() >= self._reviewed_at + _LINGER / 2:
+                self._review_usage()
 
     def _read_routes(self) -> bool:
         """Apply the route changes that have arrived on the channel. Returns False if the channel is
@@ -169,12 +190,42 @@ class Server:
         with suppress(BlockingIOError):
             while message := self._channel.recv(_RECORD):
                 name, route = json.loads(message)
-                self._backends.pop(name, None)
+                if (earlier := self._backends.pop(name, None)) is not None:
+                    self._in_use.pop(earlier, None)
                 if route is not None:
-                    port, identity = route
-                    accepting = _context(server=True, identity=identity)
-                    connecting = _context(server=False, identity=identity)
-                    self._backends[name] = _Backend(name, port, accepting, connecting)
+                    self._backends[name] = _Backend(name, Route(*route))
+            return False
+        return True
+
+    # Reports of use.
+
+    def _note_use(self, connection: _Connection, *, waits: bool) -> None:
+        """Note traffic on a connection, after which its client ``waits`` for rqlited, or not."""
+        backend = connection.backend
+        assert backend is not None
+        backend.used_at = time.monotonic()
+        if waits:
+            backend.awaited_by.add(connection)
+        else:
+            backend.awaited_by.discard(connection)
+        if backend not in self._in_use and self._backends.get(backend.name) is backend:
+            self._in_use[backend] = self._report(IN_USE, backend)
+
+    def _review_usage(self) -> None:
+        """Report the backends that have become unused, and repeat the reports that have failed."""
+        now = self._reviewed_at = time.monotonic()
+        for backend, is_reported in [*self._in_use.items()]:
+            if not is_reported:
+                self._in_use[backend] = self._report(IN_USE, backend)
+            elif not backend.awaited_by and now >= backend.used_at + _LINGER:
+                if self._report(UNUSED, backend):
+                    del self._in_use[backend]
+
+    def _report(self, state: bytes, backend: _Backend) -> bool:
+        """Returns False if the channel is full, because a busy node must not block the relay."""
+        try:
+            self._channel.send(state + backend.name.encode())
+        except OSError:
             return False
         return True
 
@@ -248,6 +299,7 @@ class Server:
             else:
                 del self._deadlines[connection]
                 connection.admission.close()
+                self._note_use(connection, waits=False)
                 for either_end in connection.ends:
                     self._watch(either_end, select.EPOLLIN)
 
@@ -255,6 +307,8 @@ class Server:
         """Connect to the backend, and begin the second handshake. On loopback, the kernel accepts
         or refuses a connection within the call. Only a full backlog would make it wait, and then
         the connection fails as if it had been refused."""
+        connection.backend = backend
+        self._note_use(connection, waits=True)
         with socket.socket() as plain:
             plain.setblocking(False)
             plain.connect_ex((LOOPBACK, backend.port))
@@ -275,7 +329,8 @@ class Server:
         """Relay bytes for the epoll ``events`` of one socket. A socket is read only while the other
         one has accepted all earlier bytes. So a slow receiver slows its sender, and a connection
         buffers one record in each direction."""
-        client, server = end.connection.ends
+        connection = end.connection
+        client, server = connection.ends
         other = server if end is client else client
         try:
             if events & select.EPOLLOUT:
@@ -284,6 +339,10 @@ class Server:
                 other.unsent = end.tls.recv(_RECORD)
                 if not other.unsent:
                     raise ConnectionResetError
+                # A pool may open a connection, and send nothing but that byte for a long time.
+                is_request = end is client and (connection.has_header or len(other.unsent) > 1)
+                connection.has_header = True
+                self._note_use(connection, waits=is_request)
                 self._send(other, end)
             elif events & (select.EPOLLERR | select.EPOLLHUP):
                 raise ConnectionResetError
@@ -309,6 +368,8 @@ class Server:
     def _close(self, connection: _Connection) -> None:
         self._deadlines.pop(connection, None)
         connection.admission.close()
+        if connection.backend is not None:
+            connection.backend.awaited_by.discard(connection)
         while connection.ends:
             tls = connection.ends.pop().tls
             self._chosen.pop(tls, None)

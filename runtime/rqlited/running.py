@@ -27,6 +27,7 @@ from runtime.rqlited.log_check import Comparison, LogCheck, Unknown
 from runtime.rqlited.outcomes import Cause, Probe, Snapshot
 from runtime.rqlited.preparation import StartSpec
 from runtime.rqlited.snapshot_files import is_unfinished, require_full_snapshot
+from runtime.rqlited.usage import Usage
 
 _LINES: Final = 40
 _STATUS_S: Final = 2.0
@@ -90,8 +91,7 @@ class Run:
     joined: trio.Event = field(factory=trio.Event)
     stderr_tail: deque[str] = field(factory=lambda: deque[str](maxlen=_LINES))
     probe_lock: trio.Lock = field(factory=trio.Lock)
-    """Serializes probes and pauses, so that ``applied`` never goes back, and so that a pause does
-    not begin between the requests of a probe."""
+    """Serializes probes, so that ``applied`` never goes back."""
     snapshot_lock: trio.Lock = field(factory=trio.Lock)
     """Held during a snapshot, and by whoever needs the files to stay as they are."""
     applied: int | None = None
@@ -110,34 +110,52 @@ class Run:
     raft_bytes_at_snapshot: int = 0
     """Bytes of Raft's log at the last snapshot, or when the process was ready."""
     installs: Installs = field(factory=Installs)
-    paused_under: str | None = None
-    """The node id of the leader at the last pause, until rqlited has logged another one."""
-    resumed_at: float = -math.inf
-    """When the node has last sent SIGCONT."""
+    has_campaigned: bool = False
+    connections: dict[str, trio.SSLStream[trio.SocketStream]] = field(
+        factory=dict[str, trio.SSLStream[trio.SocketStream]]
+    )
+    """The node's idle connections to the Raft ports of this leader's followers, by address."""
+
+    @property
+    def usage(self) -> Usage:
+        return self.http.usage
 
     @property
     def paused(self) -> bool:
-        """Whether the node has stopped the process, or is resuming it
-        (:mod:`runtime.rqlited.pause`)."""
-        return self.http.paused is not None
+        """Whether the engine has paused the replica, and nobody has needed it since."""
+        return self.http.usage.paused
 
     @property
     def wal_state(self) -> WalState | None:
         """The monitors poll this for every run, so it is read only once during a pause."""
-        paused = self.http.paused
-        if paused is None:
+        usage = self.http.usage
+        if not usage.paused:
             return self.files.wal_state
-        paused.wal_state = paused.wal_state or self.files.wal_state
-        return paused.wal_state
+        usage.wal_state = usage.wal_state or self.files.wal_state
+        return usage.wal_state
 
-    async def probe(self, *, strong: bool, within: float, passive: bool = True) -> Probe:
-        """Read the status, optionally after a strong read. A paused process is resumed first,
-        unless the probe is ``passive``."""
+    def has_applied_log(self) -> bool:
+        """Return whether the file is known to have every entry of the log. An entry that fails may
+        leave the write-ahead log unchanged, so the state of that does not show it."""
+        comparison = self.log_check.compare_quickly()
+        return comparison is not None and comparison.lacks is None
+
+    def keep_connection(self, address: str, stream: trio.SSLStream[trio.SocketStream]) -> None:
+        """Add to :attr:`connections`, unless this member has stopped leading meanwhile."""
+        if self.leader == self.spec.node_id and address not in self.connections:
+            self.connections[address] = stream
+        else:
+            stream.transport_stream.socket.close()
+
+    def close_connections(self) -> None:
+        while self.connections:
+            self.connections.popitem()[1].transport_stream.socket.close()
+
+    async def probe(self, *, strong: bool, within: float) -> Probe:
+        """Read the status, optionally after a strong read."""
         deadline = trio.current_time() + within
         try:
             with trio.fail_at(deadline):
-                if not passive:
-                    await self.http.resumed()
                 await self.probe_lock.acquire()
             try:
                 if strong:
@@ -146,9 +164,7 @@ class Run:
             finally:
                 self.probe_lock.release()
         except trio.TooSlowError:
-            return Probe(
-                ok=False, error=f"a resume or an earlier probe still waits after {within:g} s"
-            )
+            return Probe(ok=False, error=f"an earlier probe still waits after {within:g} s")
         except RqliteError as error:
             return Probe(ok=False, error=str(error))
         self.applied = store.fsm_index
@@ -261,6 +277,7 @@ class Run:
         if self.process is not None and self.killed:
             self.process.kill()
         elif self.process is not None and self.terminated:
+            self.usage.use()  # A stopped process cannot handle the signal.
             self.process.terminate()
 
     def terminate(self, kill_after: float) -> None:

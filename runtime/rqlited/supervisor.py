@@ -11,6 +11,7 @@ from typing import Final
 
 import trio
 
+from protocol.inputs import FollowerState
 from runtime.machine import processes, threads
 from runtime.machine.directories import Directories
 from runtime.machine.ports import LOOPBACK
@@ -24,7 +25,7 @@ from runtime.rqlited.http import RqliteHttp
 from runtime.rqlited.lifecycle import ProcessConfig
 from runtime.rqlited.orphans import Orphan
 from runtime.rqlited.outcomes import Exit, Probe, Ready, Snapshot
-from runtime.rqlited.preparation import StartSpec, Timers
+from runtime.rqlited.preparation import TEN_YEARS, StartSpec, Timers
 from runtime.rqlited.raft import Removal, remove
 from runtime.rqlited.relay import Relay
 from runtime.rqlited.running import Archiver, Difference, Run
@@ -44,7 +45,7 @@ class Supervisor:
     """Starts, monitors and stops rqlited processes. All methods belong to one trio thread.
 
     - ``secret``: returns the cluster's current one, from which TLS identities are derived.
-    - ``heartbeat_timeout``: Raft's, in seconds, if a start names no other.
+    - ``heartbeat_timeout``: Raft's, in seconds. By default Raft starts no election by itself.
     - ``extra_environment``: GOMAXPROCS, GOMEMLIMIT and the like.
     - ``reserve``: of the disk that the processes write to.
     - ``long_log``: bytes of a write-ahead log that is due for a snapshot.
@@ -52,6 +53,7 @@ class Supervisor:
     - ``on_line``: gets each line of a child's stderr, with its incarnation.
     - ``on_leader``: gets the node id of each leader that a child reports, or an empty string when
       it has started or is left without one.
+    - ``on_usage``: gets whether a ready child is in use, each time that this changes.
     - ``relay``: lets other members reach the processes. Without it, only this machine can.
     - ``replay``: decides what a log leads to, if two runs in a row have differed from it.
     - ``spawn`` creates a process, and ``client`` the HTTP client for its host and port."""
@@ -62,13 +64,14 @@ class Supervisor:
         directories: Directories,
         *,
         secret: Callable[[], bytes],
-        heartbeat_timeout: float = 1.0,
+        heartbeat_timeout: float = TEN_YEARS,
         extra_environment: Mapping[str, str] | None = None,
         reserve: DiskReserve | None = None,
         long_log: int = LONG_LOG,
         confine: bool = False,
         on_line: Callable[[str, str], None] | None = None,
         on_leader: Callable[[StartSpec, str], None] | None = None,
+        on_usage: Callable[[StartSpec, bool], None] | None = None,
         relay: Relay | None = None,
         replay: Replay | None = None,
         spawn: lifecycle.Spawn = lifecycle.spawn,
@@ -88,6 +91,7 @@ class Supervisor:
             secret=secret,
             on_line=on_line,
             on_leader=on_leader,
+            on_usage=on_usage,
             relay=relay,
             replay=replay,
             spawn=spawn,
@@ -155,6 +159,8 @@ class Supervisor:
         finally:
             del self._runs[spec.incarnation]
             run.http.close()
+            run.leader = None
+            run.close_connections()
             if run.damaged:
                 self.note_damage(spec.incarnation)
             differences = self._differences.pop(spec.incarnation, [])
@@ -205,13 +211,12 @@ class Supervisor:
         *,
         strong: bool = False,
         timeout: float = 2.0,  # noqa: ASYNC109 (the outcome is a value, not a cancellation)
-        passive: bool = True,
     ) -> Probe:
         """See :meth:`Run.probe`. All of it may take ``timeout`` seconds."""
         current = self._runs.get(incarnation)
         if current is None or current.process is None:
             return Probe(ok=False, error="not running")
-        return await current.probe(strong=strong, within=timeout, passive=passive)
+        return await current.probe(strong=strong, within=timeout)
 
     def last_index(self, incarnation: str) -> Probe:
         """The applied index that the last probe saw, without a new request."""
@@ -220,20 +225,31 @@ class Supervisor:
             return Probe(ok=False, error="not running, or not probed yet")
         return Probe(ok=True, applied_index=current.applied)
 
-    async def campaign(self, incarnation: str, run: int, within: float, leader: str) -> bool:
-        """Have this run start a Raft election, if that can be done in ``within`` seconds. Returns
-        whether it has taken the request. This deposes any leader, so see
-        :mod:`protocol.replica.election` first."""
+    def started(self, incarnation: str, run: int) -> Run | None:
+        """Return this run if it is the current one, and has a process."""
         current = self._runs.get(incarnation)
-        if current is None or current.spec.run != run or current.process is None:
-            return False
-        return await raft.campaign(current, trio.current_time() + within, leader)
+        is_current = current is not None and current.spec.run == run and current.process is not None
+        return current if is_current else None
 
-    async def reaches(self, incarnation: str, address: str) -> bool:
-        """Return whether the member at this Raft address is reachable. The result is False only if
-        it does not respond for as long as a leader's lease lasts."""
-        current = self._runs.get(incarnation)
-        return current is None or await raft.reachable(current, address, self._config.timers.lease)
+    # The next five methods run the effects of the same names, for a run from :meth:`started`.
+
+    async def campaign(self, run: Run, within: float, leader: str) -> bool:
+        """This deposes any leader, so see :mod:`protocol.replica.election` first."""
+        return await raft.campaign(run, trio.current_time() + within, leader)
+
+    async def check_leader(self, run: Run, address: str, within: float) -> bool:
+        return await raft.confirms_leadership(run, address, within)
+
+    async def check_followers(
+        self, run: Run, addresses: tuple[str, ...]
+    ) -> tuple[FollowerState, ...]:
+        return await raft.check_followers(run, addresses)
+
+    async def step_down(self, run: Run) -> bool:
+        return await raft.step_down(run)
+
+    async def depose(self, run: Run, addresses: tuple[str, ...], needed: int) -> bool:
+        return await raft.depose(run, addresses, needed)
 
     async def remove_voters(
         self, incarnation: str, node_ids: tuple[str, ...], within: float

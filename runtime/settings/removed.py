@@ -23,6 +23,8 @@ REMOVED: Final = {
     "rqlite.stop_timeout": "rqlited is killed 5 seconds after SIGTERM",
     "recorder.segments": "the recorder keeps eight times recorder.segment_bytes",
     "database.engine": "rqlite is the only engine",
+    "database.keep_running": "each database is paused when unused, and resumes without a delay",
+    "rqlite.heartbeat_timeout": "the nodes start all elections, after rqlite.leader_timeout",
     "gateway.rqlite_listen": "connect to gateway.listen, with a client of libSQL or of Torpor",
 }
 """For each dotted key, a clause that says what holds now, or what replaces the setting."""

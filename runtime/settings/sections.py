@@ -148,15 +148,6 @@ class DatabaseSettings:
         "The maximum number of awake databases on this node. One application gets up to a tenth "
         "fewer if others have databases here. Each port range needs at least this many ports.",
     )
-    keep_running: int = setting(
-        integer(0, 10_000),
-        10,
-        "How many of this node's awake databases always keep running: those that were written most "
-        "recently. Any other is paused a second after its last write. It then takes no CPU time "
-        "and still answers reads, and its next write resumes it. A node that has more awake "
-        "databases, and is short of CPU time, keeps none running. At `max_databases` or above, "
-        "this node begins no pause.",
-    )
     max_size: int = setting(
         size(0, 1 << 50),
         10 << 30,
@@ -403,12 +394,12 @@ class RqliteSettings:
         "or later). `auto`: if the kernel can. `require`: the node does not start if the kernel "
         "cannot. `off`: no.",
     )
-    heartbeat_timeout: float = setting(
-        duration(0.02, 10.0),
-        1.0,
-        "Raft's heartbeat and election timeout. Nodes start elections themselves, so wakes do not "
-        "wait for it. A leader is replaced when it has been unreachable for 40 % of this time (at "
-        "least 250ms, or the whole time). With a shorter one, idle databases need more CPU.",
+    leader_timeout: float = setting(
+        duration(0.4, 10.0),
+        0.4,
+        "When a query is slow, the members check their leader, and elect another one if it has not "
+        "responded for this long. A check takes four round trips, so raise this if the nodes are "
+        "more than 50 ms apart.",
     )
     max_memory: int = setting(
         size(256 << 20, 1 << 40),

@@ -7,7 +7,7 @@ A database may hibernate only when no query is in flight (P30). So:
 - When a gate closes, the worker acknowledges it with the number of queries in flight *for that
   incarnation*, including those of earlier generations. The node votes for sleep only at 0. After
   that, nothing enters until the gate opens with a higher generation.
-- A pause is acknowledged only once no request is at rqlited, which would otherwise hang there.
+- Each change of a gate ends the database's lease before it is acknowledged (P80).
 - Releasing a permit twice counts once. Otherwise a database could hibernate under a query.
 - A frame with a lower generation than the known one is ignored, and not acknowledged.
 - Nothing enters a stalled rqlited while other members serve the database.
@@ -26,13 +26,12 @@ from typing import Final
 from attrs import define, field
 
 from protocol.wire.versions import OLDEST
-from protocol.workers import GateAck, ReadPaused, ResumeNeeded, Used
-from runtime.channel.frames import Gate, Hold
+from protocol.workers import GateAck, LeaseWanted, Used
+from runtime.channel.frames import Gate, Hold, RqlitedInUse
+from runtime.sql.leases import Leases
 
 REPORT_S: Final = 1.0
 """Shortest time between two reports of use of one database (R41)."""
-REPORT_WRITES_S: Final = 0.5
-"""Writes are reported more often, so that a database that is being written is not paused."""
 
 
 @define(eq=False)
@@ -41,8 +40,6 @@ class Permit:
 
     incarnation: str
     url: str = field(repr=False)
-    at_rqlited: bool = False
-    """The permit is for one request to rqlited."""
     released: bool = False
 
 
@@ -51,16 +48,11 @@ class _Counts:
     """The queries of one incarnation, over all generations of its gate."""
 
     in_flight: int = 0
-    at_rqlited: int = 0
-    """How many of those are requests that rqlited is working on."""
-    delays_pause: bool = False
-    """The gate announces a pause, whose acknowledgement waits for those requests."""
     unreported: int = 0
     """Queries that have entered since the last report to the node."""
     reported_in_flight: int = 0
     """What the last report gave as in flight."""
     reported_at: float = float("-inf")
-    write_reported_at: float = float("-inf")
     hold: Hold | None = None
     held_until: float = 0.0
     drained: Callable[[], None] | None = None
@@ -73,7 +65,7 @@ class Gates:
 
     worker: int
     lease_s: float
-    send: Callable[[GateAck | Used | ReadPaused | ResumeNeeded], None]
+    send: Callable[[GateAck | Used | LeaseWanted | RqlitedInUse], None]
     """Takes each frame for the node, in order."""
     clock: Callable[[], float]
     """Monotonic seconds that go on while the process is stopped. A worker that was paused for a
@@ -93,8 +85,10 @@ class Gates:
     _shut: bool = field(default=False, init=False)
     stopping: bool = field(default=False, init=False)
     """This worker is about to stop. Queries still enter, but new ones should go elsewhere."""
+    leases: Leases = field(init=False)
 
     def __attrs_post_init__(self) -> None:
+        self.leases = Leases(self.send, self.clock)
         self._leased_until = self.clock() + self.lease_s
 
     def renew(self) -> None:
@@ -122,6 +116,7 @@ class Gates:
         if known is not None and gate.generation < known.generation:
             return False
         self._routes[gate.incarnation] = gate
+        self.leases.end(gate.incarnation)
         if gate.open:
             self._named[gate.app, gate.name] = gate.incarnation
         counts = self._counts.setdefault(gate.incarnation, _Counts())
@@ -129,13 +124,12 @@ class Gates:
         return gate.open
 
     def _acknowledge(self, gate: Gate, counts: _Counts) -> None:
-        counts.delays_pause = bool(gate.open and gate.paused and counts.at_rqlited)
-        if not counts.delays_pause:
-            self.send(GateAck(0, self.worker, gate.incarnation, gate.generation, counts.in_flight))
+        self.send(GateAck(0, self.worker, gate.incarnation, gate.generation, counts.in_flight))
 
     def forget(self, incarnation: str) -> None:
         """Remove the gate of a database. Its queries that are still in flight stay counted."""
         gate = self._routes.pop(incarnation, None)
+        self.leases.end(incarnation)
         if gate is not None and self._named.get((gate.app, gate.name)) == incarnation:
             del self._named[gate.app, gate.name]
         self._drop_if_idle(incarnation)
@@ -162,13 +156,6 @@ class Gates:
             self._report(incarnation, counts, now)
         return Permit(incarnation, gate.url)
 
-    def note_write(self, permit: Permit) -> None:
-        """Report that a query writes to the local replica, unless that was done a moment ago."""
-        counts, now = self._counts[permit.incarnation], self.clock()
-        if now - counts.write_reported_at >= REPORT_WRITES_S:
-            counts.write_reported_at = now
-            self._report(permit.incarnation, counts, now, wrote=True)
-
     def hold(self, hold: Hold, drained: Callable[[], None]) -> None:
         """Apply the node's frame. ``drained`` is called once no query is in flight."""
         counts = self._counts.get(hold.incarnation, _Counts())
@@ -177,14 +164,13 @@ class Gates:
         if not counts.in_flight:
             drained()
 
-    def again(self, permit: Permit, *, at_rqlited: bool = False) -> Permit:
+    def again(self, permit: Permit) -> Permit:
         """Issue a second permit, for work that may outlive the query which began it. This is safe
         even if the gate has closed by now, because the database waits for that query anyway."""
         assert not permit.released
         counts = self._counts[permit.incarnation]
         counts.in_flight += 1
-        counts.at_rqlited += at_rqlited
-        return Permit(permit.incarnation, permit.url, at_rqlited)
+        return Permit(permit.incarnation, permit.url)
 
     def of(self, permit: Permit) -> Gate | None:
         """Return the current state of the gate that issued this permit, or None if it was
@@ -212,14 +198,13 @@ class Gates:
         permit.released = True
         counts = self._counts[permit.incarnation]
         counts.in_flight -= 1
-        counts.at_rqlited -= permit.at_rqlited
         if counts.drained is not None and not counts.in_flight:
             drained, counts.drained = counts.drained, None
             drained()
         gate = self._routes.get(permit.incarnation)
         if gate is None:
             self._drop_if_idle(permit.incarnation)
-        elif counts.delays_pause or not (gate.open or counts.in_flight):
+        elif not (gate.open or counts.in_flight):
             self._acknowledge(gate, counts)
 
     def report(self) -> None:
@@ -231,10 +216,8 @@ class Gates:
             if changed and now - counts.reported_at >= REPORT_S:
                 self._report(incarnation, counts, now)
 
-    def _report(
-        self, incarnation: str, counts: _Counts, now: float, *, wrote: bool = False
-    ) -> None:
-        self.send(Used(0, self.worker, incarnation, counts.unreported, counts.in_flight, wrote))
+    def _report(self, incarnation: str, counts: _Counts, now: float) -> None:
+        self.send(Used(0, self.worker, incarnation, counts.unreported, counts.in_flight))
         counts.unreported, counts.reported_in_flight, counts.reported_at = 0, counts.in_flight, now
 
     def _drop_if_idle(self, incarnation: str) -> None:

@@ -199,11 +199,6 @@ class Writer:
         """Whether somebody waits for the write lock."""
         return bool(self._waiting or self._queue)
 
-    @property
-    def busy(self) -> bool:
-        """Whether somebody holds the write lock, or waits for it."""
-        return self._lock.locked() or self.contended
-
     async def acquire(self, deadline: float) -> None:
         """Take the write lock, in order of arrival. Raises :class:`ApiError` (``conflict``) at
         ``deadline``, in loop time, and :class:`Retry` if this member has no leader."""
@@ -449,7 +444,6 @@ class Writer:
             self._position = None
             *takeover, position = batch.takeover(randomness.number())
             expiry = batch.expiry(int(clock.earliest()) - self._services.key_ttl_s)
-            self._services.gates.note_write(permit)
             await self._state(permit, [*takeover, *expiry, position], call.deadline)
         finally:
             self.release()
@@ -524,7 +518,6 @@ class Writer:
             body = batch.encoded(batch.dated(write(position), clock.now_ns()))
         except batch.Invalid:
             raise Crashed(late=False) from None
-        self._services.gates.note_write(permit)
         now = asyncio.get_running_loop().time()
         deadline = max(deadline, now + _COMMIT_S)
         target = f"/db/execute?{_OPTIONS}&transaction&timeout={round(deadline - now)}s"
@@ -533,7 +526,7 @@ class Writer:
             results = results_of(response, write=True)
             committed = await self._outcome(permit, position, results, deadline)
         except (NotSent, Broken, TooLarge, TimeoutError, ApiError) as error:
-            self._replica.drop_lease()
+            self._replica.distrust()
             detail = error.detail if isinstance(error, ApiError) else str(error) or "no answer came"
             sent = not isinstance(error, NotSent)
             doubtful = error.may_have_committed if isinstance(error, ApiError) else sent

@@ -5,7 +5,7 @@
 - ``client_history``: the responses to clients are linearizable.
 - ``histories``: archives and the bucket have what was committed, and nothing else.
 - ``redundancy``: at the end every database has all its replicas.
-- ``pauses``: no member stays paused alone, and writes resume a database, but reads do not.
+- ``pauses``: no election ends a lease, each group gets a leader, and no follower stays behind.
 - ``quiet``: no needless work while nothing fails.
 - ``quiescence``, ``data_loss``: when the final checks may begin, and what is exempt from them.
 """

@@ -33,7 +33,7 @@ from protocol.state.node import NodeState
 from protocol.wire.records import ApiKey, AppLimit, Attempt, Origin, Record, Version, quarantined
 from protocol.wire.rows import Accepted, EpochPromise, NamePromise, PreparedDrop
 from protocol.wire.versions import ClusterVersion
-from sim.checks import histories, pauses, quiet, upgrades
+from sim.checks import histories, quiet, upgrades
 from sim.checks.client_history import History
 from sim.checks.generations import Generations
 from sim.checks.quorums import Quorums
@@ -327,7 +327,6 @@ class Checks:
         promised = self._promised.get((machine.name, start.incarnation), 0)
         self.quorums.starts(machine.peer, store, start, promised)
         self.generations.starts(machine, start)
-        self.ends_pause(machine, start.incarnation, "starts")
         if readers:
             raise Violation(
                 "P34", f"{start.internal} starts while its sealed copy has {readers} readers"
@@ -355,9 +354,6 @@ class Checks:
             return
         if inside:
             raise Violation("P30", f"{replica.internal} is stopped with {inside} queries in flight")
-
-    def ends_pause(self, machine: Site, incarnation: str, how: str) -> None:
-        pauses.check_promise(machine, incarnation, how)
 
     def archives(self, machine: Site, action: Archive) -> None:
         histories.check_archive(machine, action)

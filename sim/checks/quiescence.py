@@ -12,7 +12,6 @@ from protocol.cluster import digest
 from protocol.limits import SECOND
 from protocol.state.node import NodeState
 from protocol.wire.records import enough
-from sim.rqlite.raft import Group
 from sim.violation import Violation
 from sim.world.machine import Machine
 from sim.world.world import World
@@ -161,17 +160,9 @@ def _settled(cluster: list[Machine]) -> bool:
 def _has_leaders(machine: Machine) -> bool:
     running = machine.processes.values()
     return all(
-        process.group is not None
-        and (process.group.leader_of(process) is not None or is_paused(process.group))
+        process.group is not None and process.group.leader_of(process) is not None
         for process in running
     )
-
-
-def is_paused(group: Group) -> bool:
-    """Return whether all running members of a Raft group are stopped, with the same log."""
-    members = group.running.values()
-    ends = {member.directory.log_end for member in members}
-    return len(ends) == 1 and all(member.stopped for member in members)
 
 
 def _sees_all_live(state: NodeState, now: int, names: frozenset[str]) -> bool:
@@ -200,8 +191,7 @@ def _idle(state: NodeState) -> bool:
         return False
     return all(
         replica.state in STABLE
-        and replica.process.state
-        in (("none",) if replica.state == "hibernating" else ("ready", "paused"))
+        and replica.process.state == ("none" if replica.state == "hibernating" else "ready")
         and replica.epochs.round is None
         and replica.sleep.round is None
         for replica in state.replicas.values()

@@ -7,7 +7,7 @@ choice that is added to a generator draws from a random stream of its own.
 - ``creations``, ``members``, ``replacements``, ``drops``, ``restores``, ``operators``: faults
   during an operation.
 - ``histories``: forks, uploads and evictions.
-- ``pauses``: faults during pauses and resumes. It also lets the other profiles' databases pause.
+- ``pauses``: faults during pauses, leases and elections.
 - ``durability``: the known ways to lose an acknowledged write.
 - ``rollbacks``: a data directory is put back to a backup.
 - ``upgrades``: rolling upgrades, and nodes that go back to their release.

@@ -136,7 +136,6 @@ def scenario(seed: int, faults: int | None = None) -> Scenario:
     machines = Machines(
         workers=rng.choice((1, 1, 2, 3)),
         hibernation_timeout=rng.choice((400, 1000, 1000, 3000)) * MS,
-        heartbeat=rng.choice((50, 250, 1000)) * MS,
         stop_timeout=rng.choice((200, 1000, 5000)) * MS,
     )
     count = rng.choice((0, 1, 2, 4, 8, 30)) if faults is None else faults

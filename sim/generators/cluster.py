@@ -69,7 +69,6 @@ def scenario(seed: int, nodes: int = 0, kinds: tuple[str, ...] = ()) -> Scenario
         replication_factor=min(count, rng.choice((1, 2, 3, 3, 3, 5))),
         hibernation_timeout=rng.choice((1, 3, 10)) * limits.SECOND,
         stop_timeout=rng.choice((200, 1000, 5000)) * MS,
-        heartbeat=rng.choice((250, 250, 1000)) * MS,
         workers=rng.choice((1, 1, 1, 2)),
         skew=rng.choice((0, 600)) * limits.SECOND,
         drift=rng.choice((0, 200)),

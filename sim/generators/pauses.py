@@ -1,4 +1,4 @@
-"""Scenarios that aim their faults at pauses, confirmations, promises and resumes (P80).
+"""Scenarios that aim their faults at pauses, leases and elections (P80, P81).
 
 Writes are rare enough for a pause between any two, and readers keep a lease at the paused leader. A
 stale read needs a write elsewhere soon after a fault, so many faults come with such a write.
@@ -9,8 +9,6 @@ from __future__ import annotations
 from random import Random
 from typing import Final
 
-from attrs import evolve
-
 from protocol.limits import MILLISECOND, SECOND
 from sim.scenario.scenario import Fault, Machines, Moment, Scenario, Traffic
 
@@ -18,8 +16,8 @@ DATABASE: Final = "shop/orders"
 BEGINS: Final = 2 * SECOND
 LASTS: Final = 22 * SECOND
 MOMENTS: Final = (
-    *("Pause", "Pause", "ProcessPaused", "ProcessPaused", "paused", "paused"),
-    *("ReadPaused", "ReadConfirmed", "ResumeNeeded", "resumed", "Resume", "ProcessResumed"),
+    *("Pause", "Pause", "UsageChanged", "UsageChanged", "CheckFollowers", "FollowersChecked"),
+    *("LeaseWanted", "LeaseGranted", "LeaseGranted", "CheckLeader", "Campaign", "LeaderChanged"),
 )
 FAULTS: Final = (
     *(("kill", "rqlited"), ("kill", "rqlited"), ("kill", "node"), ("kill", "worker")),
@@ -27,6 +25,7 @@ FAULTS: Final = (
     *(("pause", "rqlited"), ("pause", "node"), ("pause", "worker")),
     *(("partition", "both"), ("partition", "both"), ("partition", "in"), ("partition", "out")),
     *(("hold", "both"), ("hold", "in"), ("hold", "out"), ("hold", "out")),
+    *(("firewall", "both"), ("firewall", "both")),
     *(("disturb", "network"), ("disturb", "network")),
 )
 COMMANDS: Final = (
@@ -45,7 +44,6 @@ def scenario(seed: int) -> Scenario:
         replication_factor=replicas,
         health_interval=rng.choice((1, 3, 3)) * SECOND,
         hibernation_timeout=rng.choice((0, 0, 0, 4)) * SECOND,
-        keep_running=0,
         workers=rng.choice((1, 1, 2)),
         stop_timeout=1 * SECOND,
         replace_after=rng.choice((0, 0, 0, 2)) * SECOND,
@@ -66,15 +64,6 @@ def scenario(seed: int) -> Scenario:
         workload=tuple(workload),
         faults=tuple(faults),
     )
-
-
-def allowed(generated: Scenario) -> Scenario:
-    """Return a scenario of another profile, in which half of the time databases may pause."""
-    rng = Random(f"torpor/pauses/allowed/{generated.title}")
-    if generated.machines.count < 2 or rng.random() < 0.5:
-        return generated
-    keep_running = min(generated.machines.keep_running, rng.choice((0, 0, 1)))
-    return evolve(generated, machines=evolve(generated.machines, keep_running=keep_running))
 
 
 def _time(rng: Random) -> int:

@@ -132,7 +132,7 @@ class Trial:
             for machine in self._running:
                 processes = machine.processes.values()
                 seen.processes = max(seen.processes, len(processes))
-                seen.running = max(seen.running, sum(not it.stopped for it in processes))
+                seen.running = max(seen.running, sum(not it.unused for it in processes))
         used = [now - then for now, then in zip(self._used(), before, strict=True)]
         seen.cores = max(used) / (seconds * SECOND)
         return seen

@@ -40,7 +40,6 @@ class Host:
     disk: Disk
     binary: bool = True
     """Whether there is an rqlited that can be executed."""
-    heartbeat: int = 250_000
     start_lag: int = 0
     start_faults: list[StartFault] = Factory(list[StartFault])
     pids: int = 100
@@ -56,6 +55,7 @@ class Host:
     """The machine's CPU, or None if it has an unlimited number of cores."""
     needs_reserve: Callable[[str], bool] = lambda _incarnation: False
     """Returns whether the node lets this database start in its disk's reserve (P37)."""
+    node_responds: Callable[[], bool] = lambda: False
 
     def has_room(self, start: Start) -> bool:
         """Return whether the disk has room for this start."""

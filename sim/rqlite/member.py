@@ -58,11 +58,19 @@ class Member(ABC):
         self.frozen = False
         """Whether a fault has frozen the process. Reads of its files then hang too."""
         self.stopped = False
-        """Whether its node has stopped the process with SIGSTOP (P80)."""
+        """Whether its node has stopped the process with SIGSTOP (P81)."""
         self.paused = False
         """Whether the process is frozen or stopped."""
-        self.solicits_until = 0
-        """Until this time, the vote requests of a resume wait for members that continue later."""
+        self.unused = False
+        """Whether its node has reported that nobody needs the process."""
+        self.used_at = 0
+        self.resumed_at = 0
+        self.on_needed: Callable[[], None] = lambda: None
+        """Is called at a use of the process while it is ``unused``."""
+        self.on_replicated: Callable[[], None] = lambda: None
+        """Is called when the only member of a group gets another."""
+        self.leaders_logged = 0
+        """How often ``known_leader`` has changed."""
         self.stop_reason = ""
         """Why the process was sent SIGTERM, or empty if it was not. Only the checks interpret the
         text."""
@@ -78,10 +86,22 @@ class Member(ABC):
         """Record the leader that this process knows now, and report it if it has changed. An empty
         ``node_id`` stands for no leader."""
         if node_id:
-            self.candidate, self.solicits_until = False, 0
+            self.candidate = False
         if self.alive and node_id != self.known_leader:
             self.known_leader = node_id
+            self.leaders_logged += 1
+            self.use()
             self.on_leader(self)
+
+    def use(self) -> None:
+        """Note that somebody needs the process, which has its node resume it."""
+        self.used_at = self._schedule.now
+        if self.unused:
+            self.on_needed()
+
+    @abstractmethod
+    def raise_term(self) -> None:
+        """Become a follower without a leader, in the next term."""
 
     @abstractmethod
     def follow(self) -> None:

@@ -1,7 +1,9 @@
 """A model of one incarnation's Raft group, at the level that clients and nodes can observe.
 
 An entry is acknowledged once a majority of the voters has synced it. A member is elected only if it
-has every acknowledged entry and reaches a majority. A leader without a majority steps down.
+has every acknowledged entry and reaches a majority. Raft's timers never expire. So a leader
+without a majority goes on believing that it leads, even after another one has been elected, until
+it meets a later term.
 
 For speed the model sends no messages: it checks the links at each commit, and whenever a process or
 the network changes. :mod:`sim.rqlite.rqlited` handles a group of one voter by itself. In one
@@ -17,6 +19,7 @@ from typing import Final
 from attrs import Factory, define
 
 from protocol.effects import Start
+from protocol.inputs import FollowerState
 from protocol.limits import MILLISECOND, SECOND
 from sim import timings
 from sim.rqlite.disk import Directory
@@ -37,6 +40,11 @@ STABLE: Final = 2 * SECOND
 """A leader that has had a majority for this long must not be deposed by ``TimeoutNow``. A more
 recent leader may be deposed, because no pre-vote can protect a leader that is elected, or comes
 back, while the pre-vote is being held."""
+BACKOFF: Final = 10 * SECOND
+"""A leader retries a member at doubling intervals, up to this one."""
+RELEASED_WITHIN: Final = 15 * SECOND
+"""A leader without a majority holds a request for at most this long, if its node runs. That allows
+for one heartbeat at the default interval, and for the check that follows it."""
 
 
 @define(eq=False)
@@ -58,6 +66,7 @@ class Groups:
     on_fork: Callable[[str, str], None] | None = None
     """A callback that gets the incarnation and the internal name of a database that has just got a
     second past (P71)."""
+    on_elected: Callable[[Member], None] = lambda _leader: None
 
     def ledger(self, incarnation: str, generation: int) -> Writes:
         return self.ledgers.setdefault((incarnation, generation), {})
@@ -113,6 +122,9 @@ class Group:
     term: int = 0
     """The term grows whenever a leader is elected or lost. Writes that were sent to the previous
     leader then end with an unknown outcome."""
+    terms: dict[str, int] = Factory(dict[str, int])
+    """Node id → the current term that this member has stored. Only comparisons among these mean
+    anything, and none with ``term``."""
     index: int = 0
     tail: list[Entry] = Factory(list[Entry])
     """The entries that the leader has appended and that no majority has yet. Any prefix of them may
@@ -133,8 +145,8 @@ class Group:
     """The time of the last election, or the last time at which the leader had no majority."""
     _elected_at: int = 0
     _had_quorum: bool = True
-    _applied: int = 0
-    """The index of the last write or strong read. Raft's own entries are never applied."""
+    _failing_since: dict[str, int] = Factory(dict[str, int])
+    """Node id → since when the leader has been unable to reach this member."""
 
     @property
     def replicated(self) -> bool:
@@ -190,8 +202,6 @@ class Group:
         """Return the applied index of a member's own replica. A follower's index is ``LAG`` behind
         the leader's."""
         leader, directory = self.leader, member.directory
-        if member.stopped:
-            return directory.index
         if self.replicated and leader is not None and self.groups.linked(member.host, leader.host):
             now = member.host.schedule.now
             due = self._moved_at + (0 if member is leader else LAG)
@@ -206,18 +216,20 @@ class Group:
 
     def up(self, member: Member) -> None:
         """Add a member whose process has begun to listen. A leader finds the member at its next
-        retry. If there is no leader, the member campaigns within one to two heartbeats."""
+        retry."""
         member.replicated = True
         self.running[member.start.node_id] = member
         self._note_quorum()
-        self._campaign_soon(member)
         self._contact_soon(member)
 
     def admit(self, joiner: Member) -> bool:
         """Handle a ``-join``: add the joiner, or update its address. Returns False unless the
         leader reaches a majority of the resulting voters."""
         leader, node_id = self.leader, joiner.start.node_id
-        if leader is None or leader.paused or not self.groups.linked(leader.host, joiner.host):
+        if leader is None or not self.groups.linked(leader.host, joiner.host):
+            return False
+        leader.use()
+        if leader.paused:
             return False
         voters = {*self.voters, node_id} if joiner.start.votes else {*self.voters}
         reachable = {
@@ -242,10 +254,11 @@ class Group:
         self.running[node_id] = joiner
         joiner.directory.group = self.number
         for member in self.running.values():
-            member.replicated = True
+            if not member.replicated:
+                member.replicated = True
+                member.on_replicated()
         self._advance(1)
-        self._catch_up(joiner)
-        joiner.follow()
+        self._lead(leader, joiner)
         return True
 
     def remove(self, leader: Member, node_ids: tuple[str, ...]) -> bool:
@@ -285,81 +298,109 @@ class Group:
             self.disturbed()
 
     def disturbed(self) -> None:
-        """React to a change of a process or a link. Members that have lost the leader campaign
-        after a timeout, and a leader without a majority steps down when its lease ends."""
+        """React to a change of a process or a link. A leader that runs contacts the members that
+        need it. One that has been replaced learns so from any member that has a later term."""
         if not self.replicated:
             return
         self._note_quorum()
-        for member in self.running.values():
-            self._campaign_soon(member)
-            if not member.known_leader:
-                self._contact_soon(member)
         leader = self.leader
-        if leader is not None:
-            lease = timings.leader_lease(leader.host.heartbeat)
-            leader.host.schedule.after(lease, self._lease, leader, self.term)
+        for member in [*self.running.values()]:
+            if member.leader and member is not leader:
+                member.after((LAG, 2 * LAG), self._meets_later_term, member)
+        if leader is None or leader.paused:
+            return
+        for node_id in (*self.voters, *self.copying):
+            member = self.running.get(node_id)
+            if member is None or not self._reaches(leader, member):
+                self._failing_since.setdefault(node_id, leader.host.schedule.now)
+            elif member is not leader:
+                member.use()
+                follows = member.known_leader == leader.start.node_id
+                if not follows or self.state_of(member, leader) != "current":
+                    self._contact_soon(member)
+                else:
+                    self._failing_since.pop(node_id, None)
 
-    # Pauses (P80).
+    def _reaches(self, own: Member, other: Member) -> bool:
+        """Like :meth:`is_live`, but this is a connection, which has a paused process resumed."""
+        if other.stopped and self.groups.linked(own.host, other.host):
+            other.use()
+        return self.is_live(own, other)
 
-    def all_applied(self) -> bool:
-        """Return whether the leader has applied the last entry of its log."""
-        return not self.tail and self._applied == self.index
+    def replicates_to(self, member: Member) -> bool:
+        """Return whether a leader runs, and sends this member something several times a second."""
+        leader = self.leader
+        if leader is None or leader is member or leader.paused:
+            return False
+        return self.groups.linked(leader.host, member.host)
 
-    def before_stop(self, leader: Member) -> None:
-        """Give the followers the entries that have had time to reach them. Elsewhere the model does
-        that only for entries with rows."""
-        if leader.host.schedule.now >= self._moved_at + CATCH_UP:
-            for member in self.running.values():
-                if self.is_live(leader, member):
-                    self._catch_up(member)
-                    self.applied(member)
+    # Terms.
 
-    def solicit(self, member: Member) -> None:
-        """Let a member that is about to continue campaign two terms ahead. Its vote requests wait
-        for the stopped members until its election times out, and meanwhile it denies pre-votes."""
+    def term_of(self, member: Member) -> int:
+        return self.terms.get(member.start.node_id, 0)
+
+    def state_of(self, follower: Member, leader: Member) -> FollowerState:
+        """Compare a member with one that believes that it leads."""
+        if self.term_of(follower) > self.term_of(leader):
+            return "later term"
+        self.applied(follower)
+        theirs, own = follower.directory, leader.directory
+        has_log = theirs.log_end == own.log_end and len(theirs.values) == len(own.values)
+        current = has_log and not self.tail and self.term_of(follower) == self.term_of(leader)
+        return "current" if current else "behind"
+
+    def adopt_term(self, member: Member, term: int) -> None:
+        """Make a member a follower without a leader, because it has learned of a later term."""
+        self.terms[member.start.node_id] = term
         if self.leader is member:
             self._lose_leader()
+        member.leader = member.candidate = False
         member.log_leader("")
-        member.candidate = True
-        member.solicits_until = member.host.schedule.now + member.host.heartbeat
 
-    def request_votes(self) -> None:
-        """Deliver the vote requests that have waited, because a member has continued."""
-        for member in self.running.values():
-            if _solicits(member):
-                member.after(timings.ELECTION, self.timeout_now, member)
+    def _meets_later_term(self, leader: Member) -> bool:
+        """Let a leader step down if a member that it reaches has a later term."""
+        terms = [self.term_of(it) for it in self.running.values() if self.is_live(leader, it)]
+        if not leader.leader or max(terms, default=0) <= self.term_of(leader):
+            return False
+        self.adopt_term(leader, max(terms))
+        return True
+
+    def has_quorum(self, leader: Member) -> list[Member]:
+        """Like :meth:`quorum`, for a leader that sends entries. It may step down instead."""
+        for member in [*self.running.values()]:
+            if member.unused and self.groups.linked(leader.host, member.host):
+                member.use()
+        return [] if self._meets_later_term(leader) else self.quorum(leader)
 
     # Leading.
 
     def _contact_soon(self, member: Member) -> None:
-        """Schedule the leader's next attempt to contact a member. The leader retries with a
-        backoff, which grows to half a heartbeat."""
-        if self.leader is not None:
-            waited = member.host.schedule.now - self._elected_at
-            longest = min(max(waited, LAG), member.host.heartbeat // 2)
-            member.after((longest // 10, longest), self._contact, member)
+        """Schedule the leader's next attempt to contact a member. Its backoff has grown for as long
+        as it has run without reaching that member."""
+        if (leader := self.leader) is not None:
+            now = leader.host.schedule.now
+            failing_since = self._failing_since.get(member.start.node_id, now)
+            waited = now - max(self._elected_at, leader.resumed_at, failing_since)
+            longest = min(max(waited, LAG), BACKOFF)
+            leader.after((longest // 10, longest), self._contact, leader, member)
 
-    def _contact(self, member: Member) -> bool:
-        """Make ``member`` follow the leader, if there is one that it can reach. Returns whether it
-        follows."""
-        leader = self.leader
-        if leader is None or self.running.get(member.start.node_id) is not member:
-            return False
-        if not self.is_live(member, leader):
-            return False
+    def _contact(self, leader: Member, member: Member) -> None:
+        """Make ``member`` follow the leader, if that can reach it."""
+        if leader is not self.leader or self.running.get(member.start.node_id) is not member:
+            return
+        if self._reaches(leader, member) and not self._meets_later_term(leader):
+            self._lead(leader, member)
+
+    def _lead(self, leader: Member, member: Member) -> None:
+        self._failing_since.pop(member.start.node_id, None)
+        if member is not leader and self.term_of(member) < self.term_of(leader):
+            self.adopt_term(member, self.term_of(leader))
         self._catch_up(member)
         member.follow()
-        return True
-
-    def _campaign_soon(self, member: Member) -> None:
-        timeout = member.host.heartbeat
-        if member.start.yields:
-            timeout = min(8 * timeout, timeout + 2 * SECOND)
-        member.after((timeout, 2 * timeout), self._campaign, member)
 
     def _note_quorum(self) -> None:
         if (leader := self.leader) is not None:
-            has = not leader.paused and bool(self.quorum(leader))
+            has = not leader.frozen and bool(self.quorum(leader))
             if not (has and self._had_quorum):
                 self._stable_since = leader.host.schedule.now
             self._had_quorum = has
@@ -387,49 +428,31 @@ class Group:
         if self.running.get(member.start.node_id) is not member or not member.candidate:
             return
         votes = self.voters.get(member.start.node_id) == member.address
-        reached = [
-            other for other in self.running.values() if votes and self.is_live(member, other)
-        ]
-        electors = [
-            other
-            for other in reached
-            if other.start.node_id in self.voters and _log_length(other) <= _log_length(member)
-        ]
-        if 2 * len(electors) > len(self.voters):
-            self._elect(member, reached)
+        others = [other for other in self.running.values() if other is not member]
+        reached = [other for other in others if votes and self._reaches(member, other)]
+        term = self.term_of(member)
+        latest = max(map(self.term_of, reached), default=0)
+        if latest > term:
+            self.adopt_term(member, latest)
             return
-        if self.leader in reached:
-            self._lose_leader()
-        for follower in reached:
-            follower.log_leader("")
+        electors = [member] if votes else []
+        for other in reached:
+            # A member that is in this term already has voted, unless it has only stepped down.
+            has_voted = self.term_of(other) == term and (other.candidate or other.known_leader)
+            if self.term_of(other) < term:
+                self.adopt_term(other, term)
+            may_vote = other.start.node_id in self.voters and not has_voted
+            if may_vote and _log_length(other) <= _log_length(member):
+                electors.append(other)
+        if 2 * len(electors) > len(self.voters):
+            self._elect(member, [member, *reached])
         self.disturbed()
-
-    def _campaign(self, member: Member) -> None:
-        leader = self.leader
-        if self.running.get(member.start.node_id) is not member:
-            return
-        if _solicits(member):
-            self._campaign_soon(member)
-            return
-        if self._contact(member):
-            return
-        member.log_leader("")
-        member.candidate = True
-        votes = self.voters.get(member.start.node_id) == member.address
-        electors = self.quorum(member) if votes and self.is_live(member, member) else []
-        electors = [other for other in electors if not _solicits(other)]
-        if leader is not None and self.is_live(leader, leader):
-            # Members that still reach the leader do not vote for another candidate.
-            electors = [other for other in electors if not self.is_live(other, leader)]
-        if 2 * len(electors) > len(self.voters):
-            self._elect(max((member, *electors), key=_log_length), electors)
-        else:
-            self._campaign_soon(member)
 
     def _elect(self, leader: Member, electors: list[Member]) -> None:
         tail = self.tail[: int(leader.host.rng.random() * (len(self.tail) + 1))]
         self._lose_leader()
         self.leader, leader.leader = leader, True
+        self._failing_since.clear()
         self._elected_at = self._stable_since = leader.host.schedule.now
         self._had_quorum = True
         self.index = max(self.index, leader.directory.index)
@@ -447,32 +470,17 @@ class Group:
         for index, entry in enumerate(tail, self.index + 1):
             leader.directory.commit(entry, index)
         self._advance(1 + len(tail))
+        self.groups.on_elected(leader)
         for member in electors:
-            self._catch_up(member)
-            member.follow()
+            self._lead(leader, member)
 
     def _lose_leader(self) -> None:
+        """Note that the leader can commit nothing more, whether or not it knows that."""
         self.term += 1
         if self.leader is not None:
             self.leader.directory.uncommitted = _rows(self.leader.directory, self.tail)
         self.tail.clear()
-        if self.leader is not None:
-            self.leader.leader = False
-            self.leader.after((1, 1), self._stepped_down, self.leader)
-            self.leader = None
-
-    def _stepped_down(self, member: Member) -> None:
-        if not member.leader and member.known_leader == member.start.node_id:
-            member.log_leader("")
-            self._contact_soon(member)
-
-    def _lease(self, leader: Member, term: int) -> None:
-        if (
-            self.leader is leader
-            and self.term == term
-            and (leader.paused or not self.quorum(leader))
-        ):
-            self._lose_leader()
+        self.leader = None
 
     # The log.
 
@@ -489,7 +497,6 @@ class Group:
         for index, committed in enumerate(entries, self.index + 1):
             leader.directory.commit(committed, index)
         self._advance(done)
-        self._applied = self.index
         others = [other for other in reachable if other is not leader]
         leader.host.rng.shuffle(others)
         for member in others[: len(self.voters) // 2]:
@@ -501,7 +508,6 @@ class Group:
     def strong(self) -> None:
         """Advance the index for a strong read, which goes through the log."""
         self._advance(1)
-        self._applied = self.index
 
     def _all_catch_up(self) -> None:
         self._catching_up = False
@@ -513,7 +519,7 @@ class Group:
 
     def _catch_up(self, member: Member) -> None:
         leader = self.leader
-        if leader is None or member is leader:
+        if leader is None or member is leader or self.term_of(member) > self.term_of(leader):
             return
         member.directory.rolled_back = False
         if member.directory.past != leader.directory.past:
@@ -570,10 +576,6 @@ def _overwrite(own: Directory, leader: Directory) -> None:
     own.past = leader.past
 
 
-def _solicits(member: Member) -> bool:
-    return member.host.schedule.now < member.solicits_until
-
-
 def _log_length(member: Member) -> tuple[int, int, int]:
     """Return a key that orders members by how complete their logs are. Rows and epochs are enough
     for that, because each entry that matters either adds rows or raises the epoch."""
@@ -594,10 +596,16 @@ def forward(
         lasts: The duration of the statement, in µs.
         entry: What to write, or None for a read.
     """
+    if group is not None and member.leader and group.leader is not member:
+        _forwarded(group, member, number, -1, ordered, entry)
+        return
     leader = group.leader_of(member) if group is not None else None
+    if leader is not None and not member.leader and member.known_leader != leader.start.node_id:
+        leader = None
     if group is None or leader is None or (entry and leader.host.disk.full):
         member.answer_after(_READ, number, "error")
         return
+    leader.use()
     if entry:
         group.tail.append(entry)
     rng, schedule = member.host.rng, member.host.schedule
@@ -621,18 +629,34 @@ def forward(
 
 
 def _forwarded(
-    group: Group, member: Member, number: int, term: int, ordered: bool, entry: Entry | None
+    group: Group,
+    member: Member,
+    number: int,
+    term: int,
+    ordered: bool,
+    entry: Entry | None,
+    held: int = 0,
 ) -> None:
-    leader = group.leader
+    """``held`` is for how long the request has waited in a leader that its node could depose."""
+    leader = group.leader if group.term == term else None
     reachable: list[Member] = []
     unknown = "reset" if entry else "error"
-    if leader is None or group.term != term:
+    if leader is not None:
+        leader.use()
+    # A leader that has been replaced does not know it, and holds its requests like any other.
+    holder = member if leader is None and member.leader and group.leader is not member else leader
+    if holder is None:
         member.answer_later(number, unknown)
-    elif leader.paused or (ordered and not (reachable := group.quorum(leader))):
-        # The leader keeps the request until it can proceed, or until it is no longer the leader.
-        member.host.schedule.after(
-            timings.RAFT_RETRY, _forwarded, group, member, number, term, ordered, entry
-        )
+    elif (
+        leader is None or leader.paused or (ordered and not (reachable := group.has_quorum(leader)))
+    ):
+        is_watched = holder.host.node_responds() and not (holder.paused or holder.stop_reason)
+        held = held + timings.RAFT_RETRY if is_watched else 0
+        if held > RELEASED_WITHIN:
+            what = f"{holder.host.name} leads {holder.start.internal} without a majority"
+            raise Violation("P81", f"{what}, and has held a request for {held // SECOND} s")
+        again = group, member, number, term, ordered, entry, held
+        member.host.schedule.after(timings.RAFT_RETRY, _forwarded, *again)
     else:
         if entry:
             group.commit(entry, reachable)
@@ -652,7 +676,11 @@ def join(groups: Groups, joiner: Member, attempt: int) -> None:
     for address in start.join:
         peer = groups.bound.get((address, start.incarnation))
         group = groups.of(peer.directory) if peer is not None else None
-        if peer is None or group is None or peer.paused:
+        if peer is None or group is None:
+            continue
+        if groups.linked(joiner.host, peer.host):
+            peer.use()
+        if peer.paused:
             continue
         there = groups.linked(joiner.host, peer.host) and group.leader_of(peer) is not None
         if there and group.admit(joiner):

@@ -14,8 +14,6 @@ from typing import Final
 
 from protocol.effects import Start
 from protocol.inputs import Cause
-from protocol.limits import RESUME_TIMEOUT
-from protocol.wire.records import LogEnd
 from sim import timings
 from sim.rqlite.disk import Directory
 from sim.rqlite.entries import Entry
@@ -83,18 +81,11 @@ class Rqlited(Member):
         self.hangs = False
         self.restores_until = 0
         """The time until which a slow start makes progress."""
-        self.stops = 0
-        """How often its node has stopped the process."""
-        self.holds_requests = False
-        """Whether requests wait: while the process is stopped, and during the election of its
-        resume, in which they would fail."""
-        self._waiting: list[tuple[Callable[..., None], tuple[object, ...]]] = []
-        self.last_status: tuple[int, bool, tuple[str, ...]] = (0, False, ())
-        """The applied index, leadership and voters when the process was last stopped."""
         self._file_reads: set[int] = set()
         """The numbers in ``pending`` that stand for reads of the files, and not for requests."""
         self._snapshots = 0
         self._numbers = 0
+        self.has_campaigned = False
         self._ready = ready
         self._on_exit = on_exit
         self._exiting = False
@@ -182,8 +173,6 @@ class Rqlited(Member):
             # The only voter of a group may have moved, so it takes its current address.
             group.voters[start.node_id] = self.address
             group.running[start.node_id] = self
-            heartbeat = self.host.heartbeat
-            self.after((heartbeat, 2 * heartbeat), self._elected)
             self.log_leader("")
 
     def timeout_now(self, *, transfer: bool = False) -> None:
@@ -195,11 +184,16 @@ class Rqlited(Member):
         if self.replicated:
             if not transfer:
                 self.group.check_call(self)
-            self.log_leader("")
+            self.group.adopt_term(self, self.group.term_of(self) + 1)
             self.candidate = True
             self.after(timings.ELECTION, self.group.timeout_now, self)
         else:
             self.after(timings.ELECTION, self._elected)
+
+    def raise_term(self) -> None:
+        if self.group is not None and self.listening and self.replicated:
+            self.group.adopt_term(self, self.group.term_of(self) + 1)
+            self.group.disturbed()
 
     def follow(self) -> None:
         group = self.groups.of(self.directory)
@@ -212,13 +206,13 @@ class Rqlited(Member):
 
     def _elected(self) -> None:
         if self.leader or self.replicated:
-            # A ``TimeoutNow`` has come before the election timer, or the group has grown meanwhile.
             return
         self.log_leader(self.start.node_id)
         self.leader = True
         assert self.group is not None
         self.group.leader = self
         self.group.term += 1
+        self.groups.on_elected(self)
         self.directory.term, self.directory.uncommitted = self.group.term, ()
         self.directory.index = max(self.directory.index, self.directory.last) + 1
         self.work(timings.REPLAY, self._replay_done)
@@ -275,13 +269,17 @@ class Rqlited(Member):
         number = self._numbers = self._numbers + 1
         self.pending[number] = (reply, context)
         if self.replicated:
-            self.once_running(forward, self.group, self, number, strong, lasts, None)
+            self._forward(number, strong, lasts, None)
         elif not self.leader:
             self.work(timings.WEAK_READ, self._fail, number)
         elif strong:
             self.in_order(lasts, self._strong_done, number)
         else:
             self._read_here(number, lasts)
+
+    def _forward(self, number: int, ordered: bool, lasts: int, entry: Entry | None) -> None:
+        self.use()
+        self._happen(forward, (self.group, self, number, ordered, lasts, entry))
 
     def read_files(self, reply: Reply, context: object, lasts: int = 0) -> None:
         """Read this process's files for ``lasts`` µs, as a session of the gateway does. Such a read
@@ -312,7 +310,7 @@ class Rqlited(Member):
         number = self._numbers = self._numbers + 1
         self.pending[number] = (reply, context)
         if self.replicated:
-            self.once_running(forward, self.group, self, number, True, 0, entry)
+            self._forward(number, True, 0, entry)
             return
         if not self.leader or self.host.disk.full:
             self.work(timings.WEAK_READ, self._fail, number)
@@ -328,6 +326,7 @@ class Rqlited(Member):
             return
         number = self._numbers = self._numbers + 1
         self.pending[number] = (reply, context)
+        self.use()
         self.work(timings.WEAK_READ, self._answer, number, "ok", NO_ROWS, 0)
 
     def _weak_done(self, number: int) -> None:
@@ -382,9 +381,7 @@ class Rqlited(Member):
         The snapshot waits a limited time for running reads, and blocks writes meanwhile. A failed
         snapshot may have moved rows out of the WAL, which the next one then lacks (P36).
         """
-        if self.holds_requests:
-            self.once_running(self.snapshot, taken)
-            return
+        self.use()
         if not (self.listening and (self.leader or (self.replicated and self.replayed))):
             taken(False, 0)
             return
@@ -406,74 +403,32 @@ class Rqlited(Member):
 
     # Pauses by the node (:class:`protocol.effects.Pause`).
 
-    def once_running(self, call: Callable[..., None], *arguments: object) -> None:
-        """Call ``call(*arguments)`` now, or when the pause of this process is over."""
-        if self.holds_requests:
-            self._waiting.append((call, arguments))
-        else:
-            call(*arguments)
+    def is_needed(self) -> bool:
+        """Return whether a request is under way or has just been, or a leader sends to this
+        process."""
+        if self._schedule.now < self.used_at + timings.LINGER or self._snapshots:
+            return True
+        if self.pending.keys() - self._file_reads:
+            return True
+        return self.group is not None and self.group.replicates_to(self)
 
-    def _release_requests(self, stops: int) -> None:
-        if self.stops == stops:
-            self.holds_requests = False
-            waiting, self._waiting = self._waiting, []
-            for call, arguments in waiting:
-                self._happen(call, arguments)
-
-    def log_leader(self, node_id: str) -> None:
-        super().log_leader(node_id)
-        if node_id and self.holds_requests and not self.stopped:
-            self._schedule.after(1, self._release_requests, self.stops)
-
-    def may_stop(self, voters: tuple[str, ...]) -> bool:
-        """Return whether the process responds, has no request under way, and has exactly these
-        members in its configuration."""
-        if self.group is None or self.paused or self.holds_requests or not self.listening:
-            return False
-        busy = self._snapshots or self.pending.keys() - self._file_reads
-        return not busy and self.voters == voters and not self.group.copying
-
-    def stop_as_leader(self) -> LogEnd | None:
-        """Stop the process if it leads and has applied its whole log. Returns the end of that log,
-        or None if the process runs on."""
-        assert self.group is not None
-        if not (self.leader and self.replayed):
-            return None
-        if not self.group.all_applied():
-            if not self.group.tail:
-                self.read(_ignore, None, strong=True)
-            return None
-        self.group.before_stop(self)
-        self._stop()
-        return self.directory.log_end
-
-    def stop_at(self, end: LogEnd) -> bool:
-        """Stop the process if its log ends at ``end``. Returns whether it does."""
-        if self.directory.log_end == end:
-            self._stop()
-        return self.stopped
-
-    def _stop(self) -> None:
-        self.last_status = self.applied, self.leader, self.voters
-        self.stopped = self.holds_requests = True
-        self.stops += 1
+    def rest(self, *, stops: bool) -> None:
+        """Begin a pause, unless the process is in use again."""
+        if not self.unused:
+            return
         if self.host.cpu is not None:
             self.host.cpu.stopped(self)
-        self._suspend()
+        if stops:
+            self.stopped = self.paused = True
 
-    def proceed(self, *, campaign: bool, transfer: bool) -> None:
-        """Handle the node's SIGCONT. See :meth:`timeout_now` for ``transfer``."""
-        assert self.group is not None
-        self.stopped = False
+    def proceed(self) -> None:
+        """End a pause, if there is one."""
         if self.host.cpu is not None:
             self.host.cpu.started(self)
-        if campaign and not self.frozen:
-            if not transfer:
-                self.group.check_call(self)
-            self.group.solicit(self)
-        self._continue()
-        self.group.request_votes()
-        self._schedule.after(RESUME_TIMEOUT if campaign else 0, self._release_requests, self.stops)
+        if self.stopped:
+            self.stopped = False
+            self.resumed_at = self._schedule.now
+            self._continue()
 
     # Ending.
 
@@ -482,6 +437,7 @@ class Rqlited(Member):
         exits. A second signal does nothing."""
         if not self.alive or self.stop_reason:
             return
+        self.use()
         self.stop_reason = why
         self.listening = False
         self._drain()
@@ -506,17 +462,14 @@ class Rqlited(Member):
     def pause(self) -> None:
         """Freeze the process, as a fault."""
         self.frozen = True
-        self._suspend()
+        self.paused = True
+        if self.group is not None:
+            self.group.disturbed()
 
     def resume(self) -> None:
         """End that fault. A process that its node has stopped stays so."""
         self.frozen = False
         self._continue()
-
-    def _suspend(self) -> None:
-        self.paused = True
-        if self.group is not None:
-            self.group.disturbed()
 
     def _continue(self) -> None:
         """Let the events that were due during the pause happen now, in their order. If the process

@@ -27,7 +27,6 @@ from protocol.limits import (
 )
 from protocol.node import Config
 from protocol.turn import Turn
-from sim import timings
 from sim.checks import (
     data_loss,
     histories,
@@ -158,10 +157,8 @@ def settings(machines: Machines, name: str, rng: Random | None = None) -> Settin
         health_interval=machines.health_interval,
         hibernation_timeout=machines.hibernation_timeout,
         max_databases=machines.max_databases,
-        keep_running=machines.keep_running,
         stop_timeout=machines.stop_timeout,
         wake_deadline=machines.wake_deadline,
-        leader_lease=timings.leader_lease(machines.heartbeat),
         replace_after=machines.replace_after,
         rebalance_after=machines.rebalance_after,
         maintenance=machines.maintenance,
@@ -173,7 +170,6 @@ def settings(machines: Machines, name: str, rng: Random | None = None) -> Settin
     return Settings(
         releases.installed(config, machines.release),
         machines.workers,
-        machines.heartbeat,
         swarm="one" if machines.count else name,
         founds=number == founder,
         cores=machines.cores,
@@ -223,6 +219,7 @@ def play(
         world.on_step.append(on_step)
     states = StateRecorder(world).rows if scenario.show == "states" else {}
     rollbacks.watch(world)
+    pauses.watch(world)
     for cluster in world.clusters.values():
         preload.put(world, cluster, scenario.machines.asleep)
     workload = Workload(world, scenario.workload)

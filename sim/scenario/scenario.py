@@ -12,7 +12,6 @@ from attrs import evolve, frozen
 
 from protocol import limits
 from protocol.inputs import Cause
-from sim import timings
 
 DIRECTIONS: Final = ("both", "in", "out")
 MAX_NODES: Final = 9
@@ -177,7 +176,6 @@ class Machines:
     workers: int = 1
     hibernation_timeout: int = 3 * limits.SECOND
     max_databases: int = 100
-    keep_running: int = 10
     stop_timeout: int = 5 * limits.SECOND
     wake_deadline: int = limits.WAKE_DEADLINE
     replace_after: int = 0
@@ -191,7 +189,6 @@ class Machines:
     before the others."""
     zones: tuple[str, ...] = ()
     """The zones, to which the nodes are assigned round-robin."""
-    heartbeat: int = timings.HEARTBEAT
     cores: int = 0
     """The number of CPU cores of each machine. With 0 the CPU is unlimited."""
     asleep: int = 0

@@ -44,7 +44,7 @@ _DURATIONS = frozenset(
         "skew",
         "slowest",
     )
-) | {"heartbeat"}
+)
 
 
 def _scalar(key: str, value: Any) -> str:

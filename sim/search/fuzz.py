@@ -93,7 +93,7 @@ def scenario(
     if profile == "all":
         turn, place = divmod(seed - 1, len(IN_TURN))
         seed, profile = turn + 1, IN_TURN[place]
-    return pauses.allowed(_generated(seed, profile, nodes, kinds)).all_optional()
+    return _generated(seed, profile, nodes, kinds).all_optional()
 
 
 def _generated(seed: int, profile: str, nodes: int, kinds: tuple[str, ...]) -> Scenario:

@@ -153,7 +153,7 @@ def _worlds(work: Shrinking) -> Iterator[Scenario]:
     """Yield simpler variants of the current best scenario: each resets one setting of the machines,
     or ends sooner. In between, remove as many nodes as the failure allows."""
     plain = Machines()
-    for name in ("skew", "drift", "late", "workers", "stop_timeout", "heartbeat"):
+    for name in ("skew", "drift", "late", "workers", "stop_timeout"):
         yield evolve(work.best, machines=evolve(work.best.machines, **{name: getattr(plain, name)}))
     while (fewer := _one_node_less(work.best)) is not None and work.still(fewer):
         pass

@@ -130,29 +130,31 @@ class Executor:
         if (rqlited := self._run(action.incarnation, action.run)) is not None:
             deadline = self._schedule.now + action.deadline - self.machine.clock()
             transfer = action.leader in self._node.engine.state.unhealthy
+            rqlited.use()
             rqlited.after(timings.HANDSHAKE, self._call, rqlited, action.leader, deadline, transfer)
 
     def _call(self, rqlited: Rqlited, leader: str, deadline: int, transfer: bool) -> None:
         if self._node.alive and self._schedule.now < deadline:
             if (rqlited.known_leader or "").partition(".")[0] in (leader, ""):
+                if rqlited.has_campaigned:
+                    rqlited.raise_term()
+                rqlited.has_campaigned = True
                 rqlited.timeout_now(transfer=transfer)
 
     def check_leader(self, action: effects.CheckLeader) -> None:
-        lease = self._node.engine.state.config.leader_lease
-        self._schedule.after(between(self._rng, timings.HANDSHAKE), self._reach, action, lease)
+        self._pauses.check_leader(action)
 
-    def _reach(self, action: effects.CheckLeader, left: int) -> None:
-        groups = self.machine.world.groups
-        leader = groups.bound.get((action.address, action.incarnation))
-        reachable = (
-            leader is not None
-            and not leader.paused
-            and groups.linked(self.machine.host, leader.host)
-        )
-        if reachable or left <= 0:
-            self._feed(inputs.LeaderChecked, action.incarnation, action.token, reachable)
-        else:
-            self._schedule.after(timings.RAFT_RETRY, self._reach, action, left - timings.RAFT_RETRY)
+    def check_followers(self, action: effects.CheckFollowers) -> None:
+        if (rqlited := self._run(action.incarnation, action.run)) is not None:
+            self._pauses.check_followers(action, rqlited)
+
+    def step_down(self, action: effects.StepDown) -> None:
+        if (rqlited := self._run(action.incarnation, action.run)) is not None:
+            self._pauses.step_down(rqlited)
+
+    def depose(self, action: effects.Depose) -> None:
+        if (rqlited := self._run(action.incarnation, action.run)) is not None:
+            self._pauses.depose(action, rqlited)
 
     def _ready(self, rqlited: Rqlited) -> None:
         start = rqlited.start
@@ -167,6 +169,7 @@ class Executor:
             rqlited.leader,
             rqlited.pid,  # the model has no loopback ports, so a worker finds the process by this
         )
+        self._pauses.track(rqlited)
 
     def _exited(self, rqlited: Rqlited, code: int | None, cause: Cause, detail: str) -> None:
         took = between(self._rng, timings.EXIT_SEEN)
@@ -184,10 +187,12 @@ class Executor:
         return rqlited if current == run and rqlited is not None and rqlited.alive else None
 
     def pause(self, action: effects.Pause) -> None:
-        self._pauses.pause(action, self._run(action.incarnation, action.run))
+        if (rqlited := self._run(action.incarnation, action.run)) is not None:
+            rqlited.rest(stops=action.stops)
 
     def resume(self, action: effects.Resume) -> None:
-        self._pauses.resume(action, self._run(action.incarnation, action.run))
+        if (rqlited := self._run(action.incarnation, action.run)) is not None:
+            rqlited.use()
 
     def probe(self, action: effects.Probe) -> None:
         rqlited = self._run(action.incarnation, action.run)
@@ -196,12 +201,12 @@ class Executor:
         if rqlited is None:
             self._schedule.after(1, self._probed, probe, "refused", [], 0)
             return
-        if rqlited.holds_requests and action.passive:
+        if rqlited.unused and not action.strong:
+            # A real node remembers the status, and resumes the process only for its first probe.
             self._schedule.after(1, self._probed, probe, "ok", [], 0)
             return
-        self._pauses.need(rqlited, timings.PROBE_TIMEOUT)
         if rqlited.replicated and not action.strong:
-            rqlited.once_running(rqlited.status, self._probed, probe)
+            rqlited.status(self._probed, probe)
         else:
             rqlited.read(self._probed, probe, action.strong)
         self._schedule.after(timings.PROBE_TIMEOUT, self._probed, probe, "error", [], 0)
@@ -220,8 +225,7 @@ class Executor:
         self._probes.discard(action.token)
         who = (action.incarnation, action.run, action.token)
         if outcome == "ok" and rqlited is not None:
-            status = (rqlited.applied, rqlited.leader, rqlited.voters)
-            seen = rqlited.last_status if rqlited.holds_requests else status
+            seen = (rqlited.applied, rqlited.leader, rqlited.voters)
             file_bytes = self.machine.settings.file_bytes
             self._feed(inputs.Probed, *who, True, *seen, "", 0, file_bytes)
         else:
@@ -238,17 +242,8 @@ class Executor:
     def _remove(self, removal: tuple[effects.RemoveVoters, Rqlited | None]) -> None:
         action, rqlited = removal
         self._removals.add((action.incarnation, action.epoch))
-        if rqlited is not None and rqlited.alive and rqlited.holds_requests:
-            self._pauses.need(rqlited, timings.PROBE_TIMEOUT)
-            rqlited.once_running(self._remove_now, removal)
-            self._schedule.after(timings.PROBE_TIMEOUT, self._removed, removal, "error", [], 0)
-        else:
-            self._remove_now(removal)
-
-    def _remove_now(self, removal: tuple[effects.RemoveVoters, Rqlited | None]) -> None:
-        action, rqlited = removal
-        if (action.incarnation, action.epoch) not in self._removals:
-            return  # it has timed out during the pause
+        if rqlited is not None:
+            rqlited.use()
         failed = (
             rqlited is None
             or rqlited.group is None
@@ -283,7 +278,6 @@ class Executor:
         if rqlited is None:
             self._schedule.after(1, self._snapshotted, action, key, False, 0)
             return
-        self._pauses.need(rqlited, SNAPSHOT_TIMEOUT)
         rqlited.snapshot(lambda ok, applied: self._snapshotted(action, key, ok, applied))
         self._schedule.after(SNAPSHOT_TIMEOUT, self._snapshotted, action, key, False, 0)
 
@@ -312,7 +306,7 @@ class Executor:
         # repair the replica (P38).
         long = LONGER * LONG_LOG if directory.skipped else LONG_LOG
         due = len(directory.values) - directory.snapshot >= long
-        if due and not rqlited.stop_reason and not rqlited.holds_requests:
+        if due and not rqlited.stop_reason:
             rqlited.snapshot(
                 lambda ok, _applied: None if ok else self.distrust(rqlited.start.incarnation),
             )
@@ -321,7 +315,7 @@ class Executor:
     def contents(self, action: effects.Contents) -> None:
         rqlited = self._run(action.incarnation, action.run)
         if rqlited is not None:
-            self._pauses.need(rqlited, timings.PROBE_TIMEOUT)
+            rqlited.use()
         took = between(self._rng, timings.READ_CONTENTS)
         self._schedule.after(
             took, self._read_contents, action, rqlited, None if rqlited is None else rqlited.applied
@@ -360,8 +354,6 @@ class Executor:
 
     def _kill(self, rqlited: Rqlited) -> None:
         if self._node.alive:
-            if rqlited.alive and rqlited.stopped:
-                self.machine.checks.ends_pause(self.machine, rqlited.start.incarnation, "kills")
             rqlited.kill()
 
     def remove_replica(self, action: effects.RemoveReplica) -> None:
@@ -384,9 +376,9 @@ class Executor:
         for worker in self.workers.values():
             worker.deliver(worker.on_gate, self._arrival(worker), action)
 
-    def read_confirmed(self, action: effects.ReadConfirmed) -> None:
-        if (worker := self.workers.get(action.worker)) is not None:
-            worker.deliver(worker.on_confirmed, self._arrival(worker), action)
+    def lease_granted(self, action: effects.LeaseGranted) -> None:
+        for worker in self.workers.values():
+            worker.deliver(worker.leases.grant, self._arrival(worker), action)
 
     def forget(self, action: effects.Forget) -> None:
         for worker in self.workers.values():
@@ -474,7 +466,10 @@ HANDLERS: Final[dict[type, Callable[[Executor, Any], None]]] = {
     effects.Probe: Executor.probe,
     effects.Pause: Executor.pause,
     effects.Resume: Executor.resume,
-    effects.ReadConfirmed: Executor.read_confirmed,
+    effects.LeaseGranted: Executor.lease_granted,
+    effects.CheckFollowers: Executor.check_followers,
+    effects.StepDown: Executor.step_down,
+    effects.Depose: Executor.depose,
     effects.Campaign: Executor.campaign,
     effects.CheckLeader: Executor.check_leader,
     effects.RemoveVoters: Executor.remove_voters,

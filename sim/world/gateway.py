@@ -57,6 +57,10 @@ class Gateway(ABC):
         ``at``."""
         self._schedule.at(at, self.do, call, *arguments)
 
+    def later(self, delay: int, call: Callable[..., None], *arguments: object) -> None:
+        """Call ``call(*arguments)`` in this process after ``delay`` µs."""
+        self._schedule.after(delay, self.do, call, *arguments)
+
     def receive(self, query: Query) -> None:
         """Accept a request from a client or from another gateway."""
         self._host.run(self, timings.QUERY_WORK, self.submit, query)

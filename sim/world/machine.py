@@ -45,6 +45,7 @@ class Machine(Site):
         """Whether the engine has halted the node. ``start_node`` does nothing while this is set."""
         self._network = network
         self.host.needs_reserve = self._needs_reserve
+        self.host.node_responds = lambda: self.responds
 
         self._workers = 0
 
@@ -192,9 +193,7 @@ class Machine(Site):
             return
         for rqlited in list(self.processes.values()):
             rqlited.terminate("node stops")
-            # A stopped process cannot handle SIGTERM.
-            kill_after = 0 if rqlited.stopped else self.settings.config.stop_timeout
-            self.schedule.after(kill_after, rqlited.kill)
+            self.schedule.after(self.settings.config.stop_timeout, rqlited.kill)
 
     # Workers.
 

@@ -49,9 +49,8 @@ NOTED: Final = frozenset(
 join."""
 OF_PAUSES: Final = frozenset(
     (
-        *(inputs.ReadPaused, inputs.ResumeNeeded, inputs.ProcessPaused, inputs.ProcessResumed),
-        *(messages.PauseRequest, messages.PauseResponse),
-        *(messages.ResumeRequest, messages.ResumeOrder, messages.Resumed),
+        *(inputs.UsageChanged, inputs.FollowersChecked, inputs.LeaseWanted),
+        *(messages.LeaseRequest, messages.LeaseResponse, messages.Following),
     )
 )
 """The inputs and messages that cost ``timings.PAUSE_STEP_WORK``."""

@@ -1,18 +1,18 @@
-"""Executes the effects that stop and continue an rqlited, and holds the requests that need it."""
+"""Executes the effects on an rqlited's Raft group, and reports whether its process is in use."""
 
 from __future__ import annotations
 
 from protocol import effects, inputs
-from protocol.wire.records import LogEnd
 from sim import timings
+from sim.rqlite.member import Member
 from sim.rqlite.rqlited import Rqlited
+from sim.schedule import Call
 from sim.streams import between
-from sim.violation import Violation
 from sim.world.site import NodeHandle, Site
 
 
 class Pauses:
-    """The pauses of one node process."""
+    """The part of one node process that pauses and resumes, and uses Raft ports."""
 
     def __init__(self, machine: Site, node: NodeHandle) -> None:
         self._machine = machine
@@ -20,46 +20,101 @@ class Pauses:
         self._schedule = machine.schedule
         self._rng = machine.streams["pauses"]
 
-    def pause(self, action: effects.Pause, rqlited: Rqlited | None) -> None:
-        deadline = self._schedule.now + timings.PAUSE_CATCH_UP
-        took = between(self._rng, timings.PAUSE)
-        self._schedule.after(took, self._try, action, rqlited, deadline)
+    # Use.
 
-    def _try(self, action: effects.Pause, rqlited: Rqlited | None, deadline: int) -> None:
-        if not self._node.alive:
+    def track(self, rqlited: Rqlited) -> None:
+        """Report the use of a process that has become ready. That of a sole member is left out,
+        since the engine does nothing with it."""
+        rqlited.on_needed = lambda: self._resume(rqlited)
+        rqlited.on_replicated = lambda: self._poll(rqlited)
+        if rqlited.replicated:
+            self._poll(rqlited)
+
+    def _poll(self, rqlited: Rqlited) -> None:
+        if not (rqlited.alive and self._node.alive):
             return
-        if rqlited is None or not rqlited.may_stop(action.voters):
-            self._paused(action, None)
-        elif action.end is None:
-            self._paused(action, rqlited.stop_as_leader())
-        elif rqlited.stop_at(action.end):
-            self._paused(action, action.end)
-        elif self._schedule.now < deadline:
-            self._schedule.after(timings.PAUSE_POLL, self._try, action, rqlited, deadline)
+        if rqlited.is_needed():
+            self._schedule.after(timings.LINGER, self._poll, rqlited)
         else:
-            self._paused(action, None)
+            rqlited.unused = True
+            self._report(rqlited, in_use=False)
 
-    def _paused(self, action: effects.Pause, end: LogEnd | None) -> None:
-        self._node.feed(inputs.ProcessPaused, action.incarnation, action.run, end)
+    def _resume(self, rqlited: Rqlited) -> None:
+        if not (rqlited.alive and rqlited.unused):
+            return
+        if self._node.alive and not self._machine.responds:
+            # Only the node sends SIGCONT, and it is frozen.
+            self._schedule.after(timings.RAFT_RETRY, self._resume, rqlited)
+            return
+        rqlited.unused = False
+        self._report(rqlited, in_use=True)
+        self._schedule.after(timings.LINGER, self._poll, rqlited)
+        rqlited.proceed()
 
-    def resume(self, action: effects.Resume, rqlited: Rqlited | None) -> None:
-        if rqlited is not None:
-            if not rqlited.stopped:
-                raise Violation("P80", f"{rqlited.start.internal} is resumed, but is not paused")
-            self._machine.checks.ends_pause(self._machine, action.incarnation, "continues")
-            transfer = bool(self._node.engine.state.unhealthy)
-            rqlited.proceed(campaign=action.campaign, transfer=transfer)
-        if action.campaign:
-            outcome = inputs.ProcessResumed, action.incarnation, action.run
-            self._schedule.after(between(self._rng, timings.PAUSE), self._node.feed, *outcome)
+    def _report(self, rqlited: Rqlited, *, in_use: bool) -> None:
+        self._node.feed(inputs.UsageChanged, rqlited.start.incarnation, rqlited.start.run, in_use)
 
-    def need(self, rqlited: Rqlited, timeout: int) -> None:
-        """Request a resume for a request that the node has just sent to this process, and repeat
-        that while the process stays stopped, for at most ``timeout`` µs."""
-        self._repeat(rqlited, rqlited.stops, self._schedule.now + timeout)
+    # Requests to Raft ports.
 
-    def _repeat(self, rqlited: Rqlited, stops: int, deadline: int) -> None:
-        waits = rqlited.alive and rqlited.stopped and rqlited.stops == stops
-        if waits and self._node.alive and self._schedule.now < deadline:
-            self._node.feed(inputs.ResumeNeeded, rqlited.start.incarnation)
-            self._schedule.after(timings.RESUME_REPEAT, self._repeat, rqlited, stops, deadline)
+    def _reach(self, incarnation: str, address: str) -> Member | None:
+        """Return the process that responds at this address. A paused one is resumed for that."""
+        groups = self._machine.world.groups
+        member = groups.bound.get((address, incarnation))
+        if member is None or not groups.linked(self._machine.host, member.host):
+            return None
+        member.use()
+        return None if member.paused else member
+
+    def _after_handshake(self, call: Call, *arguments: object) -> None:
+        self._schedule.after(between(self._rng, timings.HANDSHAKE), call, *arguments)
+
+    def check_leader(self, action: effects.CheckLeader) -> None:
+        self._after_handshake(self._ask_leader, action, action.timeout)
+
+    def _ask_leader(self, action: effects.CheckLeader, left: int) -> None:
+        member = self._reach(action.incarnation, action.address)
+        leads = member is not None and member.leader
+        if leads or left <= 0:
+            self._node.feed(inputs.LeaderChecked, action.incarnation, action.token, leads)
+        else:
+            retry = timings.RAFT_RETRY
+            self._schedule.after(retry, self._ask_leader, action, left - retry)
+
+    def check_followers(self, action: effects.CheckFollowers, leader: Rqlited) -> None:
+        took = between(self._rng, timings.HOP)
+        self._schedule.after(2 * took, self._compare, action, leader, timings.FOLLOWER_TIMEOUT)
+
+    def _compare(self, action: effects.CheckFollowers, leader: Rqlited, left: int) -> None:
+        """A closed port is reported at once. A machine that does not respond is waited for."""
+        groups, states = self._machine.world.groups, list[inputs.FollowerState]()
+        waits = False
+        for address in action.addresses:
+            follower = self._reach(action.incarnation, address)
+            if follower is None or leader.group is None:
+                states.append("unreachable")
+                waits |= (address, action.incarnation) in groups.bound
+            else:
+                states.append(leader.group.state_of(follower, leader))
+        if waits and left > 0:
+            retry = timings.FOLLOWER_TIMEOUT // 5
+            self._schedule.after(retry, self._compare, action, leader, left - retry)
+        else:
+            self._node.feed(inputs.FollowersChecked, action.incarnation, action.token, (*states,))
+
+    def step_down(self, rqlited: Rqlited) -> None:
+        rqlited.use()
+        rqlited.after(timings.HANDSHAKE, rqlited.raise_term)
+
+    def depose(self, action: effects.Depose, rqlited: Rqlited) -> None:
+        self._after_handshake(self._depose, action, rqlited)
+
+    def _depose(self, action: effects.Depose, rqlited: Rqlited) -> None:
+        reached = [self._reach(action.incarnation, address) for address in action.addresses]
+        members = [member for member in reached if member is not None]
+        if not (self._machine.responds and rqlited.alive) or rqlited.frozen:
+            return
+        if len(members) < action.needed or any(member.leader for member in (*members, rqlited)):
+            return
+        for member in (*members, rqlited):
+            member.raise_term()
+        self._node.feed(inputs.Deposed, action.incarnation, action.run)

@@ -11,6 +11,7 @@ replica knows whether it has missed a batch, where the real writer checks with a
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Final, Literal, TypeVar
 
 from sim import timings
@@ -19,6 +20,7 @@ from sim.rqlite.member import NO_ROWS, Outcome
 from sim.rqlite.raft import LAG
 from sim.rqlite.rqlited import Rqlited
 from sim.world.gateway import Gateway
+from sim.world.leases import Leases
 from sim.world.query import Query
 
 Result = Outcome | Literal["not-leading", "stalled", "storage-low"]
@@ -39,22 +41,22 @@ class Sessions:
         self.writer: Writer | None = None
         self._rqlited = rqlited
         self._schedule = rqlited.host.schedule
-        self._term = -1
-        """The term in which this member last passed the barrier as the leader."""
+        self._trusted_at = -1
+        """``leaders_logged`` of the process when it last passed the barrier as the leader."""
         self._stalled_at: int | None = None
 
-    def run(self, worker: Gateway, respond: Respond, query: Query) -> None:
+    def run(self, worker: Gateway, leases: Leases, respond: Respond, query: Query) -> None:
         """Run a query that has passed the gate of ``worker``. ``respond`` is called at most once.
         If it is not, the query times out."""
         rqlited, now = self._rqlited, self._schedule.now
         query.at_rqlited = True
-        if rqlited.paused and rqlited.replicated and rqlited.alive:
+        if rqlited.frozen and rqlited.replicated and rqlited.alive:
             if self._stalled_at is None:
                 self._stalled_at = now + timings.STALL_TIMEOUT
             if now >= self._stalled_at:
                 respond(query, "stalled", NO_ROWS, 0)
             else:
-                self._schedule.after(LAG, worker.do, self.run, worker, respond, query)
+                self._schedule.after(LAG, worker.do, self.run, worker, leases, respond, query)
             return
         self._stalled_at = None
         group, leads = rqlited.group, rqlited.leader and rqlited.replayed
@@ -66,11 +68,23 @@ class Sessions:
             if self.writer is None or not self.writer.worker.alive:
                 self.writer = Writer(worker, rqlited)
             self.writer.write(respond, query)
-        elif leads and self._term == group.term and not query.strong:
+        elif not leads or self._trusted_at != rqlited.leaders_logged or query.strong:
+            self._pass_barrier(respond, query)
+        elif leases.covers(query.incarnation):
             self.read_files(respond, query)
         else:
-            term = group.term if leads else -1
-            rqlited.read(self._barrier_passed, ((respond, query), term), strong=True)
+            leases.wait(query.incarnation, partial(self._waited, respond, query))
+
+    def _waited(self, respond: Respond, query: Query, is_covered: bool) -> None:
+        if is_covered:
+            self.read_files(respond, query)
+        else:
+            self._pass_barrier(respond, query)
+
+    def _pass_barrier(self, respond: Respond, query: Query) -> None:
+        rqlited = self._rqlited
+        trusted_at = rqlited.leaders_logged if rqlited.leader and rqlited.replayed else -1
+        rqlited.read(self._barrier_passed, ((respond, query), trusted_at), strong=True)
 
     def read_files(self, respond: Respond, query: Query) -> None:
         """Run a read whose caller knows that the local files are current."""
@@ -78,15 +92,15 @@ class Sessions:
         self._rqlited.read_files(respond, query, query.lasts)
 
     def require_barrier(self) -> None:
-        """Make the next read pass the barrier, because a pause has begun or ended."""
-        self._term = -1
+        """Make the next read pass the barrier, because the gate has changed."""
+        self._trusted_at = -1
 
     def _barrier_passed(
         self, context: tuple[Call, int], outcome: Outcome, _rows: list[int], count: int
     ) -> None:
-        (respond, query), term = context
+        (respond, query), trusted_at = context
         if outcome == "ok":
-            self._term = max(self._term, term)
+            self._trusted_at = max(self._trusted_at, trusted_at)
             self._read(respond, query, count, _POLLS)
         else:
             respond(query, outcome, NO_ROWS, 0)

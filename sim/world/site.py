@@ -33,7 +33,6 @@ class Settings:
 
     config: Config
     workers: int = 1
-    heartbeat: int = timings.HEARTBEAT
     binary: bool = True
     swarm: str = ""
     """The private network's key. Machines with different keys never receive each other's
@@ -92,9 +91,6 @@ class Observer(Protocol):
     def stops(self, state: NodeState, rqlited: Rqlited, inside: int) -> None:
         """An rqlited is about to get SIGTERM, with ``inside`` queries in flight."""
 
-    def ends_pause(self, machine: Site, incarnation: str, how: str) -> None:
-        """The node is about to start, continue or kill an rqlited, as ``how`` says."""
-
     def passes(self, rqlited: Rqlited, incarnation: str) -> None:
         """A query for this incarnation reaches an rqlited."""
 
@@ -140,7 +136,6 @@ class Site(ABC):
             world.streams["rqlite"],
             self.disk,
             settings.binary,
-            settings.heartbeat,
             timings.HEAD_START if settings.follows else 0,
             name=name,
             cpu=Cpu(world.schedule, settings.cores) if settings.cores else None,

@@ -5,21 +5,18 @@ A closed gate admits nothing, and its acknowledgement gives the number of querie
 once a second (R41). A statement that may have run is never sent again.
 
 Past the gate, a query runs in ``sim.world.sessions`` if the local rqlited leads. Otherwise it
-leaves the gate again, and ``sim.world.forwarding`` searches for the leader. While the local rqlited
-is paused, ``sim.world.paused_gate`` has the query.
+leaves the gate again, and ``sim.world.forwarding`` searches for the leader.
 """
 
 from __future__ import annotations
 
-import itertools
 from typing import Final
 
-from protocol.effects import ExtendWake, Gate, Problem, ReadConfirmed, Route, SealedCopy
+from protocol.effects import ExtendWake, Gate, Problem, Route, SealedCopy
 from protocol.inputs import (
     DatabaseRequest,
     GateAck,
     LeaderSuspected,
-    ResumeNeeded,
     Used,
     WorkerJoined,
 )
@@ -29,7 +26,7 @@ from sim.rqlite.member import NO_ROWS
 from sim.streams import between
 from sim.world.forwarding import NOT_LEADING, ForwardedQuery, Hops
 from sim.world.gateway import Gateway
-from sim.world.paused_gate import PausedGate
+from sim.world.leases import Leases
 from sim.world.query import Query
 from sim.world.sealed_reads import SealedReads
 from sim.world.sessions import Result
@@ -58,12 +55,10 @@ class WorkerGate:
         "in_flight",
         "incarnation",
         "open",
-        "pause",
         "reported_at",
         "reporting",
         "suspected_at",
         "unreported",
-        "wrote",
     )
 
     def __init__(self, incarnation: str, database: Database) -> None:
@@ -72,9 +67,6 @@ class WorkerGate:
         self.generation = -1
         self.open = False
         self.http = 0
-        self.pause: PausedGate | None = None
-        self.wrote = False
-        """Whether a write has gone to the local rqlited since the last report."""
         self.suspected_at = -timings.SUSPECT_EVERY
         self.in_flight = 0
         self.unreported = 0
@@ -92,6 +84,7 @@ class Worker(Gateway):
         self.machine = machine
         self.node = node
         self.hops = Hops(self, machine)
+        self.leases = Leases(self, machine.clock)
         self.sealed = SealedReads(self, machine, self.hops)
         self._after = machine.schedule.after
         self._random = self._rng.random
@@ -112,7 +105,6 @@ class Worker(Gateway):
         """When the timer fires that all queries of this worker share for their timeouts."""
         self._inside: dict[Query, WorkerGate] = {}
         self._request_count = 0
-        self._tokens = itertools.count(1)
         took = between(self._rng, timings.WORKER_UP)
         machine.host.after(self, took, took, self.do, self._join)
 
@@ -134,44 +126,20 @@ class Worker(Gateway):
         if order.generation < gate.generation:
             return
         gate.generation, gate.open, gate.http = order.generation, order.open, order.http
-        waiting = self._change_pause(gate, order) if order.paused or gate.pause else []
+        self.leases.end(gate.incarnation)
+        if (sessions := self.machine.sessions.get(gate.http)) is not None:
+            sessions.require_barrier()
         self.notify_node(GateAck, self.number, gate.incarnation, gate.generation, gate.in_flight)
-        for query in waiting:
-            self._send(query)
         if gate.open:
             self._named[gate.database] = gate
             self._let_in(gate.database)
-
-    def _change_pause(self, gate: WorkerGate, order: Gate) -> list[Query]:
-        """Begin or end a pause. Returns the queries that have waited at the gate as it was."""
-        waiting = gate.pause.end() if gate.pause is not None else []
-        gate.pause = None
-        if (sessions := self.machine.sessions.get(gate.http)) is not None:
-            sessions.require_barrier()
-        if order.paused:
-            gate.pause = PausedGate(
-                self,
-                self._schedule,
-                gate.incarnation,
-                order.paused == "leader",
-                self._tokens,
-                lambda query: self._send(query, confirmed=True),
-                lambda query: self._replied(query, "not-leading", NO_ROWS, 0),
-            )
-            if any(query.at_rqlited and at is gate for query, at in self._inside.items()):
-                self.notify_node(ResumeNeeded, gate.incarnation)
-        return waiting
-
-    def on_confirmed(self, confirmed: ReadConfirmed) -> None:
-        gate = self._gates.get(confirmed.incarnation)
-        if gate is not None and gate.pause is not None:
-            gate.pause.on_confirmed(confirmed.token)
 
     def on_forget(self, incarnation: str) -> None:
         gate = self._gates.get(incarnation)
         if gate is None:
             return
         gate.open = False
+        self.leases.end(incarnation)
         if self._named.get(gate.database) is gate:
             del self._named[gate.database]
         if not gate.in_flight:
@@ -300,9 +268,9 @@ class Worker(Gateway):
         self._inside[query] = gate
         self._after(_LOOP_FROM + int(self._random() * _LOOP_SPAN), self._send, query)
 
-    def _send(self, query: Query, *, confirmed: bool = False) -> None:
+    def _send(self, query: Query) -> None:
         """Hand a query that has passed the gate to the sessions of the rqlited at the gate's
-        port. A read of a paused replica comes here again once it is ``confirmed``."""
+        port."""
         if self.paused:
             self._held.append((self._send, (query,)))
             return
@@ -318,21 +286,15 @@ class Worker(Gateway):
             machine.checks.passes(rqlited, gate.incarnation)
         query.generation = rqlited.start.generation.number
         self.arm_timeout(query)
-        if confirmed:
-            machine.sessions[rqlited.pid].read_files(self._answered, query)
-            return
-        if gate.pause is not None:
-            gate.pause.take(query)
-            return
         short = machine.disk.short and machine.disk.rejects_writes
         if query.value and short and (rqlited.leader or query.stand_in):
             request = self._next_request()
             self._short_requests[request] = query
             self.notify_node(DatabaseRequest, request, *query.database, False, False, False, True)
             return
-        if query.value and (rqlited.leader or query.stand_in):
-            gate.wrote = True
-        machine.sessions[rqlited.pid].run(self, self._answered, query)
+        machine.sessions[rqlited.pid].run(self, self.leases, self._answered, query)
+        if query.at_rqlited and rqlited.replicated:
+            self._after(timings.SUSPECT_AFTER, self._suspect, gate, query)
 
     def _answered(self, query: Query, outcome: Result, rows: list[int], count: int) -> None:
         """Carry a session's answer back to the worker, which takes the time of a loopback
@@ -402,8 +364,8 @@ class Worker(Gateway):
             self.reject(query, "timeout", "no connection")
 
     def _suspect(self, gate: WorkerGate, query: Query) -> None:
-        """Report to the node that the leader may have failed, because the local member could not
-        run this query and no other member has answered it yet."""
+        """Report to the node that the leader may have failed, because no member has answered this
+        query yet."""
         now = self._schedule.now
         if self.alive and not self.paused and query.verdict is None:
             if now >= gate.suspected_at + timings.SUSPECT_EVERY:
@@ -435,9 +397,8 @@ class Worker(Gateway):
     def _report(self, gate: WorkerGate) -> None:
         gate.reporting = False
         gate.reported_at = self._schedule.now
-        use = gate.unreported, gate.in_flight, gate.wrote
-        self.notify_node(Used, self.number, gate.incarnation, *use)
-        gate.unreported, gate.wrote = 0, False
+        self.notify_node(Used, self.number, gate.incarnation, gate.unreported, gate.in_flight)
+        gate.unreported = 0
 
     def inside(self, incarnation: str) -> int:
         """Return the true number of queries in flight, for the checks. The number that the worker

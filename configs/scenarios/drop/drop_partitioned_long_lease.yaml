@@ -4,7 +4,7 @@ story: |
   off. The drop waits for longer than that.
 seed: 1
 lasts: 25s
-nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 0, heartbeat: 10s}
+nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 0}
 workload:
   - {database: shop/orders, node: n1, at: 2s, writes: 1.0}
   - {database: shop/orders, node: n1, at: 9s, every: 100ms, until: 18s, writes: 0.0}

@@ -3,7 +3,7 @@ story: |
   Default and strong reads, at the leader and at a follower, use the files and resume nothing. The
   write needs an election, which does not wait for Raft's timer.
 lasts: 16s
-nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 0, keep_running: 0, leader: n1}
+nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 0, leader: n1}
 workload:
   - {database: shop/orders, node: n1, at: 2s, writes: 1.0}
   - {database: shop/orders, node: n1, at: 6s, until: 9s, every: 70ms, writes: 0.0}

@@ -4,7 +4,7 @@ story: |
   they would later help to depose it.
 seed: 5506740
 lasts: 16500ms
-nodes: {count: 5, replication_factor: 5, health_interval: 3s, skew: 600s, drift: 200, workers: 2, hibernation_timeout: 0, keep_running: 0}
+nodes: {count: 5, replication_factor: 5, health_interval: 3s, skew: 600s, drift: 200, workers: 2, hibernation_timeout: 0}
 workload:
   - {database: shop/orders, at: 2s, node: n1}
   - {database: shop/orders, at: 4100ms, node: n4, until: 22s, every: 2100ms, writes: 1.0}

@@ -3,7 +3,7 @@ story: |
   It runs on alone. Its pre-votes fail, because the other follower reaches the leader's node. The
   leader repeats the request with each heartbeat.
 lasts: 14s
-nodes: {count: 3, replication_factor: 3, health_interval: 3s, hibernation_timeout: 0, keep_running: 0, leader: n1}
+nodes: {count: 3, replication_factor: 3, health_interval: 3s, hibernation_timeout: 0, leader: n1}
 workload:
   - {database: shop/orders, node: n1, at: 2s, writes: 1.0}
 faults:

@@ -3,7 +3,7 @@ story: |
   A follower kills its stopped rqlited only when its promise has ended, because the leader may not
   have heard of the drop.
 lasts: 14s
-nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 0, keep_running: 0, leader: n3}
+nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 0, leader: n3}
 workload:
   - {database: shop/orders, node: n1, at: 2s, writes: 1.0}
   - {database: shop/orders, node: n3, at: 7s, writes: 0.0, strong: true}

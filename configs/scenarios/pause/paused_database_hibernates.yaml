@@ -2,7 +2,7 @@ title: A paused database hibernates
 story: |
   The idle probes and the votes leave it paused. It is resumed for the strong read before the seal.
 lasts: 14s
-nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 6s, keep_running: 0, leader: n1}
+nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 6s, leader: n1}
 workload:
   - {database: shop/orders, node: n1, at: 2s, writes: 1.0}
 expect:

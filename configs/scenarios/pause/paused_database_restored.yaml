@@ -2,7 +2,7 @@ title: A paused database is restored
 story: |
   The fence ends the stopped processes, and the new generation is paused in its turn.
 lasts: 16s
-nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 0, keep_running: 0, leader: n1}
+nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 0, leader: n1}
 workload:
   - {database: shop/orders, node: n1, at: 2s, writes: 1.0}
   - {database: shop/orders, node: n1, at: 2500ms, writes: 1.0}

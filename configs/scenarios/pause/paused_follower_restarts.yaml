@@ -3,7 +3,7 @@ story: |
   The new process knows of no promise, so it waits for as long as one lasts before it starts
   rqlited. The leader does not hear of the restart in that time.
 lasts: 14s
-nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 0, keep_running: 0, leader: n1}
+nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 0, leader: n1}
 workload:
   - {database: shop/orders, node: n1, at: 2s, writes: 1.0}
   - {database: shop/orders, node: n1, at: 7s, writes: 0.0, strong: true}

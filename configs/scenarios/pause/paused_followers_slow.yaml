@@ -2,7 +2,7 @@ title: The nodes of both followers stall for two seconds while a client reads
 story: |
   The leader repeats its request, and the reads wait. Nothing is resumed.
 lasts: 12s
-nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 0, keep_running: 0, leader: n1}
+nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 0, leader: n1}
 workload:
   - {database: shop/orders, node: n1, at: 2s, writes: 1.0}
   - {database: shop/orders, node: n1, at: 6s, until: 10s, every: 50ms, writes: 0.0}

@@ -3,7 +3,7 @@ story: |
   The followers hold their pre-vote while they are paused. The winner resumes first, and campaigns
   without waiting for Raft's timer.
 lasts: 12s
-nodes: {count: 3, replication_factor: 3, health_interval: 10s, hibernation_timeout: 0, keep_running: 0, leader: n1}
+nodes: {count: 3, replication_factor: 3, health_interval: 10s, hibernation_timeout: 0, leader: n1}
 workload:
   - {database: shop/orders, node: n1, at: 2s, writes: 1.0}
   - {database: shop/orders, node: n2, at: 7s, writes: 1.0}

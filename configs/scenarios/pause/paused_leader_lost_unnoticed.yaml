@@ -3,7 +3,7 @@ story: |
   The followers resume when that node counts as down. Without a leader, nobody could replace its
   replica.
 lasts: 25s
-nodes: {count: 4, replication_factor: 3, health_interval: 1s, hibernation_timeout: 0, keep_running: 0, leader: n1, replace_after: 2s}
+nodes: {count: 4, replication_factor: 3, health_interval: 1s, hibernation_timeout: 0, leader: n1, replace_after: 2s}
 workload:
   - {database: shop/orders, node: n1, at: 2s, writes: 1.0}
 faults:

@@ -3,7 +3,7 @@ story: |
   It has forgotten the pause, and starts no rqlited until a client comes. Its followers resume when
   they see its new process, and the database hibernates.
 lasts: 30s
-nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 8s, keep_running: 0, leader: n1}
+nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 8s, leader: n1}
 workload:
   - {database: shop/orders, node: n1, at: 2s, writes: 1.0}
 faults:

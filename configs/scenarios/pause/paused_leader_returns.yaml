@@ -3,7 +3,7 @@ story: |
   No majority confirms its pause, so it continues without a campaign, which would depose the new
   leader.
 lasts: 18s
-nodes: {count: 3, replication_factor: 3, health_interval: 10s, hibernation_timeout: 0, keep_running: 0, leader: n1}
+nodes: {count: 3, replication_factor: 3, health_interval: 10s, hibernation_timeout: 0, leader: n1}
 workload:
   - {database: shop/orders, node: n1, at: 2s, writes: 1.0}
   - {database: shop/orders, node: n2, at: 7100ms, until: 15s, every: 500ms, writes: 1.0}

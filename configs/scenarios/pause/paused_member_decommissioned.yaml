@@ -2,7 +2,7 @@ title: A member of a paused database is decommissioned
 story: |
   The change of members resumes the database, which is paused again with its new member.
 lasts: 25s
-nodes: {count: 4, replication_factor: 3, health_interval: 1s, hibernation_timeout: 0, keep_running: 0, leader: n1}
+nodes: {count: 4, replication_factor: 3, health_interval: 1s, hibernation_timeout: 0, leader: n1}
 workload:
   - {database: shop/orders, node: n1, at: 2s, writes: 1.0}
   - {database: shop/orders, node: n1, at: 6s, until: 20s, every: 300ms, writes: 0.0}

@@ -2,7 +2,7 @@ title: A paused leader is cut off together with one of its four followers (P80)
 story: |
   That follower goes on confirming the pause, while the other three elect a leader and take a write.
 lasts: 16s
-nodes: {count: 5, replication_factor: 5, health_interval: 10s, hibernation_timeout: 0, keep_running: 0, leader: n1}
+nodes: {count: 5, replication_factor: 5, health_interval: 10s, hibernation_timeout: 0, leader: n1}
 workload:
   - {database: shop/orders, node: n1, at: 2s, writes: 1.0}
   - {database: shop/orders, node: n1, at: 6s, until: 12s, every: 200ms, writes: 0.0}

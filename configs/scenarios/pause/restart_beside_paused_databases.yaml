@@ -4,7 +4,7 @@ story: |
   requests to pause. It rejects none of them before it has started that database's replica.
 seed: 1
 lasts: 40s
-nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 300s, keep_running: 0, leader: n1}
+nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 300s, leader: n1}
 workload:
   - {database: myapp/d, among: 12, node: n1, at: 3s, until: 10s, every: 100ms, writes: 1}
 faults:

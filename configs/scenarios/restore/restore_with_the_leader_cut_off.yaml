@@ -4,7 +4,7 @@ story: |
   expired.
 seed: 4
 lasts: 30s
-nodes: {count: 3, replication_factor: 3, health_interval: 1s, heartbeat: 2s}
+nodes: {count: 3, replication_factor: 3, health_interval: 1s}
 workload:
   - {database: shop/orders, at: 2s, every: 100ms, until: 28s, writes: 0.5}
   - {database: shop/orders, node: n2, at: 3s, every: 20ms, until: 28s, writes: 0}

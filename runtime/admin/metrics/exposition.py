@@ -36,7 +36,7 @@ GAUGES: Final = {
     "starts_waiting": "Replicas that wait to start here.",
     "replicas": "Databases of which this node has a replica.",
     "replicas_awake": "Replicas that are awake here.",
-    "replicas_paused": "Awake replicas whose rqlited is paused here, because nobody writes.",
+    "replicas_paused": "Awake replicas whose rqlited is paused here, because nothing needs it.",
     "replicas_awake_limit": "The setting database.max_databases.",
     "peers_known": "Nodes of the cluster, this one included.",
     "peers_live": "Nodes whose heartbeats arrive here, this one included.",

@@ -27,7 +27,7 @@ from typing import Any, Final, Literal, TypeVar
 import msgspec
 from attrs import evolve, frozen
 
-from protocol.workers import Hop, LeaderSuspected, ReadConfirmed, ResumeNeeded
+from protocol.workers import Hop, LeaderSuspected
 from runtime.channel.frames import Gate, ReplicaDamaged
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.callers.tokens import DROPPED, unauthorized
@@ -150,19 +150,6 @@ class Router:
 
     # Frames from the node.
 
-    def before_gate(self, gate: Gate) -> None:
-        """Handle any change of a gate, before the worker acknowledges it. If it announces a pause
-        during a write, the node must learn that first, so that it does not stop rqlited. A read
-        only delays the pause, or a database that is read on a slow machine would never pause."""
-        if local := self._locals.get(gate.incarnation):
-            if gate.paused and local.writer.busy:
-                self._gates.send(ResumeNeeded(0, gate.incarnation))
-            local.replica.pause.on_gate()
-
-    def read_confirmed(self, confirmed: ReadConfirmed) -> None:
-        if local := self._locals.get(confirmed.incarnation):
-            local.replica.pause.on_confirmed(confirmed.token)
-
     def opened(self, gate: Gate) -> None:
         """Handle the opening of a gate, behind which rqlited may have restarted."""
         if (local := self._locals.get(gate.incarnation)) and local.replica.gate != gate:
@@ -176,7 +163,7 @@ class Router:
         """Handle the news that the local rqlited has a new leader, or has lost its leader."""
         if local := self._locals.get(incarnation):
             self._forwarding.abandon(incarnation)
-            local.replica.drop_lease()
+            local.replica.distrust()
             gate = local.replica.gate
             server = self._servers.pop((gate.app, gate.name), None)
             # Avoid the old leader, because its machine may be down. Do not avoid a relay: this

@@ -18,7 +18,7 @@ from runtime.sql.gates import Permit
 SUSPECT_AFTER_S: Final = 0.1
 """A call is slow after this time, or after twice the time of the slowest recent success."""
 SUSPECT_BY_S: Final = 1.0
-"""The upper limit of that time. Raft's own timer starts an election after about as long."""
+"""The upper limit of that time."""
 SUSPECT_EVERY_S: Final = 0.5
 """The minimum interval between two reports about one database."""
 _RECENT_S: Final = 10.0

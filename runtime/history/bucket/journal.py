@@ -19,7 +19,6 @@ import trio
 from attrs import define
 
 from protocol.state.node import NodeState
-from protocol.state.rounds import Pause
 from protocol.wire.records import Position
 from runtime.history.bucket.catalog import Catalog, Changes
 from runtime.history.bucket.prefix import BATCH, Entry, Prefix, Range, Serial
@@ -48,8 +47,9 @@ class _Cursor:
     sent: int
     read: int
     """The index up to which the log was read. There is no write in ``(sent, read]``."""
-    pause: Pause | None = None
-    """The pause during which the log was read to its end. Meanwhile the log cannot grow."""
+    paused_at: int = 0
+    """When the pause began during which the log was read to its end. The log cannot grow before
+    that pause ends."""
 
 
 class Span(NamedTuple):
@@ -206,8 +206,8 @@ class Journal:
         whatever reason, the database is left in ``_behind``."""
         began, ranges = clock.now(), self._entry.ranges
         replica, cursor = self._state.replicas.get(incarnation), self._cursors.get(incarnation)
-        pause = replica.process.stopped_by if replica else None
-        if pause and cursor and cursor.pause is pause:
+        paused_at = replica.process.paused_at if replica else 0
+        if paused_at and cursor and cursor.paused_at == paused_at:
             return
         try:
             while sum(entry_range.size for entry_range in ranges) < BATCH:
@@ -226,7 +226,7 @@ class Journal:
                     ranges.append(Range(incarnation, generation, cursor.sent, cursor.read, writes))
                     cursor.sent = cursor.read
                 else:
-                    cursor.pause = pause
+                    cursor.paused_at = paused_at
                 if not writes or writes[-1].time / 1e9 >= began - RETRY_S / 10:
                     self._behind.pop(incarnation, None)
                     return

@@ -100,7 +100,7 @@ class Lag:
         incarnation, reached = replica.incarnation, self._reach(replica)
         # Only the log of a running replica can get a write while these facts stay the same.
         work, process = self._state.uploads.get(incarnation), replica.process
-        stopped = process.state == "none" or process.stopped_by
+        stopped = process.state == "none" or process.paused_at
         facts = reached, process.run, stopped, work and work.through
         before, oldest = self._found.get(incarnation, (None, None))
         if before != facts or (oldest is None and not stopped):

@@ -67,7 +67,7 @@ class DamageMonitor:
             for run in self._supervisor.running():
                 try:
                     with suppress(OSError):  # The mark stays, so the next round tries again.
-                        if not run.paused and run.files.suspect.exists():
+                        if run.files.suspect.exists():
                             async with run.snapshot_lock:
                                 await verification.verify(run.files)
                 except outer.Damaged as damage:
@@ -81,7 +81,9 @@ class DamageMonitor:
                 if not run.ready or run.killed or run.terminated:
                     continue
                 state = run.wal_state
-                if run in checked and state == checked[run] and _has_whole_log(run):
+                # A replica is paused only once it has applied its log.
+                unchanged = run in checked and state == checked[run]
+                if unchanged and (run.paused or run.has_applied_log()):
                     self._intact[run] = state
                 else:
                     nursery.start_soon(self._check, run, state)
@@ -123,15 +125,6 @@ class DamageMonitor:
         elif restarted > RESTART_S:
             self._restarted[incarnation] = now
             run.end_damaged("crashed", because)
-
-
-def _has_whole_log(run: Run) -> bool:
-    """Whether the file is known to have every entry. An entry that fails may leave the write-ahead
-    log unchanged, so the state of that does not show it."""
-    if run.paused:
-        return True  # It was verified before its pause.
-    comparison = run.log_check.compare_quickly()
-    return comparison is not None and comparison.lacks is None
 
 
 def _read(files: ReplicaFiles) -> None:

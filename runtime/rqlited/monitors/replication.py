@@ -1,13 +1,17 @@
-"""Starts an election if a leader has stopped replicating to this node's follower.
+"""Ends the term of a leader that has stopped replicating to this node's follower.
 
 In hashicorp/raft 1.7, a leader's pipeline to a follower can deadlock after that follower has
-rejected entries, as it does after one failed write to its log (hashicorp/raft#612). The heartbeats
-go on, so Raft starts no election. The database is then a replica short, and takes no writes if the
-other follower fails. Only a new term replaces the pipeline.
+rejected entries, as it does after one failed write to its log (hashicorp/raft#612). The database is
+then a replica short, and takes no writes if the other follower fails. Only a new term replaces the
+pipeline.
 
-A follower is *stuck* if it lacks batches that its leader has, and its files do not change. It
-campaigns once. Its log is too short to win, but it ends the leader's term. If its files do not
-change after that either, the cause is another one, and more elections would only disturb clients.
+A follower is *stuck* if it lacks batches that its leader has, and its files do not change. It then
+begins the next term, once. The leader's node keeps checking a follower that is behind, so it finds
+that term, and the leader steps down. If the files do not change after that either, the cause is
+another one, and more elections would only disturb clients.
+
+The comparison with the leader is a request, which resumes it. So this also helps a follower whose
+leader was paused before it had announced its last commit.
 """
 
 from __future__ import annotations
@@ -32,6 +36,9 @@ INTERVAL_S: Final = 5.0
 STUCK_AFTER_S: Final = 15.0
 """A leader waits for at most 10.24 s before it tries a follower again that has failed."""
 REQUEST_TIMEOUT_S: Final = 3.0
+CHECKED_WITHIN_S: Final = 3.0
+"""A leader's node checks a follower that is behind more often than this. The time is shorter than
+the interval, so that this monitor's own requests do not keep a database running."""
 
 log = structlog.stdlib.get_logger("rqlited")
 
@@ -43,7 +50,7 @@ class _Stall:
     progress: object
     behind_since: float = math.inf
     """When the leader was first seen to have more batches, on trio's clock."""
-    has_campaigned: bool = False
+    has_ended_term: bool = False
 
 
 class ReplicationMonitor:
@@ -66,7 +73,7 @@ class ReplicationMonitor:
                 self._stalls[run] = _Stall(progress)
                 return
             self._stalls[run] = stall
-            if stall.has_campaigned:
+            if stall.has_ended_term:
                 return
             now = trio.current_time()
             if not await _is_behind(run):
@@ -77,14 +84,15 @@ class ReplicationMonitor:
             if (seconds := now - stall.behind_since) >= STUCK_AFTER_S + run.snapshot_extra_s:
                 because = f"its leader has sent it no entries for {seconds:.0f} s"
                 log.warning("follower stuck", database=run.files.name, because=because)
-                leader = (run.leader or "").partition(".")[0]
-                deadline = trio.current_time() + REQUEST_TIMEOUT_S
-                stall.has_campaigned = await raft.campaign(run, deadline, leader)
+                stall.has_ended_term = await raft.step_down(run)
 
 
 def _follows(run: Run) -> bool:
-    is_serving = run.ready and not (run.paused or run.quiet or run.terminated or run.killed)
-    return is_serving and run.leader not in (None, "", run.spec.node_id)
+    """Return whether this is a follower that may be behind. One that was left alone is not."""
+    is_serving = run.ready and not (run.quiet or run.terminated or run.killed)
+    if not is_serving or run.leader in (None, "", run.spec.node_id):
+        return False
+    return not run.paused or run.usage.idle_s() < CHECKED_WITHIN_S
 
 
 def _progress(files: ReplicaFiles) -> object:
@@ -93,6 +101,6 @@ def _progress(files: ReplicaFiles) -> object:
 
 
 async def _is_behind(run: Run) -> bool:
-    """Raises :class:`RqliteError`. A request would resume a follower that has been paused."""
-    leaders = await run.http.batches("weak", REQUEST_TIMEOUT_S) if _follows(run) else 0
-    return _follows(run) and leaders > await run.http.batches("none", REQUEST_TIMEOUT_S)
+    """Raises :class:`RqliteError`."""
+    leaders = await run.http.batches("weak", REQUEST_TIMEOUT_S)
+    return leaders > await run.http.batches("none", REQUEST_TIMEOUT_S)

@@ -18,7 +18,6 @@ from attrs import frozen
 
 from runtime.machine import processes
 from runtime.machine.processes import BlockedThread
-from runtime.rqlited import pause
 from runtime.rqlited.http import RqliteError
 from runtime.rqlited.running import Run
 from runtime.rqlited.supervisor import Supervisor
@@ -63,8 +62,6 @@ class StallMonitor:
         }
 
     async def check(self) -> None:
-        for run in self._supervisor.running():
-            pause.check(run)
         now = trio.current_time()
         self._waits = {
             (run, wait): self._waits.get((run, wait), now)

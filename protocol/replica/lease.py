@@ -1,0 +1,166 @@
+"""One lease between two nodes covers the default reads of all databases that one of them leads.
+
+A leader's files have every acknowledged write unless another member has been elected. Raft's timers
+never expire, so every election needs the support of a majority of the members' nodes
+(:mod:`protocol.replica.election`). A leader's node therefore knows that nobody else leads while a
+majority *vouches* for it (P80):
+
+1. A worker that has reads requests a lease. Its node sends a request to a bare majority.
+2. The response lists all databases in which its sender follows the requester. For each, the sender
+   *promises* to support no other candidate for :data:`protocol.limits.LEASE_PROMISE`.
+3. The requester counts the lease from the time of its request, and for a shorter time than the
+   promise. So only the rates of the clocks matter, and a late response does no harm.
+
+The leader's own lease is a promise too, because its workers may read under it. That one ends early
+once they have all acknowledged that the member no longer leads.
+
+Writes and strong reads go through Raft's log, and do not depend on any of this. Nor does a default
+read that gets no lease: it is then run as a strong read.
+
+See ``specs/design/hibernation.md#leases``.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from typing import Final
+
+from protocol import limits
+from protocol.ids import Peer
+from protocol.local import gates
+from protocol.state.replica import Replica
+from protocol.state.rounds import Election
+from protocol.turn import Turn
+from protocol.wire.messages import LeaseRequest, LeaseResponse
+from protocol.workers import LeaseGranted, LeaseWanted
+
+ANYBODY: Final = "?"
+"""Stands for the unknown node to which an earlier process of this node may have made a promise."""
+
+# --- promises -------------------------------------------------------------------------------------
+
+
+def on_boot(turn: Turn, replica: Replica) -> None:
+    """Keep the promise that the node's previous process may have made a moment ago."""
+    if replica.record.phase == "active" and len(replica.record.members) > 1:
+        _promise(replica, ANYBODY, turn.now + limits.LEASE_PROMISE)
+
+
+def _promise(replica: Replica, leader: Peer, until: int) -> None:
+    process = replica.process
+    process.promised_to = leader
+    process.promised_until = max(process.promised_until, until)
+
+
+def promised_to(turn: Turn, replica: Replica) -> Peer:
+    """Return the node that may serve reads because of this member, or an empty string."""
+    process = replica.process
+    if turn.now >= process.promised_until:
+        return ""
+    if process.promised_to == turn.me and not replica.leads and gates.acknowledged(turn, replica):
+        return ""
+    return process.promised_to
+
+
+def revoke(turn: Turn, replica: Replica) -> None:
+    """Have the workers give up their lease, because this member no longer leads."""
+    if replica.process.promised_to == turn.me and turn.now < replica.process.promised_until:
+        gates.refresh(turn, replica)
+
+
+def note_support(turn: Turn, replica: Replica, candidate: Peer) -> None:
+    """Vouch for no other node than this candidate for a while. Its election may still be under way
+    when this member hears from the previous leader again."""
+    replica.process.supported = candidate
+    replica.process.supported_until = turn.now + limits.SUPPORT_BINDS
+
+
+def _may_vouch(turn: Turn, replica: Replica, election: Election) -> bool:
+    """Return whether this member may vouch for the leader that it follows. During a check of that
+    leader it does not, so that its promise has ended by the time that the check fails."""
+    process = replica.process
+    supports_another = turn.now < process.supported_until and process.supported != election.leader
+    return process.runs and not (supports_another or election.suspects or election.check)
+
+
+def _name(replica: Replica) -> str:
+    """Return the name of a database in a response. It includes the version of the list of members,
+    so that a majority is counted only among members that agree on that list and its generation."""
+    stamp = replica.record.stamp
+    return f"{replica.incarnation} {stamp.generation} {stamp.epoch} {stamp.sequence}"
+
+
+def led_by(turn: Turn, leader: Peer) -> Iterator[tuple[Replica, Election]]:
+    """Yield the replicas whose rqlited has this node as its leader."""
+    for incarnation in sorted(turn.state.awake):
+        replica = turn.state.replicas[incarnation]
+        election = replica.process.election
+        if election is not None and election.leader == leader:
+            yield replica, election
+
+
+def on_request(turn: Turn, sender: Peer, request: LeaseRequest) -> None:
+    names: list[str] = []
+    for replica, election in led_by(turn, sender):
+        if _may_vouch(turn, replica, election):
+            _promise(replica, sender, turn.now + limits.LEASE_PROMISE)
+            names.append(_name(replica))
+    for start in range(0, len(names), limits.LEADERS_PAGE):
+        page = tuple(names[start : start + limits.LEADERS_PAGE])
+        turn.send(sender, LeaseResponse(request.at, page))
+
+
+# --- the leader's node ----------------------------------------------------------------------------
+
+
+def on_wanted(turn: Turn, wanted: LeaseWanted) -> None:
+    """Request a lease from the members that have granted the last one. The worker repeats its
+    request while it waits, and then all members are asked."""
+    replica = turn.state.replicas.get(wanted.incarnation)
+    if replica is None or (election := replica.process.election) is None or not replica.leads:
+        return
+    record, requested = replica.record, turn.state.leases_requested
+    if record.quorum == 1:
+        _grant(turn, [(replica, election)])
+        return
+    others = [member.peer for member in record.joined if member.peer != turn.me]
+    others.sort(key=lambda peer: -election.vouched.get(peer, 0))
+    for peer in others if wanted.again else others[: record.quorum - 1]:
+        requested_at = requested.get(peer, 0)
+        # Reads of many databases share one request.
+        if requested_at < election.since or turn.now >= requested_at + limits.LEASE_SHARED:
+            requested[peer] = turn.now
+            turn.send(peer, LeaseRequest(turn.now))
+
+
+def on_response(turn: Turn, sender: Peer, response: LeaseResponse) -> None:
+    names = set(response.databases)
+    vouched: list[tuple[Replica, Election]] = []
+    for replica, election in led_by(turn, turn.me):
+        # A response to an older request may be about an earlier term of this member.
+        if _name(replica) in names and election.since <= response.at <= turn.now:
+            election.vouched[sender] = max(election.vouched.get(sender, 0), response.at)
+            vouched.append((replica, election))
+    _grant(turn, vouched)
+
+
+def _vouched_at(turn: Turn, replica: Replica, election: Election) -> int:
+    """Return the latest time at which a majority has vouched for this member, or 0."""
+    record = replica.record
+    times = [at for peer, at in election.vouched.items() if record.counts(peer)]
+    times = sorted([turn.now, *times], reverse=True)
+    return times[record.quorum - 1] if len(times) >= record.quorum else 0
+
+
+def _grant(turn: Turn, led: list[tuple[Replica, Election]]) -> None:
+    """Notify the workers of the leases that these databases have now. A closed gate gets none,
+    because its acknowledgement must show that no worker has a lease."""
+    granted = defaultdict[int, list[str]](list)
+    for replica, election in led:
+        at = _vouched_at(turn, replica, election)
+        if at and replica.gate.open and _may_vouch(turn, replica, election):
+            _promise(replica, turn.me, at + limits.LEASE_PROMISE)
+            granted[at + limits.READ_LEASE].append(replica.incarnation)
+    for until, incarnations in granted.items():
+        turn.act(LeaseGranted(until, tuple(incarnations)))
