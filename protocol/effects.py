@@ -205,8 +205,8 @@ class CheckRestore:
 @frozen
 class Probe:
     """Read a ready rqlited's index, leader, voters and sizes, after a strong read if ``strong``.
-    → Probed with the same ``token``, always. A paused rqlited is resumed only if the values may have
-    changed since the last probe."""
+    → Probed with the same ``token``, always. A paused rqlited is resumed only if the values may
+    have changed since the last probe."""
 
     incarnation: str
     run: int
@@ -235,7 +235,8 @@ class Resume:
 @frozen
 class CheckFollowers:
     """Compare the logs and terms of the members at these Raft addresses with this leader's log. The
-    leader is not resumed for that. → FollowersChecked with the same ``token``, unless the run ends."""
+    leader is not resumed for that. → FollowersChecked with the same ``token``, unless the run
+    ends."""
 
     incarnation: str
     run: int

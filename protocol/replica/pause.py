@@ -115,7 +115,7 @@ def on_followers_checked(turn: Turn, checked: FollowersChecked) -> None:
     election.follower_check = None
     election.followers = dict(zip(check.peers, checked.states, strict=True))
     unused_since = replica.process.unused_since
-    if because := _why_deposed(turn, replica, election.followers):
+    if because := _why_deposed(replica, election.followers):
         turn.decide("leader steps down", replica, because, "P81")
         turn.act(StepDown(replica.incarnation, replica.process.run))
         # An unused leader is checked again, in case that has failed.
@@ -135,7 +135,7 @@ def _is_behind(followers: dict[Peer, FollowerState]) -> bool:
     return "behind" in followers.values()
 
 
-def _why_deposed(turn: Turn, replica: Replica, followers: dict[Peer, FollowerState]) -> str:
+def _why_deposed(replica: Replica, followers: dict[Peer, FollowerState]) -> str:
     """Return why this member cannot go on leading, or an empty string."""
     if "later term" in followers.values():
         return "another member has begun a later term"

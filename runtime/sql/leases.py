@@ -71,7 +71,7 @@ class Leases:
         return arrived < lease.until
 
     async def wait(self, incarnation: str, arrived: float) -> bool:
-        """Wait for a lease that :meth:`covers` the time ``arrived``, and return whether one came."""
+        """Return whether a lease comes in time that :meth:`covers` the time ``arrived``."""
         lease = self._of(incarnation)
         repeat_at, give_up_at = self._clock() + _REPEAT_S, self._clock() + WAIT_S
         interval = _REPEAT_S

@@ -405,6 +405,11 @@ class Group:
                 self._stable_since = leader.host.schedule.now
             self._had_quorum = has
 
+    def note_silence(self, member: Member) -> None:
+        """Note that a member does not respond, because its node has not resumed it."""
+        if member is self.leader:
+            self._stable_since = member.host.schedule.now
+
     def check_call(self, member: Member) -> None:
         """Check a ``TimeoutNow`` that ``member`` receives. Raises Violation if it would depose a
         stable leader."""

@@ -44,6 +44,8 @@ class Pauses:
             return
         if self._node.alive and not self._machine.responds:
             # Only the node sends SIGCONT, and it is frozen.
+            if rqlited.stopped and rqlited.group is not None:
+                rqlited.group.note_silence(rqlited)
             self._schedule.after(timings.RAFT_RETRY, self._resume, rqlited)
             return
         rqlited.unused = False
