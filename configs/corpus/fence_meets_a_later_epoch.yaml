@@ -9,7 +9,7 @@ workload:
   - {database: shop/orders, at: 2s, node: n1}
   - {database: shop/orders, at: 11s, node: n3}
 faults:
-  - {kill: rqlited, at: {event: ProcessPaused, nth: 2, after: 30ms}, node: n2, database: shop/orders}
-  - {restore: earlier, at: {event: paused}, node: n2, database: shop/orders}
+  - {kill: rqlited, at: 3030ms, node: n2, database: shop/orders}
+  - {restore: earlier, at: 3s, node: n2, database: shop/orders}
 expect:
   - {seen: reconfigured}

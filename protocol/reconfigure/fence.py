@@ -109,12 +109,12 @@ def follow(turn: Turn, replica: Replica) -> None:
 
 
 def has_stopped(turn: Turn, replica: Replica) -> bool:
-    """Return whether this member's rqlited has exited, and no leader serves reads because of its
-    promise (P80). If only the promise is left, :func:`follow` runs again when that ends. The next
-    generation would otherwise begin while a leader that has missed the fence reads the old one."""
+    """Return whether this member's rqlited has exited, and none of its workers has a lease (P80).
+    If a worker has not acknowledged its closed gate, :func:`follow` runs again when the lease ends.
+    The coordinator waits for the leases only of members that do not respond."""
     if replica.process.state != "none":
         return False
-    if lease.promised_to(turn, replica):
+    if lease.promised_to(turn, replica) == turn.me:
         turn.state.timers.set("vouched", replica.incarnation, replica.process.promised_until)
         return False
     return True

@@ -52,6 +52,7 @@ class Expectations:
             if expect.at is not None and expect.kind in (
                 "state",
                 "processes",
+                "paused",
                 "requests",
                 "files",
                 "accepts",
@@ -241,6 +242,17 @@ class Expectations:
         text = f"no query{self._sent(expect)} waited longer than {duration(expect.within)}"
         return Finding(text, longest <= expect.within, f"the longest {longest / 1000:.1f} ms")
 
+    def paused(self, expect: Expect) -> Finding:
+        internal = internal_of(expect.database)
+        count = sum(
+            process.stopped and internal in ("", process.start.internal)
+            for machine in self._machines(expect)
+            for process in machine.processes.values()
+        )
+        held = count == expect.times
+        were = _were(expect.times, "leader", "leaders", self._whose(expect))
+        return Finding(f"{were} paused{self._at(expect)}", held, "" if held else f"found: {count}")
+
     def processes(self, expect: Expect) -> Finding:
         internal = internal_of(expect.database)
         count = sum(
@@ -352,6 +364,7 @@ KINDS: Final[dict[str, Callable[[Expectations, Expect], Finding]]] = {
     "slowest": Expectations.slowest,
     "max_wait": Expectations.max_wait,
     "processes": Expectations.processes,
+    "paused": Expectations.paused,
     "starts": Expectations.starts,
     "between": Expectations.between,
     "accepts": Expectations.key,

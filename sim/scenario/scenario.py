@@ -210,6 +210,7 @@ Kind = Literal[
     "slowest",
     "max_wait",
     "processes",
+    "paused",
     "starts",
     "between",
     "accepts",
@@ -234,6 +235,7 @@ class Expect:
     - ``slowest``: no answer took longer than ``within``.
     - ``max_wait``: no client waited longer than ``within``, whether it got an answer or not.
     - ``processes``: exactly ``times`` rqlited processes run ``at`` that time.
+    - ``paused``: exactly ``times`` leaders are stopped ``at`` that time.
     - ``starts``: exactly ``times`` rqlited processes were started for the database.
     - ``between``: the decision ``other`` came at most ``within`` after the decision ``text``.
     - ``accepts``, ``rejects``: every serving gateway worker accepts the API key ``text`` ``at``

@@ -119,6 +119,7 @@ _FIELD = {
     "slowest": "within",
     "max_wait": "within",
     "processes": "times",
+    "paused": "times",
 } | {"starts": "times", "cold": "times", "requests": "times", "files": "times"}
 
 

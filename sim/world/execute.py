@@ -129,7 +129,9 @@ class Executor:
     def campaign(self, action: effects.Campaign) -> None:
         if (rqlited := self._run(action.incarnation, action.run)) is not None:
             deadline = self._schedule.now + action.deadline - self.machine.clock()
-            transfer = action.leader in self._node.engine.state.unhealthy
+            # A second process under the leader's peer id says that it does not lead (P63).
+            has_twin = any(site.duplicated for site in self.machine.sites.values())
+            transfer = has_twin or action.leader in self._node.engine.state.unhealthy
             rqlited.use()
             rqlited.after(timings.HANDSHAKE, self._call, rqlited, action.leader, deadline, transfer)
 

@@ -55,15 +55,11 @@ def all_that_answered(turn: Turn, asked: PromiseRound) -> set[str]:
     return turn.state.retired | asked.rejected
 
 
-def no_time(_turn: Turn) -> int:
-    return 0
-
-
 DROPPING: Final[tuple[Ablation, ...]] = (
     Ablation(
         "final-drop",
         "a drop does not wait until the last leader has lost its lease",
-        replaced(dropping, "lease_wait", no_time),
+        replaced(limits, "LEASE", 0),
         "drop_partitioned",
     ),
     Ablation(

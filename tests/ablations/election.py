@@ -8,14 +8,15 @@ from typing import Final
 
 from attrs import evolve
 
+from protocol import limits
 from protocol.inputs import LeaderChecked, LeaderSuspected
 from protocol.replica import election
 from protocol.state.replica import Replica
 from protocol.state.rounds import Election
 from protocol.turn import Turn
-from protocol.wire.messages import PreVoteResponse
-from tests.ablations.ablation import Ablation
-from tests.ablations.switches import given_to, nothing, replaced
+from protocol.wire.messages import Following, PreVoteResponse
+from tests.ablations.ablation import Ablation, UnitTest
+from tests.ablations.switches import given_to, handled_by, nothing, replaced
 
 
 def campaign_at_once(turn: Turn, replica: Replica, state: Election) -> None:
@@ -23,7 +24,7 @@ def campaign_at_once(turn: Turn, replica: Replica, state: Election) -> None:
 
 
 def never_reachable(turn: Turn, checked: LeaderChecked) -> None:
-    election.on_checked(turn, evolve(checked, reachable=False))
+    election.on_checked(turn, evolve(checked, leads=False))
 
 
 def any_token(turn: Turn, state: Election, _response: PreVoteResponse) -> bool:
@@ -62,9 +63,41 @@ ELECTION: Final[tuple[Ablation, ...]] = (
         "failover_frozen",
     ),
     Ablation(
+        "failover",
+        "nobody checks a leader whose node is down",
+        replaced(election, "_suspect_soon", nothing),
+        "paused_leader_lost_unnoticed",
+    ),
+    Ablation(
+        "failover",
+        "a node does not say which databases it no longer leads",
+        handled_by(Following, nothing),
+        "leader_loses_its_data_unnoticed",
+    ),
+    Ablation(
+        "failover",
+        "no election happens without messages between the nodes",
+        replaced(election, "_depose", nothing),
+        "leader_dies_without_messages",
+    ),
+    Ablation(
+        "election",
+        "a failed campaign is not repeated",
+        replaced(limits, "ELECTION_RETRY", 3600 * limits.SECOND),
+        "campaign_is_lost",
+    ),
+    Ablation(
+        "election",
+        "a member that joins never holds a pre-vote",
+        replaced(limits, "ELECTION_RETRY", 3600 * limits.SECOND),
+        UnitTest(
+            "replica/test_leases", "test_member_that_joins_holds_a_pre_vote_only_after_a_while"
+        ),
+    ),
+    Ablation(
         "R68",
         "a leader that steps down does not notify its followers",
-        replaced(election, "_step_aside", nothing),
+        replaced(election, "step_aside", nothing),
         "decommission_only_replica",
     ),
 )

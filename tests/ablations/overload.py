@@ -52,18 +52,10 @@ OVERLOAD: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "running-limit",
-        "a strained node resumes further databases",
-        replaced(overload, "strained", nothing),
-        UnitTest(
-            "replica/test_pause", "test_resume_waits_while_the_node_is_strained_and_reads_go_on"
-        ),
-    ),
-    Ablation(
-        "running-limit",
         "a node that lags resumes databases in order to hibernate them",
         replaced(overload, "lags", nothing),
         UnitTest(
-            "replica/test_pause", "test_paused_database_does_not_hibernate_while_its_nodes_lag"
+            "replica/test_leases", "test_paused_database_does_not_hibernate_while_its_nodes_lag"
         ),
     ),
     Ablation(

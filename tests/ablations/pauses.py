@@ -1,206 +1,157 @@
-"""Ablations of the pause of a Raft group (P80)."""
+"""Ablations of leases (P80), and of pauses and the checks of followers (P81)."""
 
 # pyright: reportPrivateUsage=false
 
 from __future__ import annotations
 
-from types import SimpleNamespace
 from typing import Final
 
-from attrs import evolve
-
 from protocol import limits
-from protocol.ids import Peer
-from protocol.inputs import ReadPaused, ResumeNeeded
-from protocol.replica import pause, process
-from protocol.state import rounds
+from protocol.inputs import LeaseWanted, UsageChanged
+from protocol.reconfigure import fence
+from protocol.replica import lease, pause
 from protocol.state.replica import Replica
+from protocol.state.rounds import Election
 from protocol.turn import Turn
-from protocol.wire.messages import ResumeOrder
-from protocol.wire.records import LogEnd
-from sim.rqlite.rqlited import Rqlited
 from tests.ablations.ablation import Ablation, UnitTest
-from tests.ablations.switches import always, given_to, nothing, replaced
+from tests.ablations.switches import always, given_to, never, nothing, replaced
 
-PROMISED: Final = pause.promised
-RESUME_OTHERS: Final = pause.resume_others
-
-
-def stop_anywhere(rqlited: Rqlited, _end: LogEnd) -> bool:
-    rqlited._stop()
-    return True
+PROMISED_TO: Final = lease.promised_to
 
 
-def read_by_lease(turn: Turn, read: ReadPaused) -> None:
-    pause.on_read(turn, evolve(read, strong=False))
+def one_follower(_turn: Turn, _replica: Replica, election: Election) -> int:
+    return max(election.vouched.values(), default=0)
 
 
-def one_follower(state: rounds.Pause) -> int:
-    return max(state.confirmed.values(), default=0)
+def only_own_promise(turn: Turn, replica: Replica) -> str:
+    return turn.me if PROMISED_TO(turn, replica) == turn.me else ""
 
 
-def promised_unless_paused(turn: Turn, replica: Replica) -> bool:
-    return replica.process.pause is None and PROMISED(turn, replica)
+def no_own_promise(turn: Turn, replica: Replica) -> str:
+    promised_to = PROMISED_TO(turn, replica)
+    return "" if promised_to == turn.me else promised_to
 
 
-def promised_while_paused(turn: Turn, replica: Replica) -> bool:
-    return replica.process.pause is not None and PROMISED(turn, replica)
+def has_exited(_turn: Turn, replica: Replica) -> bool:
+    return replica.process.state == "none"
 
 
-def no_time(_turn: Turn, _replica: Replica) -> int:
-    return 0
+def incarnation_alone(replica: Replica) -> str:
+    return replica.incarnation
 
 
-def from_anybody(state: rounds.Pause, _sender: Peer, order: ResumeOrder) -> bool:
-    return order.at >= state.asked_at
-
-
-def of_any_age(state: rounds.Pause, sender: Peer, _order: ResumeOrder) -> bool:
-    return sender == state.leader
-
-
-def only_in_a_campaign(turn: Turn, replica: Replica) -> None:
-    if replica.process.state == "resuming":
-        RESUME_OTHERS(turn, replica)
-
-
-def order_at_once(turn: Turn, replica: Replica, peer: Peer) -> None:
-    turn.send(peer, ResumeOrder(replica.incarnation, turn.now))
-
-
-def resume_for_a_read(turn: Turn, read: ReadPaused) -> None:
-    pause.on_needed(turn, ResumeNeeded(read.now, read.incarnation))
+def _test(function: str) -> UnitTest:
+    return UnitTest("replica/test_leases", function)
 
 
 PAUSES: Final[tuple[Ablation, ...]] = (
     Ablation(
         "P80",
-        "a follower pauses wherever its log ends",
-        replaced(Rqlited, "stop_at", stop_anywhere),
-        "pause_request_comes_late",
-    ),
-    Ablation(
-        "P80",
-        "a confirmation never expires",
-        replaced(limits, "PAUSE_LEASE", 60 * limits.SECOND),
+        "a lease lasts longer than the promises",
+        replaced(limits, "READ_LEASE", 60 * limits.SECOND),
         "paused_leader_cut_off",
     ),
     Ablation(
         "P80",
-        "a strong read uses a confirmation that is older than the read",
-        given_to(ReadPaused, read_by_lease),
-        UnitTest(
-            "replica/test_pause",
-            "test_P80_strong_read_needs_a_confirmation_that_is_newer_than_the_read",
-        ),
-    ),
-    Ablation(
-        "P80",
-        "the confirmation of one follower is enough",
-        replaced(pause, "_confirmed_at", one_follower),
+        "one follower is enough for a lease",
+        replaced(lease, "_vouched_at", one_follower),
         "paused_minority",
     ),
     Ablation(
         "P80",
-        "a member continues despite its promise",
-        replaced(pause, "promised", promised_unless_paused),
-        "paused_follower_leaves",
+        "a restarted member supports a candidate despite its promise",
+        replaced(lease, "promised_to", only_own_promise),
+        "lease_outlasts_restarts",
     ),
     Ablation(
         "P80",
-        "a member starts despite its promise",
-        replaced(pause, "promised", promised_while_paused),
-        "paused_rqlited_killed",
+        "a leadership transfer does not wait for the promises",
+        replaced(lease, "promised_to", only_own_promise),
+        "lease_meets_a_transfer",
     ),
     Ablation(
         "P80",
-        "a member is killed despite its promise",
-        replaced(process, "_promise_left", no_time),
-        "paused_database_dropped",
+        "a leader's node lets an election begin while its worker has a lease",
+        replaced(lease, "promised_to", no_own_promise),
+        "lease_in_a_stopped_worker",
+    ),
+    Ablation(
+        "P80",
+        "a fence does not wait for a worker's lease",
+        replaced(fence, "has_stopped", has_exited),
+        "lease_meets_a_restore",
+    ),
+    Ablation(
+        "P80",
+        "a leader that steps down leaves its workers their lease",
+        replaced(lease, "revoke", nothing),
+        _test("test_P80_former_leader_responds_only_when_its_workers_have_no_lease"),
     ),
     Ablation(
         "P80",
         "a boot forgets the promise",
-        replaced(pause, "on_boot", nothing),
-        UnitTest(
-            "cluster/test_rollback",
-            "test_P80_checked_store_still_keeps_the_pause_promise_of_its_previous_process",
-        ),
+        replaced(lease, "on_boot", nothing),
+        _test("test_P80_restarted_node_keeps_the_promise_of_its_previous_process"),
     ),
     Ablation(
         "P80",
-        "any member's order ends the promise",
-        replaced(pause, "_ends_promise", from_anybody),
-        "paused_follower_leaves",
+        "a member vouches while it checks its leader",
+        replaced(lease, "_may_vouch", always),
+        _test("test_P80_member_does_not_vouch_while_it_checks_its_leader"),
     ),
     Ablation(
         "P80",
-        "an order from an earlier pause ends the promise",
-        replaced(pause, "_ends_promise", of_any_age),
-        UnitTest(
-            "replica/test_pause", "test_P80_order_from_an_earlier_pause_waits_for_the_promise"
-        ),
+        "a member vouches for its old leader just after it has supported another",
+        replaced(lease, "note_support", nothing),
+        _test("test_P80_member_that_has_supported_a_candidate_does_not_vouch_for_another"),
     ),
     Ablation(
-        "election",
-        "a paused leader campaigns without a majority",
-        replaced(pause, "_has_majority", always),
-        "paused_leader_returns",
+        "P80",
+        "a member with another list of members counts for a lease",
+        replaced(lease, "_name", incarnation_alone),
+        _test("test_P80_lease_counts_only_members_with_the_same_list"),
     ),
     Ablation(
-        "election",
-        "a paused follower does not check its leader's node",
-        replaced(pause, "check_leader", nothing),
-        "pause_request_lost",
-    ),
-    Ablation(
-        "election",
-        "a late response lets a member continue before its turn",
-        replaced(pause, "_release", order_at_once),
-        UnitTest("replica/test_pause", "test_campaign_resumes_a_bare_majority_first"),
-    ),
-    Ablation(
-        "resume",
-        "a write resumes nothing",
-        given_to(ResumeNeeded, nothing),
+        "needless-resume",
+        "default reads get no lease",
+        given_to(LeaseWanted, nothing),
         "pause_and_resume",
     ),
     Ablation(
         "needless-resume",
-        "a read resumes its database",
-        given_to(ReadPaused, resume_for_a_read),
-        "paused_followers_slow",
+        "a sole member gets no lease",
+        given_to(LeaseWanted, nothing),
+        "lease_of_a_sole_member",
+    ),
+    Ablation("P81", "nothing is paused", given_to(UsageChanged, nothing), "pause_and_resume"),
+    Ablation(
+        "P81",
+        "a leader without a majority does not step down",
+        replaced(pause, "_why_deposed", nothing),
+        "leader_without_followers",
     ),
     Ablation(
-        "stuck-pause",
-        "a lost request for a pause is not repeated",
-        replaced(pause, "_request_missing", nothing),
-        "pause_request_lost",
-    ),
-    Ablation(
-        "stuck-pause",
-        "a lost order to resume is not repeated",
-        replaced(pause, "resume_others", only_in_a_campaign),
-        "resume_order_lost",
-    ),
-    Ablation(
-        "stuck-pause",
-        "followers stay paused when their leader's node is down",
-        replaced(pause, "liveness", SimpleNamespace(is_live=always)),
-        "paused_leader_lost_unnoticed",
-    ),
-    Ablation(
-        "stuck-pause",
-        "a member stays paused when the members have changed",
-        replaced(pause, "_members_changed", nothing),
-        UnitTest(
-            "replica/test_pause", "test_paused_member_continues_when_the_members_have_changed"
-        ),
-    ),
-    Ablation(
-        "stuck-pause",
-        "followers stay paused when their leader's node restarts",
+        "P81",
+        "a follower that was unreachable is not checked again",
         replaced(pause, "on_heartbeat", nothing),
-        "paused_leader_restarts",
+        "follower_misses_a_write",
+    ),
+    Ablation(
+        "P81",
+        "a leader stays paused while a follower is behind",
+        replaced(pause, "_is_behind", never),
+        "follower_misses_a_write",
+    ),
+    Ablation(
+        "P81",
+        "a leader is paused while a candidate copies from it",
+        replaced(pause, "_may_pause", always),
+        _test("test_P81_leader_is_not_paused_while_a_candidate_copies"),
+    ),
+    Ablation(
+        "P81",
+        "a leader that is in use is checked only for a slow query on its own node",
+        replaced(pause, "review", nothing),
+        _test("test_P81_leader_in_use_checks_its_followers_with_each_heartbeat"),
     ),
 )

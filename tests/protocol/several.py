@@ -14,11 +14,13 @@ from attrs import define, evolve, field
 
 from protocol import effects as fx
 from protocol import inputs as ip
+from protocol.cluster import maintenance
 from protocol.invariants import violations
 from protocol.limits import MILLISECOND, SECOND
 from protocol.node import Config, Node
 from protocol.state import durable
 from protocol.state.node import NodeState
+from protocol.turn import Turn
 from protocol.wire import codec
 from protocol.wire.records import LogEnd
 
@@ -464,7 +466,8 @@ class Several:
         running = [node_id for node_id, where in group.running.items() if where[0] == machine.peer]
         assert not running, f"two rqlited of {start.incarnation} on {machine.peer}"
         group.running[start.node_id] = (machine.peer, start.run)
-        (group.yields.add if start.yields else group.yields.discard)(start.node_id)
+        yields = maintenance.yields(Turn(node.state, self.now))
+        (group.yields.add if yields else group.yields.discard)(start.node_id)
         if start.node_id in group.first:  # the first members come up together
             group.first.discard(start.node_id)
             self.later(2 * MILLISECOND, lambda: self.until_ready(machine, node, start))

@@ -1,13 +1,12 @@
 title: A paused database hibernates
 story: |
-  The idle probes and the votes leave it paused. It is resumed for the strong read before the seal.
+  It is resumed for the strong read before the seal, and stops cleanly.
 lasts: 14s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 6s, leader: n1}
 workload:
   - {database: shop/orders, node: n1, at: 2s, writes: 1.0}
 expect:
-  - {seen: paused, node: n1, at: 6s, times: 1}
-  - {never: resumed, at: 7s}
+  - {paused: 1, node: n1, at: 5900ms}
   - {never: sleep vetoed}
   - {seen: sleep sealed, times: 1}
   - {processes: 0, at: 13s}

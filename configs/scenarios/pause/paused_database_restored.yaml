@@ -1,6 +1,6 @@
 title: A paused database is restored
 story: |
-  The fence ends the stopped processes, and the new generation is paused in its turn.
+  The fence ends the stopped leader and its followers, and the new generation is paused in its turn.
 lasts: 16s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 0, leader: n1}
 workload:
@@ -10,5 +10,6 @@ workload:
 faults:
   - {restore: earlier, database: shop/orders, node: n2, at: 7s}
 expect:
-  - {seen: paused, node: n1, at: 6s, times: 1}
-  - {seen: paused, after: 7s, times: 1}
+  - {paused: 1, node: n1, at: 5900ms}
+  - {seen: reconfigured, times: 1}
+  - {paused: 1, at: 15s}

@@ -1,6 +1,6 @@
 title: A paused leader is cut off, and the others elect another (P80)
 story: |
-  Its last confirmation expires, so its reads end before they could miss the new write.
+  Its lease expires, so its reads end before they could miss the new write.
 lasts: 16s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 0, leader: n1}
 workload:
@@ -10,5 +10,5 @@ workload:
 faults:
   - {partition: both, node: n1, at: 7s, for: 6s}
 expect:
-  - {seen: paused, node: n1, at: 6s, times: 1}
+  - {paused: 1, node: n1, at: 5900ms}
   - {acknowledged: 2}

@@ -1,7 +1,6 @@
 title: The machine of a paused leader dies, and a write follows
 story: |
-  The followers hold their pre-vote while they are paused. The winner resumes first, and campaigns
-  without waiting for Raft's timer.
+  The followers check it, and elect one of themselves.
 lasts: 12s
 nodes: {count: 3, replication_factor: 3, health_interval: 10s, hibernation_timeout: 0, leader: n1}
 workload:
@@ -10,7 +9,7 @@ workload:
 faults:
   - {crash: machine, node: n1, at: 6900ms, back: never}
 expect:
-  - {seen: paused, node: n1, at: 6s, times: 1}
+  - {paused: 1, node: n1, at: 5900ms}
   - {seen: election started, after: 7s, at: 7600ms, times: 1}
   - {slowest: 900ms}
   - {answered: all}

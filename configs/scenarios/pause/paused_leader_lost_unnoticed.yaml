@@ -1,7 +1,7 @@
 title: The machine of a paused leader dies, and no client comes
 story: |
-  The followers resume when that node counts as down. Without a leader, nobody could replace its
-  replica.
+  The followers hold a pre-vote when that node counts as down. Without a leader, nobody could
+  replace its replica.
 lasts: 25s
 nodes: {count: 4, replication_factor: 3, health_interval: 1s, hibernation_timeout: 0, leader: n1, replace_after: 2s}
 workload:
@@ -9,5 +9,5 @@ workload:
 faults:
   - {crash: machine, node: n1, at: 7s, back: never}
 expect:
-  - {seen: paused, node: n1, at: 6s, times: 1}
+  - {paused: 1, node: n1, at: 5900ms}
   - {seen: instance started, node: n4, after: 7s}

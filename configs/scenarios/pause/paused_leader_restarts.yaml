@@ -1,7 +1,7 @@
 title: The node of a paused leader is stopped, and started again at once
 story: |
-  It has forgotten the pause, and starts no rqlited until a client comes. Its followers resume when
-  they see its new process, and the database hibernates.
+  Its followers get no query. They learn from its new process that it no longer leads, and the
+  database hibernates.
 lasts: 30s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 8s, leader: n1}
 workload:
@@ -9,6 +9,6 @@ workload:
 faults:
   - {stop: node, node: n1, at: 6s, back: 500ms}
 expect:
-  - {seen: paused, node: n1, at: 6s, times: 1}
+  - {paused: 1, node: n1, at: 5900ms}
   - {processes: 0, node: n1, at: 6400ms}
   - {state: hibernating, database: shop/orders, node: n2, at: 29s}

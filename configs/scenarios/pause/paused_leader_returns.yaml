@@ -1,7 +1,6 @@
 title: A write reaches a paused leader that the others have replaced meanwhile
 story: |
-  No majority confirms its pause, so it continues without a campaign, which would depose the new
-  leader.
+  It steps down when it meets the later term, and does not disturb the new leader.
 lasts: 18s
 nodes: {count: 3, replication_factor: 3, health_interval: 10s, hibernation_timeout: 0, leader: n1}
 workload:
@@ -11,5 +10,5 @@ workload:
 faults:
   - {partition: both, node: n1, at: 7s, for: 6s}
 expect:
-  - {seen: paused, node: n1, at: 6s, times: 1}
+  - {paused: 1, node: n1, at: 5900ms}
   - {answered: all}

@@ -9,7 +9,7 @@ workload:
 faults:
   - {decommission: node, node: n3, at: 7s}
 expect:
-  - {seen: paused, node: n1, at: 6s, times: 1}
+  - {paused: 1, node: n1, at: 5900ms}
   - {seen: instance started, node: n4, after: 7s}
   - {processes: 0, node: n3, at: 24s}
   - {answered: all}

@@ -1,6 +1,6 @@
 title: A paused leader is cut off together with one of its four followers (P80)
 story: |
-  That follower goes on confirming the pause, while the other three elect a leader and take a write.
+  That follower goes on vouching for it, while the other three elect a leader and take a write.
 lasts: 16s
 nodes: {count: 5, replication_factor: 5, health_interval: 10s, hibernation_timeout: 0, leader: n1}
 workload:
@@ -10,5 +10,5 @@ workload:
 faults:
   - {partition: both, side: [n1, n2], at: 7s, for: 6s}
 expect:
-  - {seen: paused, node: n1, at: 6s, times: 1}
+  - {paused: 1, node: n1, at: 5900ms}
   - {acknowledged: 2}

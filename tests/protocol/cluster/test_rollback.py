@@ -11,7 +11,7 @@ from attrs import evolve
 from protocol import inputs as ip
 from protocol.cluster import rollback, twins
 from protocol.effects import Halt
-from protocol.limits import PAUSE_PROMISE, SECOND, WITNESS_WINDOW
+from protocol.limits import SECOND, WITNESS_WINDOW
 from protocol.node import _MESSAGES, Node
 from protocol.turn import Turn
 from protocol.wire import codec
@@ -384,16 +384,6 @@ def test_P71_wake_by_a_returning_witness_starts_no_replica_before_its_check() ->
     world.lose = lambda _from, _to, _message: False
     world.run(2 * SECOND)
     assert set(world.halted) == {"p3"}
-
-
-def test_P80_checked_store_still_keeps_the_pause_promise_of_its_previous_process() -> None:
-    world = created()
-    world.crash("p2")
-    world.boot("p2")
-    world.query("p2")
-    world.run(PAUSE_PROMISE - 1)
-    assert not world.state("p2").witnesses
-    assert world.state("p2").queued_starts == world.incarnations()
 
 
 # --- two processes --------------------------------------------------------------------------------

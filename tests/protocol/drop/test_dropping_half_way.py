@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from protocol import inputs as ip
-from protocol.limits import PAUSE_PROMISE, SECOND
+from protocol.limits import SECOND
 from protocol.wire.messages import DropRequest, PrepareDrop, PromiseRequest, RecordUpdate
 from tests.protocol.setups import (
     asleep,
@@ -127,7 +127,6 @@ def test_member_that_runs_without_a_vote_is_not_relied_on_when_a_voter_leaves() 
     for peer in sorted(node_id.partition(".")[0] for node_id in group.voters)[3:]:
         world.crash("p1")  # p1 forgets how long the leaving member has had no vote.
         world.boot("p1")
-        world.run(PAUSE_PROMISE)  # Only then does it start its rqlited.
         without_room(world, peer, then=3 * SECOND)
     assert (len(record(world).joined), len(group.voters)) == (7, 4)
 

@@ -11,7 +11,6 @@ from protocol.wire import messages as ms
 from protocol.wire.rows import Unstarted
 from tests.protocol import stories
 from tests.protocol.circumstances import (
-    DECOMMISSIONING,
     FULL,
     HOUR,
     OUTBID,
@@ -72,9 +71,8 @@ OTHERS = (f"hp1:{PORT}", f"hp3:{PORT}")
 
 def test_P54_R68_start_carries_the_node_id_the_join_addresses_and_the_yield_flag() -> None:
     plain = starting().first(fx.Start)
-    assert (plain.mode, plain.join, plain.yields) == ("restart", (), False)
+    assert (plain.mode, plain.join) == ("restart", ())
     assert plain.run > active().replica.process.run
-    assert launches(DECOMMISSIONING).first(fx.Start).yields
     trial = launches(CANDIDATE, database(joining=3), member("p2", join=3))
     assert trial.first(fx.Start).join == OTHERS
     assert trial.first(fx.Start).node_id != plain.node_id

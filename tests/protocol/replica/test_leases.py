@@ -1,0 +1,216 @@
+"""The rules of leases (P80) and pauses (P81) that need an exact order of events. Scenarios cover
+the others."""
+
+from __future__ import annotations
+
+from typing import Any
+from unittest.mock import patch
+
+from attrs import evolve
+
+from protocol import effects as fx
+from protocol import inputs as ip
+from protocol import limits
+from protocol.limits import LAG_COUNTED, MILLISECOND, SECOND
+from protocol.state.replica import Replica
+from protocol.state.rounds import Election
+from protocol.wire import codec
+from protocol.wire.messages import LeaseRequest, LeaseResponse, PreVoteRequest, PreVoteResponse
+from protocol.wire.records import Member
+from tests.protocol.setups import record, watch
+from tests.protocol.several import Machine, Several
+
+
+class Led(Several):
+    """Three members of a database that p1 has led for a while. No other member is ever elected, and
+    every check of the followers finds them current."""
+
+    def __init__(self, hibernation_timeout: int = 0) -> None:
+        self.acknowledges_gates = True
+        super().__init__(3, hibernation_timeout=hibernation_timeout)
+        self.run(2 * SECOND)
+        self.query("p1")
+        self.run(SECOND)
+        self.incarnation = record(self).incarnation
+        for peer in self.machines:
+            self.log_leader(peer, "p1.")
+        self.run(3 * SECOND)
+
+    def replica(self, peer: str) -> Replica:
+        return self.state(peer).replicas[self.incarnation]
+
+    def run_of(self, peer: str) -> dict[str, Any]:
+        return {"incarnation": self.incarnation, "run": self.replica(peer).process.run}
+
+    def log_leader(self, peer: str, leader: str) -> None:
+        self.step(peer, ip.LeaderChanged, **self.run_of(peer), leader=leader)
+
+    def execute(self, machine: Machine, action: Any) -> None:
+        if isinstance(action, fx.CheckFollowers):
+            checked = {"incarnation": action.incarnation, "token": action.token}
+            states = ("current",) * len(action.addresses)
+            self.later(
+                1, lambda: self.step(machine.peer, ip.FollowersChecked, **checked, states=states)
+            )
+        elif self.acknowledges_gates or not isinstance(action, fx.Gate):
+            super().execute(machine, action)
+
+    def responses(self, peer: str, sender: str, message: Any) -> list[Any]:
+        """Deliver a message, and return those that ``peer`` sends back at once."""
+        sent: list[Any] = []
+
+        def keep(source: str, to: str, response: Any) -> bool:
+            sent.extend([response] if (source, to) == (peer, sender) else [])
+            return True
+
+        with patch.object(self, "lose", keep):
+            self.step(peer, ip.Received, sender=sender, message=message)
+        return sent
+
+    def vouches(self, peer: str) -> bool:
+        return bool(self.responses(peer, "p1", LeaseRequest(self.now)))
+
+    def gets_lease(self) -> bool:
+        granted = watch(self, fx.LeaseGranted)
+        self.step("p1", ip.LeaseWanted, incarnation=self.incarnation, again=True)
+        self.run(20 * MILLISECOND)
+        return bool(granted)
+
+    def leave_unused(self) -> None:
+        for peer in self.machines:
+            self.step(peer, ip.UsageChanged, **self.run_of(peer), in_use=False)
+        self.run(10 * MILLISECOND)
+
+
+def test_P80_member_does_not_vouch_while_it_checks_its_leader() -> None:
+    world = Led()
+    checks = watch(world, fx.CheckLeader)
+    world.responses("p2", "p3", PreVoteRequest(world.incarnation, 1, "p1"))
+    assert not world.vouches("p2")
+    election = world.replica("p2").process.election
+    assert len(checks) == 1
+    assert election is not None
+    checked = {"incarnation": world.incarnation, "token": election.check}
+    world.step("p2", ip.LeaderChecked, **checked, leads=True)
+    assert world.vouches("p2")
+
+
+def test_P80_member_that_has_supported_a_candidate_does_not_vouch_for_another() -> None:
+    """The candidate's request for a vote may still be on its way."""
+    world = Led()
+    world.log_leader("p2", "")
+    responses = world.responses("p2", "p3", PreVoteRequest(world.incarnation, 1))
+    assert responses == [PreVoteResponse(world.incarnation, 1, True, "")]
+    world.log_leader("p2", "p1.")
+    assert not world.vouches("p2")
+    world.run(limits.SUPPORT_BINDS)
+    assert world.vouches("p2")
+
+
+def test_P80_former_leader_responds_only_when_its_workers_have_no_lease() -> None:
+    world = Led()
+    assert world.gets_lease()
+    world.acknowledges_gates = False
+    world.log_leader("p1", "")
+    assert not world.responses("p1", "p2", PreVoteRequest(world.incarnation, 1, "p1"))
+    gate = {"incarnation": world.incarnation, "generation": world.replica("p1").gate.generation}
+    world.step("p1", ip.GateAck, worker=1, in_flight=0, **gate)
+    assert world.responses("p1", "p2", PreVoteRequest(world.incarnation, 2, "p1"))
+
+
+def test_P80_restarted_node_keeps_the_promise_of_its_previous_process() -> None:
+    world = Led()
+    world.crash("p2")
+    world.boot("p2")
+    world.run(limits.LEASE_PROMISE // 2)
+    world.log_leader("p2", "")
+    assert not world.responses("p2", "p3", PreVoteRequest(world.incarnation, 1))
+    world.run(limits.LEASE_PROMISE)
+    assert world.responses("p2", "p1", PreVoteRequest(world.incarnation, 2))
+
+
+def test_P80_lease_counts_only_members_with_the_same_list() -> None:
+    world = Led()
+    assert world.gets_lease()
+    replica = world.replica("p1")
+    responses = world.responses("p2", "p1", LeaseRequest(world.now))
+    granted = watch(world, fx.LeaseGranted)
+    later = evolve(replica.record, stamp=replica.record.stamp._replace(sequence=9))
+    with patch.object(replica, "record", later), patch("tests.protocol.several.violations"):
+        world.step("p1", ip.Received, sender="p2", message=responses[0])
+    assert not granted
+
+
+def test_P80_response_to_a_request_of_an_earlier_term_gives_no_lease() -> None:
+    world = Led()
+    (response,) = world.responses("p2", "p1", LeaseRequest(world.now))
+    world.run(MILLISECOND)
+    world.log_leader("p1", "")
+    world.log_leader("p1", "p1.")
+    granted = watch(world, fx.LeaseGranted)
+    world.step("p1", ip.Received, sender="p2", message=response)
+    assert not granted
+
+
+def test_lease_for_more_databases_than_a_message_names_takes_several() -> None:
+    world = Led()
+    for name in ("second", "third"):
+        world.query("p1", name)
+    world.run(SECOND)
+    for incarnation, replica in world.state("p2").replicas.items():
+        run = replica.process.run
+        world.step("p2", ip.LeaderChanged, incarnation=incarnation, run=run, leader="p1.")
+    with patch.object(limits, "LEADERS_PAGE", 2):
+        responses = world.responses("p2", "p1", LeaseRequest(world.now))
+    assert [len(response.databases) for response in responses] == [2, 1]
+    longest = " ".join(["f" * 16 + "-" + "9" * 20 + "-" + "f" * 16, *["9" * 20] * 3])
+    full = LeaseResponse(1 << 62, (longest,) * limits.LEADERS_PAGE)
+    assert len(codec.encode(full)) < limits.MESSAGE_BYTES
+
+
+def test_member_that_joins_holds_a_pre_vote_only_after_a_while() -> None:
+    world = Led()
+    world.replica("p3").process.election = Election(joins=True)
+    world.log_leader("p3", "")
+    world.sent.clear()
+    world.run(SECOND - MILLISECOND)
+    assert "PreVoteRequest" not in dict(world.sent)
+    world.run(SECOND + MILLISECOND)
+    assert "PreVoteRequest" in dict(world.sent)
+
+
+def test_P81_leader_is_not_paused_while_a_candidate_copies() -> None:
+    world = Led()
+    replica = world.replica("p1")
+    members = (*replica.record.members, Member("p4", "", 0))
+    copied = evolve(replica.record, members=members)
+    with patch.object(replica, "record", copied), patch("tests.protocol.several.violations"):
+        world.step("p1", ip.UsageChanged, **world.run_of("p1"), in_use=False)
+        world.step("p1", ip.Tick)
+        assert replica.process.election is not None
+        assert replica.process.election.follower_check is None
+    world.run(limits.PAUSE_RETRY + MILLISECOND)
+    assert replica.process.paused
+
+
+def test_P81_leader_in_use_checks_its_followers_with_each_heartbeat() -> None:
+    world = Led()
+    checks = watch(world, fx.CheckFollowers)
+    world.run(3 * SECOND)
+    assert len(checks) == 3
+    world.leave_unused()
+    checks.clear()
+    world.run(3 * SECOND)
+    assert not checks
+
+
+def test_paused_database_does_not_hibernate_while_its_nodes_lag() -> None:
+    world = Led(hibernation_timeout=10 * SECOND)
+    world.leave_unused()
+    for _ in range(200):
+        for peer in world.machines:
+            world.state(peer).lag, world.state(peer).lag_at = LAG_COUNTED, world.now
+        world.run(100 * MILLISECOND)
+    assert not world.events("database idle")
+    world.run(30 * SECOND)
+    assert world.events("database idle")
