@@ -113,7 +113,7 @@ def suspect(turn: Turn, replica: Replica) -> None:
     election.suspected_at = turn.now
     if election.leads:
         pause.check_followers(turn, replica)
-    elif election.leader and not election.candidate:
+    elif election.leader and not (election.candidate or election.suspects):
         _request_votes(turn, replica, election)
 
 

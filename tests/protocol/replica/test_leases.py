@@ -124,7 +124,7 @@ def test_P80_restarted_node_keeps_the_promise_of_its_previous_process() -> None:
     world.boot("p2")
     world.run(limits.LEASE_PROMISE // 2)
     world.log_leader("p2", "")
-    assert not world.responses("p2", "p3", PreVoteRequest(world.incarnation, 1))
+    assert not world.responses("p2", "p1", PreVoteRequest(world.incarnation, 1))
     world.run(limits.LEASE_PROMISE)
     assert world.responses("p2", "p1", PreVoteRequest(world.incarnation, 2))
 
@@ -181,12 +181,12 @@ def test_member_that_joins_holds_a_pre_vote_only_after_a_while() -> None:
 
 def test_P81_leader_is_not_paused_while_a_candidate_copies() -> None:
     world = Led()
+    world.run(10 * MILLISECOND)  # The check of the last heartbeat ends.
     replica = world.replica("p1")
     members = (*replica.record.members, Member("p4", "", 0))
     copied = evolve(replica.record, members=members)
     with patch.object(replica, "record", copied), patch("tests.protocol.several.violations"):
         world.step("p1", ip.UsageChanged, **world.run_of("p1"), in_use=False)
-        world.step("p1", ip.Tick)
         assert replica.process.election is not None
         assert replica.process.election.follower_check is None
     world.run(limits.PAUSE_RETRY + MILLISECOND)
