@@ -95,9 +95,9 @@ ELECTION: Final[tuple[Ablation, ...]] = (
         ),
     ),
     Ablation(
-        "R68",
-        "a leader that steps down does not notify its followers",
+        "failover",
+        "a node whose leader has exited does not notify its followers",
         replaced(election, "step_aside", nothing),
-        "decommission_only_replica",
+        "leader_exits_unnoticed",
     ),
 )

@@ -3,7 +3,7 @@ story: |
   The leader is paused without it. No client comes again. When the follower's node is back, the
   leader is resumed for as long as it takes to send the write.
 lasts: 20s
-nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 0, leader: n1}
+nodes: {count: 3, replication_factor: 3, health_interval: 10s, hibernation_timeout: 0, leader: n1}
 workload:
   - {database: shop/orders, node: n1, at: 2s, writes: 1.0}
   - {database: shop/orders, node: n1, at: 7100ms, writes: 1.0}
