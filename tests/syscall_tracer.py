@@ -1,6 +1,8 @@
-"""The program behind :mod:`tests.syscalls`. It fails one system call of other processes.
+"""The program behind :mod:`tests.syscalls`. It fails one system call of other processes, or freezes
+them until SIGTERM.
 
-    python syscall_tracer.py PROGRAM PATTERN NTH ERRNO UNIT PID...
+    python syscall_tracer.py fail PROGRAM PATTERN NTH ERRNO UNIT PID...
+    python syscall_tracer.py freeze PID...
 
 It traces the processes, and those that they start. It counts the writes, syncs and renames of
 processes whose executable's name begins with PROGRAM; :func:`tests.syscalls.failing` explains the
@@ -18,6 +20,7 @@ import re
 import signal
 import struct
 import sys
+from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
@@ -121,13 +124,31 @@ def trace(program: str, pattern: str, nth: int, errno: int, unit: str) -> None:
             ptrace(SYSCALL if runs(thread, program) else CONT, thread, 0, 0 if event else number)
 
 
-def main(program: str, pattern: str, nth: str, errno: str, unit: str, *pids: str) -> None:
-    assert os.uname().machine == "x86_64"
-    signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGCHLD, signal.SIGTERM})
+def hold() -> None:
+    """Leave all threads stopped. Those that are killed are reaped, or their process's parent would
+    not learn of its end."""
+    while True:
+        thread, _ = os.waitpid(-1, os.WNOHANG | ALL_THREADS)
+        if not thread and signal.sigwait({signal.SIGCHLD, signal.SIGTERM}) == signal.SIGTERM:
+            return
+
+
+def attach_all(pids: Iterable[str]) -> None:
     attached = [pid for pid in pids if attach(int(pid))]
     print("attached" if attached else os.strerror(ctypes.get_errno()), flush=True)
+
+
+def main(command: str, *arguments: str) -> None:
+    assert os.uname().machine == "x86_64" or command == "freeze"
+    signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGCHLD, signal.SIGTERM})
     with suppress(ChildProcessError):  # All traced processes have ended.
-        trace(program, pattern, int(nth), int(errno), unit)
+        if command == "freeze":
+            attach_all(arguments)
+            hold()
+        else:
+            program, pattern, nth, errno, unit, *pids = arguments
+            attach_all(pids)
+            trace(program, pattern, int(nth), int(errno), unit)
 
 
 if __name__ == "__main__":

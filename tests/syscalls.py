@@ -1,5 +1,5 @@
-"""Makes one real system call of a running process fail. This needs x86-64, and the permission to
-trace the process."""
+"""Makes one real system call of a running process fail, or freezes a process. This needs x86-64, and
+the permission to trace the process."""
 
 from __future__ import annotations
 
@@ -73,15 +73,34 @@ def failing(
     Raises:
         NotAttached: None of the processes can be traced.
     """
-    arguments = map(str, (program, calls, nth, error, unit, *pids))
-    command = [sys.executable, "-IS", syscall_tracer.__file__, *arguments]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as tracer:
+    with _tracer("fail", program, calls, nth, error, unit, *pids) as tracer:
         assert tracer.stdout is not None
         trace = Trace(nth, tracer)
         try:
-            if (line := tracer.stdout.readline().strip()) != "attached":
-                raise NotAttached(line)
             yield trace
         finally:
             tracer.terminate()
             trace.calls = tracer.stdout.read().splitlines()
+
+
+@contextmanager
+def frozen(pids: Iterable[int]) -> Generator[None]:
+    """Stop all threads of these processes during the block. Only SIGKILL has an effect meanwhile.
+
+    SIGSTOP cannot freeze a leader's rqlited, because its node pauses it with the same signal, and
+    sends SIGCONT at the next use. Raises :class:`NotAttached`."""
+    with _tracer("freeze", *pids):
+        yield
+
+
+@contextmanager
+def _tracer(*arguments: object) -> Generator[subprocess.Popen[str]]:
+    command = [sys.executable, "-IS", syscall_tracer.__file__, *map(str, arguments)]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as tracer:
+        assert tracer.stdout is not None
+        try:
+            if (line := tracer.stdout.readline().strip()) != "attached":
+                raise NotAttached(line)
+            yield tracer
+        finally:
+            tracer.terminate()

@@ -16,6 +16,8 @@ import psutil
 import trio
 
 from runtime.admin.rpc import Rejected
+from runtime.machine.directories import Directories
+from runtime.rqlited import raft_log
 from runtime.spawned.cluster import node_rpc
 from tests.launcher import POLL_INTERVAL, WAIT_TIMEOUT, Node
 
@@ -108,6 +110,25 @@ async def until_leader(nodes: list[Node], database: str = "users") -> Node:
                 if view.get("leader") and view["state"] in ("active", "idle"):
                     return node
             await trio.sleep(POLL_INTERVAL)
+
+
+async def until_paused(nodes: list[Node], database: str = "users") -> Node:
+    """Wait until the kernel shows that one of these nodes has paused the database's leader, and
+    return that node."""
+    with trio.fail_after(WAIT_TIMEOUT):
+        while True:
+            for node in nodes:
+                for process in node.rqliteds(f"{node.app}_{database}"):
+                    with suppress(psutil.NoSuchProcess):
+                        if process.status() == psutil.STATUS_STOPPED:
+                            return node
+            await trio.sleep(POLL_INTERVAL)
+
+
+async def log_end(node: Node, database: str = "users") -> tuple[int, int]:
+    """The term and the index of the last entry in this member's Raft log. This resumes nothing."""
+    incarnation = (await inspected(node, database))["incarnation"]
+    return raft_log.end_of(Directories(node.data).replica(f"{node.app}_{database}", incarnation))
 
 
 async def own_rows(node: Node) -> list[int]:

@@ -5,26 +5,28 @@ frozen process stands for one that is unreachable, as after a loss of power: no 
 
 from __future__ import annotations
 
-import json
 import secrets
 import statistics
 import time
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import Callable
+from contextlib import ExitStack
 from pathlib import Path
-from typing import Final
+from typing import Final, Literal, TypeAlias
 
 import psutil
 import trio
 from rich.console import Console
 
 from runtime.rqlited import relay_server
-from runtime.rqlited.http import RqliteHttp
 from runtime.spawned.node import children
 from tests.bench.baseline import CREATE, INSERT
 from tests.bench.figures import BenchFailed, Figure
 from tests.bench.measured import Measured, measured
 from tests.launcher import Node
+from tests.syscalls import frozen
+from tests.waits import until_leader
+
+Action: TypeAlias = Literal["kill", "freeze"]
 
 DATABASE: Final = "failover"
 STABLE_AFTER: Final = 6.0
@@ -36,11 +38,11 @@ def _machine(node: Node) -> list[psutil.Process]:
     return [process, *process.children(recursive=True)]
 
 
-FAULTS: Final[dict[str, tuple[Callable[[Node], list[psutil.Process]], str]]] = {
+FAULTS: Final[dict[str, tuple[Callable[[Node], list[psutil.Process]], Action]]] = {
     "rqlited killed": (Node.rqliteds, "kill"),
-    "rqlited frozen": (Node.rqliteds, "suspend"),
+    "rqlited frozen": (Node.rqliteds, "freeze"),
     "relay killed": (lambda node: children(node.pid, relay_server.__name__), "kill"),
-    "machine frozen": (_machine, "suspend"),
+    "machine frozen": (_machine, "freeze"),
 }
 
 
@@ -58,39 +60,22 @@ async def failover(directory: Path, runs: int, console: Console) -> list[Figure]
 
 
 async def _once(
-    ours: Measured, victims: Callable[[Node], list[psutil.Process]], action: str
+    ours: Measured, victims: Callable[[Node], list[psutil.Process]], action: Action
 ) -> float:
     await trio.sleep(STABLE_AFTER)
-    leader = await leader_of(ours.nodes)
+    leader = await until_leader([*ours.nodes], DATABASE)
     follower = ours.nodes[ours.nodes.index(leader) - 1]
     await _write(ours, follower)
     processes = victims(leader)
-    began = time.perf_counter()
-    try:
-        for process in processes:
-            with suppress(psutil.NoSuchProcess):
-                getattr(process, action)()
+    with ExitStack() as fault:
+        if action == "freeze":
+            fault.enter_context(frozen(process.pid for process in processes))
+        else:
+            for process in processes:
+                process.kill()
+        began = time.perf_counter()
         await _write(ours, follower)
         return (time.perf_counter() - began) * 1e3
-    finally:
-        for process in processes:
-            with suppress(psutil.NoSuchProcess):
-                process.resume()
-
-
-async def leader_of(nodes: Sequence[Node]) -> Node:
-    """The node whose only rqlited leads, by its own word. Raises :class:`BenchFailed`."""
-    for node in nodes:
-        for process in node.rqliteds():
-            given = (flag.partition("=") for flag in process.cmdline())
-            flags = {name: value for name, _, value in given}
-            host, _, port = flags["-http-addr"].partition(":")
-            async with RqliteHttp(host, int(port)) as http:
-                (user,) = json.loads(await trio.Path(flags["-auth"]).read_bytes())
-                http.password = user["password"]
-                if (await http.store(STABLE_AFTER)).leads:
-                    return node
-    raise BenchFailed("no member leads")
 
 
 async def _write(ours: Measured, node: Node) -> None:

@@ -24,7 +24,6 @@ from rich.console import Console
 
 from runtime.rqlited.binary import find_binary
 from runtime.rqlited.preparation import Timers
-from runtime.settings.load import load
 from tests.bench.baseline import (
     CREATE,
     INSERT,
@@ -80,7 +79,7 @@ async def lifecycle(directory: Path, runs: int, replicas: int, console: Console)
     """``runs`` turns of create and wake, ours and raw, and one before them that does not count:
     files and pages are warm then on both sides. Then the messages of one database's life are
     counted. Raises :class:`BenchFailed`."""
-    timers = Timers(load(None).rqlite.heartbeat_timeout)
+    timers = Timers()
     turns = {"create": Turns(), "wake": Turns()}
     async with measured(
         directory, replicas, replicas=replicas, hibernation_timeout=HIBERNATION

@@ -25,7 +25,7 @@ PHASE_TIMEOUT: Final = 60.0
 ASLEEP: Final = 5.0
 """Seconds that an idle, sleeping database is watched."""
 
-_ASIDE: Final = ("Heartbeat", "RollbackNotice", "Sync")
+_ASIDE: Final = ("Heartbeat", "Following", "RollbackNotice", "Sync")
 
 Sent = dict[str, Counter[str]]
 

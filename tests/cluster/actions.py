@@ -106,3 +106,8 @@ async def import_file(node: Node, path: Path, within: float) -> None:
     async with node.client(timeout=within) as client:
         reply = await client.post("/v1/database/import?database=users", content=pieces())
     assert reply.status_code == 200, reply.text
+
+
+async def messages_sent(nodes: list[Node], kind: str) -> int:
+    """How many direct messages of this kind the nodes have sent since they started."""
+    return sum([(await node_rpc(node, "status"))["sent"]["direct"].get(kind, 0) for node in nodes])

@@ -13,6 +13,7 @@ import trio
 
 from tests.cluster.actions import die
 from tests.launcher import Node, cluster, event
+from tests.syscalls import frozen
 from tests.waits import (
     until_asleep,
     until_down,
@@ -139,13 +140,8 @@ async def test_replica_written_by_another_major_version_of_rqlite_is_not_started
 def paused(node: Node) -> Iterator[None]:
     """All processes of a node stall, as on a machine that swaps, or is being moved."""
     processes = [psutil.Process(node.pid), *node.workers(), *node.rqliteds()]
-    for process in processes:
-        process.suspend()
-    try:
+    with frozen(process.pid for process in processes):
         yield
-    finally:
-        for process in processes:
-            process.resume()
 
 
 async def begun(node: Node) -> list[int]:

@@ -146,7 +146,7 @@ class Ledger:
         await self.reach("sleep", ("hibernating", "none"))
 
     async def wake(self) -> None:
-        await self.reach("wake", *itertools.product(("active", "idle"), ("ready", "paused")))
+        await self.reach("wake", ("active", "ready"), ("idle", "ready"))
 
     async def heal(self) -> None:
         """Wait until the database takes a write, and each replica has exactly the right rows."""

@@ -5,7 +5,6 @@ No fault ends before the writes have succeeded, so a gateway that waits for its 
 
 from __future__ import annotations
 
-import subprocess
 from collections.abc import AsyncGenerator, Generator
 from contextlib import ExitStack, asynccontextmanager, contextmanager
 from pathlib import Path
@@ -17,13 +16,12 @@ from attrs import Factory, define
 
 from runtime.sql.write_lock import RESOLVE_S
 from tests.gateway.transaction import Transaction
-from tests.harness.network import Cable, cable, switch
+from tests.harness.network import Cable, cable, cut, switch
 from tests.launcher import Node, cluster
 from tests.waits import inspected, members, until_leader, until_rows
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
-RAFT_PORT = 7000
 QUERY_TIMEOUT = f"{RESOLVE_S - 1:g}s"
 """A write that waits for the old leader to give up on its last batch does not succeed in time."""
 
@@ -88,21 +86,12 @@ def apart(first: Cable, second: Cable) -> Generator[None]:
     second.reach(first)
 
 
-def close_raft_port(machine: Cable) -> None:
-    for side in ("sport", "dport"):
-        rule = f"ip rule add ipproto tcp {side} {RAFT_PORT} blackhole"
-        subprocess.run([*machine.inside, *rule.split()], check=True)
-
-
 @pytest.mark.private_network
 async def test_gateway_that_cannot_reach_the_leader_uses_a_member_that_can(tmp_path: Path) -> None:
     switch()
     with ExitStack() as stack:
         cables = [stack.enter_context(cable(number)) for number in range(1, 5)]
-        settings: dict[str, Any] = {
-            "node": {"raft_port": RAFT_PORT},
-            "gateway": {"query_timeout": QUERY_TIMEOUT},
-        }
+        settings: dict[str, Any] = {"gateway": {"query_timeout": QUERY_TIMEOUT}}
         async with cluster(tmp_path, 4, cables=cables, **settings) as nodes:
             client, cable_of = Client(), dict(zip(nodes, cables, strict=True))
             await nodes[0].execute("users", "CREATE TABLE t (n)")
@@ -124,7 +113,8 @@ async def test_gateway_that_cannot_reach_the_leader_uses_a_member_that_can(tmp_p
             leader = await until_leader(replicas)
             async with client.writing(outsider):
                 await client.write(outsider)
-                close_raft_port(cable_of[leader])
+                others = [cable_of[node] for node in nodes if node is not leader]
+                stack.enter_context(cut("raft", cable_of[leader], others))
                 await client.write(outsider)
             await client.write(outsider, keyed=False)
             await client.write(leader)

@@ -1,4 +1,4 @@
-"""Databases that nobody writes to are paused, on real nodes.
+"""The leader of a database that nobody writes to is paused, on real nodes with default settings.
 
 The races of the protocol are scenarios of the simulator. These tests show what the kernel, rqlited
 and the gateway workers do.
@@ -9,170 +9,166 @@ See ``specs/design/hibernation.md#pausing``.
 from __future__ import annotations
 
 import signal
-from collections.abc import Iterator
-from contextlib import closing
-from pathlib import Path
+from contextlib import AsyncExitStack
+from itertools import cycle
 
-import psutil
+import httpx
 import pytest
 import trio
 
-from runtime.machine.directories import Directories
-from runtime.rqlited import raft_log
+from runtime.machine.processes import blocked_threads
 from runtime.spawned.cluster import node_rpc
-from tests.launcher import APP, DEBUG, POLL_INTERVAL, WAIT_TIMEOUT, Node, action, cluster, event
-from tests.shared_cluster import Shared
-from tests.waits import inspected, until_all, until_asleep, until_leader, until_rows
+from runtime.sql.leases import RENEW_S
+from tests.cluster.actions import messages_sent
+from tests.history.bucket.backups import eventually
+from tests.launcher import POLL_INTERVAL, WAIT_TIMEOUT, Node, event
+from tests.waits import log_end, until_asleep, until_paused, until_rows
 
 pytestmark = pytest.mark.real
 
-ALWAYS = {"keep_running": 0}
-"""With these settings of the section ``database``, every database may be paused."""
-FIRST_TERM = 1
-"""The term of a new Raft group's first leader."""
-
-
-@pytest.fixture(scope="module")
-def pausing(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shared]:
-    with closing(Shared(tmp_path_factory, database=ALWAYS, logging=DEBUG)) as shared:
-        yield shared
-
-
-@pytest.fixture
-def nodes(pausing: Shared, request: pytest.FixtureRequest) -> Iterator[list[Node]]:
-    yield from pausing.lend(request)
-
-
-async def until_paused(nodes: list[Node]) -> None:
-    """Wait until all these members are paused, and check that the kernel says so too."""
-    await until_all(nodes, lambda view: view["process"] == "paused")
-    for node in nodes:
-        assert [process.status() for process in node.rqliteds()] == [psutil.STATUS_STOPPED]
+CREATE = "CREATE TABLE t AS SELECT 0 AS n"
 
 
 async def paused_with_one_row(nodes: list[Node]) -> tuple[Node, list[Node]]:
     """Create the database ``users``, and return its leader and its followers once it is paused."""
-    await nodes[0].execute("users", "CREATE TABLE t AS SELECT 0 AS n")
-    await until_paused(nodes)
-    leader = await until_leader(nodes)
+    await nodes[0].execute("users", CREATE)
+    leader = await until_paused(nodes)
     return leader, [node for node in nodes if node is not leader]
 
 
-async def read(node: Node, consistency: str = "weak") -> list[int]:
-    body = {"database": "users", "sql": "SELECT n FROM t ORDER BY n", "consistency": consistency}
-    async with node.client() as client:
-        reply = await client.post("/v1/database/query", json=body)
+async def query(client: httpx.AsyncClient, database: str, consistency: str = "weak") -> list[int]:
+    body = {"database": database, "sql": "SELECT n FROM t ORDER BY n", "consistency": consistency}
+    reply = await client.post("/v1/database/query", json=body)
     assert reply.status_code == 200, reply.text
     return [row["n"] for row in reply.json()["items"]]
 
 
-async def log_end(node: Node) -> tuple[int, int]:
-    incarnation = (await inspected(node))["incarnation"]
-    return raft_log.end_of(Directories(node.data).replica(f"{APP}_users", incarnation))
+async def read(node: Node, consistency: str = "weak") -> list[int]:
+    async with node.client() as client:
+        return await query(client, "users", consistency)
 
 
-async def test_P80_paused_database_answers_reads_and_only_a_write_resumes_it(
-    tmp_path: Path,
-) -> None:
-    """Each read opens a connection, so that both workers of each node get some."""
-    async with cluster(tmp_path, database=ALWAYS, gateway={"workers": 2}, logging=DEBUG) as nodes:
-        leader, _ = await paused_with_one_row(nodes)
-        if (await log_end(leader))[0] > FIRST_TERM:
-            # The creation took a second election. After one, each worker compares the members'
-            # positions before its first read, and that needs rqlited
-            # (specs/design/hibernation.md#pausing).
-            for _ in range(20):
-                await read(leader)
-            await until_paused(nodes)
-            leader = await until_leader(nodes)
-        for n, writer in enumerate(nodes, 1):
-            before = await log_end(leader)
-            for node in nodes:
-                node.forget_log()
-            for node in nodes:
-                for consistency in ("weak", "strong", "none") * 3:
-                    assert await read(node, consistency) == [*range(n)]
-            assert await log_end(leader) == before
-            assert not any(node.count(action("Resume")) for node in nodes)
-            assert (await node_rpc(leader, "figures"))["replicas_paused"] == 1
-
-            # The write has no key, so the gateway cannot hide a failed resume by repeating it.
-            reply = await writer.post("exec", "users", "INSERT INTO t VALUES (?)", [n])
-            assert reply.status_code == 200, reply.text
-            await until_paused(nodes)
-            assert await until_leader(nodes) is leader
-            assert leader.count(event("resumed")) == 1
+async def test_P81_write_to_a_quiet_database_holds_no_election(three: list[Node]) -> None:
+    writes = 10
+    leader, _ = await paused_with_one_row(three)
+    first_term, _ = await log_end(leader)
+    for n, writer in zip(range(1, writes + 1), cycle(three)):
+        # The write has no key, so the gateway cannot hide a failed resume by repeating it.
+        reply = await writer.post("exec", "users", "INSERT INTO t VALUES (?)", [n])
+        assert reply.status_code == 200, reply.text
+        leader = await until_paused(three)
+    last_term, _ = await log_end(leader)
+    assert (last_term - first_term) / writes <= 0.2
+    for node in three:
+        await until_rows(node, range(writes + 1))
 
 
-async def test_open_transaction_keeps_its_database_running(nodes: list[Node]) -> None:
-    leader, _ = await paused_with_one_row(nodes)
+async def test_P80_paused_database_answers_reads_without_a_resume(three: list[Node]) -> None:
+    """The node's own monitors may resume the leader once, so the reads get several attempts."""
+    await paused_with_one_row(three)
+
+    async def stays_paused() -> bool:
+        leader = await until_paused(three)
+        (process,) = leader.rqliteds()
+        before = blocked_threads(process.pid)
+        for node in three:
+            for consistency in ("weak", "none"):
+                assert await read(node, consistency) == [0]
+        counts = [(await node_rpc(node, "figures"))["replicas_paused"] for node in three]
+        return blocked_threads(process.pid) == before and counts == [1, 1, 1]
+
+    await eventually(stays_paused, WAIT_TIMEOUT)
+
+
+@pytest.mark.slow
+async def test_P80_reads_of_many_databases_share_a_lease(three: list[Node]) -> None:
+    """Each node renews one lease with at most two others, however many databases it leads. So the
+    limit is a number for each renewal period, and a slow machine does not exceed it. A request is
+    repeated if its response is late, so the reads get several attempts."""
+    names = [f"tenant{number}" for number in range(24)]
+    for name, node in zip(names, cycle(three)):
+        await node.execute(name, CREATE)
+    leaders = {name: await until_paused(three, name) for name in names}
+
+    async def log_ends() -> list[tuple[int, int]]:
+        return [await log_end(leader, name) for name, leader in leaders.items()]
+
+    async def share_leases() -> bool:
+        ends = await log_ends()
+        began = trio.current_time()
+        before = await messages_sent(three, "LeaseRequest")
+        for name, client in zip(10 * names, cycle(clients)):
+            assert await query(client, name) == [0]
+        requests = await messages_sent(three, "LeaseRequest") - before
+        periods = 1 + (trio.current_time() - began) / RENEW_S
+        print(f"{requests} requests for {10 * len(names)} reads in {periods:.1f} periods")
+        # A read without a lease would have added an entry to its log.
+        return 0 < requests <= 2 * len(three) * periods and await log_ends() == ends
+
+    async with AsyncExitStack() as stack:
+        clients = [await stack.enter_async_context(node.client()) for node in three]
+        await eventually(share_leases)
+
+
+async def test_transaction_outlasts_a_pause(three: list[Node]) -> None:
+    leader, _ = await paused_with_one_row(three)
     async with leader.client() as client:
         step = {"database": "users", "queries": ["BEGIN IMMEDIATE", "INSERT INTO t VALUES (1)"]}
         begun = (await client.post("/v1/database/session", json=step)).json()
-        leader.forget_log()
-        await leader.until(action("Gate", paused="leader"))
-        await leader.until(action("Gate", paused=""))
-        assert not leader.count(action("Pause"))
+        await until_paused(three)
         step = {"database": "users", "queries": ["COMMIT"], "n": 1}
         step |= {"session": begun["session"], "state": begun["state"]}
         assert "error" not in (await client.post("/v1/database/session", json=step)).json()
-    await until_paused(nodes)
+    await until_paused(three)
     assert await read(leader) == [0, 1]
 
 
-async def test_paused_database_hibernates_with_a_seal(nodes: list[Node]) -> None:
-    leader, _ = await paused_with_one_row(nodes)
+async def test_paused_database_hibernates_with_a_seal(three: list[Node]) -> None:
+    leader, _ = await paused_with_one_row(three)
     await node_rpc(leader, "sleep", app=leader.app, name="users")
-    await until_asleep(nodes, sealed=True)
-    assert not any(node.count(event("sleep vetoed")) for node in nodes)
+    await until_asleep(three, sealed=True)
+    assert not any(node.count(event("sleep vetoed")) for node in three)
 
 
 async def test_paused_database_outlives_its_leaders_node_which_leaves_no_process(
-    nodes: list[Node],
+    three: list[Node],
 ) -> None:
     """The node is first killed and then stopped. Either has to end its stopped rqlited."""
-    await paused_with_one_row(nodes)
+    await paused_with_one_row(three)
     for n, number in enumerate((signal.SIGKILL, signal.SIGTERM), 1):
-        leader = await until_leader(nodes)
-        others = [node for node in nodes if node is not leader]
+        leader = await until_paused(three)
+        others = [node for node in three if node is not leader]
         leader.process.send_signal(number)
         await leader.ended()
         await others[0].execute("users", "INSERT INTO t VALUES (?)", [n])
         await until_paused(others)
         assert await read(others[1], "strong") == [*range(n + 1)]
         await leader.start()
-        await until_paused(nodes)
         await until_rows(leader, range(n + 1))
 
 
-async def test_paused_rqlited_that_others_kill_or_continue_is_paused_again(
-    nodes: list[Node],
-) -> None:
-    """The kernel may kill any process when memory is short, and an operator may send SIGCONT."""
-    leader, followers = await paused_with_one_row(nodes)
-    leader.forget_log()
-    followers[1].rqliteds()[0].resume()
-    await leader.until(event("resumed"))
-    await until_paused(nodes)
+async def test_paused_database_is_paused_again_after_a_member_was_killed(three: list[Node]) -> None:
+    """The kernel may kill any process when memory is short."""
+    leader, followers = await paused_with_one_row(three)
     for node in (followers[0], leader):
         node.forget_log()
         node.rqliteds()[0].kill()
         await node.until(event("instance started"))
-        await until_paused(nodes)
+        await until_paused(three)
         assert await read(node) == [0]
 
 
-async def test_restore_and_drop_end_a_pause(nodes: list[Node]) -> None:
-    leader, followers = await paused_with_one_row(nodes)
+async def test_restore_and_drop_end_a_pause(three: list[Node]) -> None:
+    leader, followers = await paused_with_one_row(three)
     which = {"app": leader.app, "database": "users"}
     position = (await node_rpc(followers[0], "resolve", **which))["position"]
     await leader.execute("users", "INSERT INTO t VALUES (1)")
-    await until_paused(nodes)
+    await until_paused(three)
     assert await read(leader) == [0, 1]
     await node_rpc(followers[0], "restore", at=position, **which)
     assert await leader.rows("users", "SELECT n FROM t") == [{"n": 0}]
-    await until_paused(nodes)
+    await until_paused(three)
     await node_rpc(followers[0], "drop", app=leader.app, name="users")
     with trio.fail_after(WAIT_TIMEOUT):
-        while any(node.rqliteds() for node in nodes):  # noqa: ASYNC110
+        while any(node.rqliteds() for node in three):  # noqa: ASYNC110
             await trio.sleep(POLL_INTERVAL)

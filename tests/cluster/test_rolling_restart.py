@@ -11,19 +11,17 @@ from pathlib import Path
 import pytest
 import trio
 
-from runtime.machine.directories import Directories
-from runtime.rqlited import raft_log
-from runtime.spawned.cluster import node_rpc
 from tests.cli.command import torpor
 from tests.cluster.actions import holdable, starts_held
-from tests.launcher import APP, POLL_INTERVAL, WAIT_TIMEOUT, Node, cluster, event
+from tests.launcher import POLL_INTERVAL, Node, cluster
 from tests.waits import (
-    inspected,
+    log_end,
     until_asleep,
     until_down,
     until_eligible,
     until_leader,
     until_live,
+    until_paused,
 )
 
 pytestmark = pytest.mark.real
@@ -44,28 +42,20 @@ async def missing(node: Node) -> str:
     return " ".join(text.split())
 
 
-async def log_end(node: Node, database: str) -> tuple[int, int]:
-    incarnation = (await inspected(node, database))["incarnation"]
-    return raft_log.end_of(Directories(node.data).replica(f"{APP}_{database}", incarnation))
-
-
 async def test_R68_node_wait_returns_only_when_all_replicas_have_caught_up(tmp_path: Path) -> None:
-    database = {"keep_running": 0}
-    async with cluster(tmp_path, rqlite=holdable(tmp_path), database=database) as nodes:
+    async with cluster(tmp_path, rqlite=holdable(tmp_path)) as nodes:
         first, second, restarted = nodes
         for name in ("users", "sealed", "behind"):
             await first.execute(name, CREATE)
         await torpor(first, "sleep", "shop/sealed")
         await until_asleep(nodes, "sealed", sealed=True)
 
-        # The check does not resume a paused database.
-        with trio.fail_after(WAIT_TIMEOUT):
-            for node in nodes:
-                while (await node_rpc(node, "cluster status"))["paused"] < 2:  # noqa: ASYNC110
-                    await trio.sleep(POLL_INTERVAL)
-        resumes = [node.count(event("resumed")) for node in nodes]
+        # The check of a paused database adds nothing to its log, and leaves it paused.
+        leader = await until_paused(nodes)
+        before = await log_end(leader)
         await wait(second)
-        assert [node.count(event("resumed")) for node in nodes] == resumes
+        assert await until_paused(nodes) is leader
+        assert await log_end(leader) == before
 
         await restarted.stop()
         assert "node2 is stopped for maintenance" in await missing(first)

@@ -16,6 +16,7 @@ import trio
 
 from runtime.spawned.cluster import node_rpc
 from tests.launcher import POLL_INTERVAL, Node, cluster, event
+from tests.syscalls import frozen
 from tests.waits import own_rows, until_asleep, until_leader, until_rows
 
 pytestmark = pytest.mark.real
@@ -95,20 +96,20 @@ async def test_rqlited_that_stalls_is_restarted_while_the_database_keeps_serving
         still = next(node for node in nodes if (node is leader) == (who == "leader"))
         (process,) = still.rqliteds()
         since = len(still.lines)
-        process.suspend()
-        written = await request_from_all(nodes, 0)
-        later = await request_from_all(nodes, 100)
-        assert all(later.values()), "no write is in doubt any more"
-        written |= later
+        with frozen([process.pid]):
+            written = await request_from_all(nodes, 0)
+            later = await request_from_all(nodes, 100)
+            assert all(later.values()), "no write is in doubt any more"
+            written |= later
 
-        with trio.fail_after(WITHIN):
-            while not (shown := (await node_rpc(still, "status"))["stalled"]):  # noqa: ASYNC110
-                await trio.sleep(POLL_INTERVAL)
-        assert [(stall["database"], stall["pid"]) for stall in shown] == [
-            ("shop/users", process.pid)
-        ]
-        assert "is stalled" in " ".join((await node_rpc(still, "node check"))["missing"])
-        died = await still.until(event("rqlited died"), since=since, within=40)
+            with trio.fail_after(WITHIN):
+                while not (shown := (await node_rpc(still, "status"))["stalled"]):  # noqa: ASYNC110
+                    await trio.sleep(POLL_INTERVAL)
+            assert [(stall["database"], stall["pid"]) for stall in shown] == [
+                ("shop/users", process.pid)
+            ]
+            assert "is stalled" in " ".join((await node_rpc(still, "node check"))["missing"])
+            died = await still.until(event("rqlited died"), since=since, within=40)
         assert "stalled" in died["because"]
         await still.until(event("instance started"), since=since)
         assert (await node_rpc(still, "status"))["stalled"] == []

@@ -44,7 +44,6 @@ def _node(place: Path, number: int) -> Node:
     http = 20_000 + 100 * number
     raft = 21_000 + 100 * number
     settings = {
-        "node": {"raft_port": 7000},
         "database": {
             "replication_factor": 3,
             "hibernation_timeout": "0",

@@ -21,6 +21,7 @@ import trio
 from runtime.pages.layout import PAGE, STORED
 from runtime.rqlited import relay_server
 from tests import syscalls
+from tests.harness import network
 from tests.harness.machines import Machine
 from tests.launcher import APP
 
@@ -62,13 +63,14 @@ def kill(machine: Machine, target: Target, restart_delay: float) -> None:
 
 
 async def freeze(machine: Machine, target: Target, seconds: float) -> None:
-    if processes := _select(machine, target):
-        record(machine, "freeze", f"SIGSTOP to the {target} for {seconds:.1f} s")
-        try:
-            _send(processes, signal.SIGSTOP)
+    if not (processes := _select(machine, target)):
+        return
+    try:
+        with syscalls.frozen(process.pid for process in processes):
+            record(machine, "freeze", f"the {target} is frozen for {seconds:.1f} s")
             await trio.sleep(seconds)
-        finally:
-            _send(processes, signal.SIGCONT)
+    except syscalls.NotAttached as because:
+        machine.journal.log(f"node {machine.number} cannot be traced: {because}")
 
 
 def restart(machine: Machine, restart_delay: float) -> None:
@@ -118,6 +120,16 @@ async def partition(side: Sequence[Machine], others: Sequence[Machine], seconds:
 async def one_way_partition(machine: Machine, senders: Sequence[Machine], seconds: float) -> None:
     record(machine, "one-way", f"receives nothing from {_numbers(senders)} for {seconds:.1f} s")
     await _drop_packets([(sender, machine) for sender in senders], seconds)
+
+
+async def cut_port(
+    machine: Machine, others: Sequence[Machine], service: network.Service, seconds: float
+) -> None:
+    """Cut only the messages between nodes, or only Raft's, between a machine and some others."""
+    description = f"has no {service} connection with {_numbers(others)} for {seconds:.1f} s"
+    record(machine, service, description)
+    with network.cut(service, machine.cable, [other.cable for other in others]):
+        await trio.sleep(seconds)
 
 
 def _numbers(machines: Iterable[Machine]) -> str:

@@ -151,6 +151,20 @@ class Machines:
             self.journal.counts["wakes"] += len(now - before)
             before = now
 
+    async def count_pauses(self) -> None:
+        """Count the leaders that are paused, and were not a second earlier, until cancelled."""
+        before = set[int]()
+        while True:
+            await trio.sleep(1)
+            now = set[int]()
+            for machine in self.present:
+                for process in machine.processes("-raft-addr="):
+                    with suppress(psutil.Error):
+                        if process.status() == psutil.STATUS_STOPPED:
+                            now.add(process.pid)
+            self.journal.counts["pauses"] += len(now - before)
+            before = now
+
     def _directory_of(self, number: int) -> Path:
         return self.directory / f"node{number - 1}"  # as the launcher names it
 

@@ -12,8 +12,8 @@ import shutil
 import statistics
 import subprocess
 import sys
-from collections.abc import Generator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Generator, Iterable, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Final, Literal, TypeAlias
 
@@ -23,7 +23,9 @@ from attrs import define
 from tests.harness import delay_line
 
 Namespace: TypeAlias = Literal["--net", "--mount"]
+Service: TypeAlias = Literal["libp2p", "raft"]
 
+_PORTS: Final[Mapping[Service, int]] = {"libp2p": 4001, "raft": 7000}
 _SWITCH: Final = "switch"
 _NETWORK: Final = "10.83.0"
 _NOBODY: Final = "02:00:00:00:00:00"
@@ -161,10 +163,27 @@ def cable(number: int, network: str = _NETWORK, *, delay: float = 0.0) -> Genera
         keeper.communicate()
 
 
+@contextmanager
+def cut(service: Service, machine: Cable, others: Iterable[Cable]) -> Generator[None]:
+    """Within the block, drop the packets of one service between a machine and each of the others,
+    in both directions. Their nodes must have the ports of :func:`settings`."""
+    with ExitStack() as rules:
+        for other in others:
+            for sender, receiver in ((machine, other), (other, machine)):
+                for side in ("sport", "dport"):
+                    rule = f"to {receiver.host} ipproto tcp {side} {_PORTS[service]} blackhole"
+                    _ip("rule", "add", *rule.split(), inside=sender.inside)
+                    rules.callback(_ip, "rule", "del", *rule.split(), inside=sender.inside)
+        yield
+
+
 def settings(host: str) -> dict[str, dict[str, object]]:
     """Sections for a node that is alone on its machine."""
     return {
-        "node": {"listen_addresses": [f"/ip4/{host}/tcp/4001"]},
+        "node": {
+            "listen_addresses": [f"/ip4/{host}/tcp/{_PORTS['libp2p']}"],
+            "raft_port": _PORTS["raft"],
+        },
         "gateway": {
             "listen": f"{host}:8080",
             "internal_listen": f"{host}:8443",

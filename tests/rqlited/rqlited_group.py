@@ -13,7 +13,6 @@ import trio
 from attrs import define, evolve, field
 
 from runtime.machine.ports import LOOPBACK
-from runtime.rqlited import raft_log, running
 from runtime.rqlited.http import RqliteError
 from runtime.rqlited.relay import Relay
 from runtime.rqlited.supervisor import Exit, Ready, StartSpec
@@ -142,13 +141,6 @@ class Group:
         """Node id → Raft address of every voter in this member's own Raft configuration."""
         async with self.runs[member].client() as client:
             return dict((await client.store(5)).addresses)
-
-
-async def until_applied(run: running.Run) -> None:
-    """Wait until a member has applied every write in its log."""
-    with trio.fail_after(WITHIN):
-        while raft_log.has_write_after(run.files, (await run.http.store(WITHIN)).fsm_index):  # noqa: ASYNC110
-            await trio.sleep(0.01)
 
 
 @asynccontextmanager

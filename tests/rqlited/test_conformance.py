@@ -7,17 +7,19 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
+import psutil
 import pytest
 import trio
-from attrs import define, evolve
+from attrs import Factory, define, evolve
 
-from protocol.wire.records import LogEnd
-from runtime.rqlited import pause, raft_log, running
+from runtime.machine.processes import blocked_threads
+from runtime.rqlited import raft, raft_log, running
 from runtime.rqlited.http import RqliteError
+from runtime.rqlited.preparation import TEN_YEARS
 from runtime.rqlited.supervisor import StartSpec
 from runtime.rqlited.wal import readers
 from tests.ports import free_port
-from tests.rqlited.rqlited_group import Group, group, until_applied
+from tests.rqlited.rqlited_group import Group, group
 from tests.rqlited.rqlited_world import NODE_ID, Run, World, world
 from tests.scripts.script import GROUP_SCRIPTS, SCRIPTS, Script
 from tests.sim.model_script import GroupStage, Stage
@@ -131,6 +133,7 @@ class RealGroup:
     group: Group
     leader: str = ""
     paused_in_term: int = 0
+    answers: list[str] = Factory(list[str])
 
     async def play(self, script: Script) -> tuple[str, ...]:
         steps = (step.split() for step in script.steps)
@@ -160,54 +163,56 @@ class RealGroup:
     async def _stop(self, name: str) -> str:
         return (await self.group.runs[NAMES.index(name)].stop()).cause
 
-    async def _call(self, name: str) -> str:
-        run = self.group.runs[NAMES.index(name)]
-        leader = run.supervisor._runs[run.spec.incarnation].leader.partition(".")[0]
-        assert await run.supervisor.campaign(run.spec.incarnation, run.spec.run, SECONDS, leader)
-        return ""
-
     def _process(self, name: str) -> running.Run:
         (run,) = self.group.worlds[NAMES.index(name)].supervisor.running()
         return run
 
-    def _log_end(self, name: str) -> LogEnd:
+    async def _call(self, name: str, bare: str = "") -> str:
         run = self._process(name)
-        return LogEnd(run.spec.generation, *raft_log.end_of(run.files))
+        if bare:
+            run.has_campaigned = False
+        leader = (run.leader or "").partition(".")[0]
+        assert await raft.campaign(run, trio.current_time() + SECONDS, leader)
+        return ""
+
+    async def _demote(self, name: str) -> str:
+        assert await raft.step_down(self._process(name))
+        return ""
+
+    def _term(self) -> int:
+        return raft_log.end_of(self._process(self.leader).files)[0]
+
+    def _kernel_process(self, name: str) -> psutil.Process:
+        process = self._process(name).process
+        assert process is not None
+        return psutil.Process(process.pid)
 
     async def _pause(self, name: str) -> str:
-        end = self._log_end(self.leader)
-        members = [other for other in NAMES if not self._process(other).paused]
-        await self._until(lambda: all(self._log_end(other) == end for other in members))
-        for other in members:
-            await until_applied(self._process(other))
-        self.paused_in_term, expected = end.term, None if name == self.leader else end
-        stopped = await pause.stop(self._process(name), self.group.voters, expected, lambda: None)
-        return "stopped" if stopped else "running"
+        self.paused_in_term = self._term()
+        process = self._kernel_process(name)
+        process.suspend()
+        await self._until(lambda: len(blocked_threads(process.pid)) == process.num_threads())
+        return ""
 
-    async def _resume(self, name: str, campaign: str = "") -> str:
-        run, requested = self._process(name), trio.Event()
-        if campaign:
-            self.group.worlds[0].nursery.start_soon(pause.resume_and_campaign, run, requested.set)
-            await requested.wait()
-        else:
-            pause.resume(run)
+    async def _resume(self, name: str) -> str:
+        self._kernel_process(name).resume()
         return ""
 
     async def _wait(self, seconds: str) -> str:
         await trio.sleep(int(seconds))
         return ""
 
-    async def _behind(self) -> str:
-        def behind() -> list[str]:
-            return [name for name in NAMES if self._log_end(name) < self._log_end(self.leader)]
-
-        await self._until(lambda: all(self._process(name).paused for name in behind()))
-        return " ".join(behind()) or "none"
-
     async def _terms(self) -> str:
-        await self._until(lambda: self._log_end(self.leader).term > self.paused_in_term)
-        await self._until(lambda: not self._process(self.leader).paused)
-        return str(self._log_end(self.leader).term - self.paused_in_term)
+        return str(self._term() - self.paused_in_term)
+
+    async def _check(self, name: str, other: str) -> str:
+        address = self.group.address(NAMES.index(other))
+        (state,) = await raft.check_followers(self._process(name), [address])
+        return state
+
+    async def _confirm(self, name: str, other: str) -> str:
+        address = self.group.address(NAMES.index(other))
+        return "yes" if await raft.confirms_leadership(self._process(name), address, 1) else "no"
 
     def _followed(self) -> str:
         leaders = set(self._leaders().values())
@@ -225,6 +230,28 @@ class RealGroup:
         await self.group.insert(int(value), NAMES.index(self.leader))
         return "acknowledged"
 
+    async def _submit(self, value: str) -> str:
+        leader = self._process(self.leader)
+
+        async def write() -> None:
+            try:
+                await self.group.runs[NAMES.index(self.leader)].insert(int(value))
+                self.answers.append("acknowledged")
+            except RqliteError as error:
+                self.answers.append("unknown" if "leadership lost" in str(error) else str(error))
+
+        before = raft_log.end_of(leader.files)
+        self.group.worlds[0].nursery.start_soon(write)
+        await self._until(lambda: raft_log.end_of(leader.files) > before)
+        return ""
+
+    async def _answer(self, soon: str = "") -> str:
+        if soon:
+            await trio.sleep(0.5)
+        else:
+            await self._until(lambda: self.answers)
+        return self.answers.pop() if self.answers else "waiting"
+
     async def _read(self) -> str:
         return " ".join(map(str, await self.group.rows(NAMES.index(self.leader))))
 
@@ -233,7 +260,7 @@ class RealGroup:
 async def test_real_raft_group_and_the_model_give_the_same_outcomes(
     tmp_path: Path, script: Script
 ) -> None:
-    async with group(tmp_path, heartbeat=script.heartbeat) as three:
+    async with group(tmp_path, heartbeat=TEN_YEARS) as three:
         real = await RealGroup(three).play(script)
     assert real == GroupStage(1).play(script)
     assert real == script.outcomes

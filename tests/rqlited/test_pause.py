@@ -1,102 +1,134 @@
-"""When the node stops a real rqlited, and when it leaves it running.
+"""When a real rqlited counts as unused, and who resumes it. The tests take the engine's part.
 
 See ``specs/design/hibernation.md#pausing``.
 """
 
-from collections.abc import Callable
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Callable
+from contextlib import asynccontextmanager
 from pathlib import Path
 
+import psutil
 import pytest
 import trio
-from trio.testing import MockClock
+from attrs import Factory, define
 
-from protocol.wire.records import LogEnd
-from runtime.machine.directories import Directories
-from runtime.rqlited import pause, raft_log
-from runtime.rqlited.http import Paused, RqliteHttp, Store
-from runtime.rqlited.preparation import StartSpec
+from runtime.machine.processes import blocked_threads
+from runtime.rqlited import raft, raft_log
+from runtime.rqlited.preparation import TEN_YEARS
 from runtime.rqlited.running import Run
-from tests.rqlited.rqlited_group import WITHIN, Group, group, until_applied
-from tests.rqlited.rqlited_world import INCARNATION, NAME
+from runtime.rqlited.usage import LINGER_S
+from tests.rqlited.rqlited_group import WITHIN, Group, group
+from tests.syscalls import frozen
+
+pytestmark = pytest.mark.real
 
 
-async def stop(four: Group, follower: Run, end: tuple[int, int]) -> bool:
-    """Try to stop a follower once its log ends at ``end``, and return whether it is stopped."""
+async def until(holds: Callable[[], object]) -> None:
     with trio.fail_after(WITHIN):
-        while raft_log.end_of(follower.files) != end:  # noqa: ASYNC110 (another process)
-            await trio.sleep(0.001)
-    expected = LogEnd(follower.spec.generation, *end)
-    return await pause.stop(follower, four.voters, expected, lambda: None) is not None
+        while not holds():  # noqa: ASYNC110 (other processes)
+            await trio.sleep(0.01)
 
 
-@pytest.mark.real
-async def test_follower_is_not_stopped_before_it_has_applied_its_writes(tmp_path: Path) -> None:
-    """A follower applies a large transaction later than its leader. If it were stopped meanwhile,
-    reads with the consistency ``none`` would lack that transaction until the next write. Here a
-    write stays unapplied because two of four members are stopped."""
-    async with group(tmp_path, 4, heartbeat=60) as four:
-        first = four.launch(0, "bootstrap")
-        with trio.fail_after(WITHIN):
-            while not await first.supervisor.campaign(INCARNATION, first.spec.run, 1, ""):  # noqa: ASYNC110
-                await trio.sleep(0.05)
+@define
+class Led:
+    """A group whose first member leads. ``in_use`` is what that member's node has last reported."""
+
+    group: Group
+    leader: Run
+    followers: list[Run]
+    in_use: bool = True
+    process: psutil.Process = Factory(
+        lambda self: psutil.Process(self.leader.process.pid), takes_self=True
+    )
+
+    def report(self, in_use: bool) -> None:
+        self.in_use = in_use
+
+    def is_stopped(self) -> bool:
+        return self.process.status() == psutil.STATUS_STOPPED
+
+    async def pause(self) -> None:
+        await until(lambda: not self.in_use)
+        self.leader.usage.pause(self.leader.process)
+        await until(self.is_stopped)
+
+
+@asynccontextmanager
+async def led(directory: Path) -> AsyncGenerator[Led]:
+    async with group(directory, heartbeat=TEN_YEARS) as three:
+        first, supervisor = three.launch(0, "bootstrap"), three.worlds[0].supervisor
+        await until(lambda: any(run.leader is not None for run in supervisor.running()))
+        (leader,) = supervisor.running()
+        assert await raft.campaign(leader, trio.current_time() + WITHIN, "")
         await first.until_ready()
-        for member in (1, 2, 3):
-            await four.launch(member, "join", join=(four.address(0),)).until_ready()
-        leader, follower, *others = (world.supervisor.running()[0] for world in four.worlds)
+        for member in (1, 2):
+            await three.launch(member, "join", join=(three.address(0),)).until_ready()
+        await leader.verify()  # On a node, the damage monitor makes this first comparison.
+        found = Led(three, leader, [world.supervisor.running()[0] for world in three.worlds[1:]])
+        three.worlds[0].nursery.start_soon(leader.usage.track, leader.has_applied_log, found.report)
+        yield found
 
-        # A strong read changes nothing, so a follower need not have learned of its commit.
+
+async def test_paused_leader_is_resumed_by_whoever_needs_it(tmp_path: Path) -> None:
+    async with led(tmp_path) as three:
+        leader, follower = three.leader, three.followers[0]
+
+        await three.pause()
+        await three.group.insert(1, 1)  # The follower forwards it through the leader's relay.
+
+        await three.pause()
+        assert await raft.confirms_leadership(follower, three.group.address(0), WITHIN)
+
+        await three.pause()
         await leader.http.strong_read(WITHIN)
-        term, index = raft_log.end_of(leader.files)
-        for other in others:
-            assert await stop(four, other, (term, index))
 
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(first.insert, 1)
-            assert not await stop(four, follower, (term, index + 1))
-            pause.resume(others[0])
-        await until_applied(follower)
-        assert await stop(four, follower, (term, index + 1))
+        await three.pause()
+        leader.usage.set("worker", in_use=True)
+        assert await three.group.rows(0) == [1]
+        await trio.sleep(3 * LINGER_S)
+        assert three.in_use
 
+        # The engine has decided on this pause before it learned of the use.
+        leader.usage.pause(leader.process)
+        assert not leader.paused
+        assert await three.group.rows(0) == [1]
+        leader.usage.set("worker", in_use=False)
 
-def paused_run(directory: Path, on_need: Callable[[], None] = lambda: None) -> Run:
-    """Return a follower's run that was paused under the leader ``old``. It has no process."""
-    spec = StartSpec(NAME, INCARNATION, 1, "follower", 1, 2, "127.0.0.1:2")
-    run = Run(spec, RqliteHttp("127.0.0.1", 1), Directories(directory).replica(NAME, INCARNATION))
-    run.http.paused = Paused(Store(1, "old", False, {}, {}), on_need)
-    run.paused_under = "old"
-    return run
+        await three.pause()
+        assert (await three.group.runs[0].stop()).cause == "stopped"
 
 
-async def test_process_that_is_slow_to_stop_is_not_taken_for_one_that_was_continued(
+async def test_leader_is_in_use_until_it_has_applied_its_log(tmp_path: Path) -> None:
+    """The worker has given up on a write that waits for a majority. A pause now would keep that
+    write from being committed when the followers return."""
+    async with led(tmp_path) as three, trio.open_nursery() as nursery:
+        leader = three.leader
+        before = raft_log.end_of(leader.files)
+        with frozen(run.process.pid for run in three.followers if run.process):
+            leader.usage.set("worker", in_use=True)
+            nursery.start_soon(three.group.runs[0].insert, 1)
+            await until(lambda: raft_log.end_of(leader.files) > before)
+            leader.usage.set("worker", in_use=False)
+            await trio.sleep(5 * LINGER_S)
+            assert three.in_use
+        await until(lambda: not three.in_use)
+
+
+async def test_resume_does_not_end_a_freeze_and_its_threads_count_as_blocked(
     tmp_path: Path,
 ) -> None:
-    needed = trio.Event()
-    run = paused_run(tmp_path, needed.set)
-    assert run.http.paused is not None
-    async with trio.open_nursery() as nursery:
-        run.process = await nursery.start(trio.run_process, ["sleep", "600"])
-        pause.check(run)
-        assert not needed.is_set()
-        run.http.paused.stopped = True
-        pause.check(run)
-        assert needed.is_set()
-        nursery.cancel_scope.cancel()
-
-
-async def test_workers_learn_of_a_failover_but_not_of_a_resume(
-    tmp_path: Path, mock_clock: MockClock
-) -> None:
-    def resumed() -> Run:
-        run = paused_run(tmp_path)
-        pause.resume(run)
-        return run
-
-    # Real followers log this sequence in about four of ten resumes.
-    run = resumed()
-    assert not any(pause.changes_leader(run, leader) for leader in ("", "old", "", "old"))
-    assert all(pause.changes_leader(run, leader) for leader in ("new", "", "old"))
-
-    # After a short pause rqlited logs nothing, so the next loss of its leader is a real one.
-    run = resumed()
-    mock_clock.jump(10)
-    assert pause.changes_leader(run, "")
+    """All tests that freeze a leader rely on this."""
+    async with led(tmp_path) as three:
+        pid = three.process.pid
+        await three.pause()
+        with frozen([pid]):
+            await until(lambda: len(blocked_threads(pid)) == three.process.num_threads())
+            assert not await raft.confirms_leadership(three.followers[0], three.group.address(0), 1)
+            assert not three.leader.paused
+            blocked = blocked_threads(pid)
+            await trio.sleep(0.2)
+            assert blocked_threads(pid) == blocked
+            assert len(blocked) == three.process.num_threads()
+        await three.group.insert(1)

@@ -23,6 +23,7 @@ from runtime.network.bounds import PENDING
 from runtime.rqlited import relay_server, tls
 from runtime.rqlited.relay import Relay
 from runtime.rqlited.relay_server import Route
+from runtime.rqlited.usage import Usage
 from runtime.spawned.node import children
 from tests.ports import free_port, port_block
 from tests.rqlited.attacker import client
@@ -30,17 +31,36 @@ from tests.rqlited.attacker import client
 FIRST, SECOND = "s1-1-aaaa", "s1-2-bbbb"
 GENERATION = 2
 SECRET = b"secret"
+HEADER = b"\x01"
+"""A first byte that selects a service of rqlited. It gets no response."""
+PAST_LINGER = 1.0
+"""Seconds after which a backend that nobody needs has been reported as unused."""
 
 
 @define
 class Served:
-    """A relay with the databases FIRST and SECOND behind it. They echo, or close at ``exit``."""
+    """A relay with the databases FIRST and SECOND behind it. They echo, close at ``exit``, and
+    respond to ``wait`` once ``released`` is set."""
 
     directory: Path
     port: int
     routes: dict[str, AsyncExitStack] = Factory(dict[str, AsyncExitStack])
     reached: int = 0
     """How many TCP connections the backends have accepted."""
+    released: trio.Event = Factory(trio.Event)
+    reports: dict[str, list[bool]] = Factory(lambda: {FIRST: [], SECOND: []})
+    """Whether each backend is in use, each time that this has changed."""
+
+    async def until_unused(self, incarnation: str) -> None:
+        while self.reports[incarnation][-1:] != [False]:  # noqa: ASYNC110
+            await trio.sleep(0.01)
+
+    @asynccontextmanager
+    async def connected(self, incarnation: str) -> AsyncGenerator[trio.abc.Stream]:
+        plain = await trio.open_tcp_stream(LOOPBACK, self.port)
+        context, name = client(self.identity(incarnation)), tls.server_name(incarnation)
+        with plain.socket:
+            yield trio.SSLStream(plain, context, server_hostname=name)
 
     def identity(
         self, incarnation: str, generation: int = GENERATION, secret: bytes = SECRET
@@ -55,6 +75,8 @@ class Served:
             async for data in stream:
                 if data == b"exit":
                     return
+                if data in (b"wait", HEADER):
+                    await self.released.wait()
                 await stream.send_all(data)
 
     async def exchange(self, context: ssl.SSLContext, incarnation: str, data: bytes) -> bytes:
@@ -99,7 +121,9 @@ async def relayed(directory: Path) -> AsyncGenerator[Served]:
                 await nursery.start(serve)
                 own = served.routes[incarnation] = await stack.enter_async_context(AsyncExitStack())
                 route = Route(port, identity.read_text())
-                own.enter_context(relay.route(tls.server_name(incarnation), route))
+                usage = Usage()
+                own.enter_context(relay.route(tls.server_name(incarnation), route, usage))
+                nursery.start_soon(usage.track, lambda: True, served.reports[incarnation].append)
             nursery.start_soon(relay.run)
             yield served
             nursery.cancel_scope.cancel()
@@ -199,6 +223,51 @@ async def test_restarted_relay_keeps_the_routes_of_the_killed_one(tmp_path: Path
         killed.kill()
         assert await served.as_member(SECOND) == b"hello"
         assert relay_process() != killed
+
+
+@pytest.mark.slow
+async def test_backend_is_in_use_from_a_members_request_until_its_response(tmp_path: Path) -> None:
+    """The connection stays open, as those of Raft do."""
+    async with relayed(tmp_path) as served, served.connected(FIRST) as stream:
+        await stream.send_all(b"hello")
+        assert await stream.receive_some() == b"hello"
+        await trio.sleep(PAST_LINGER)
+        await served.until_unused(FIRST)
+        served.reports[FIRST].clear()
+
+        await stream.send_all(b"wait")
+        await trio.sleep(PAST_LINGER)
+        assert served.reports == {FIRST: [True], SECOND: [False]}
+        served.released.set()
+        assert await stream.receive_some() == b"wait"
+        await served.until_unused(FIRST)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("end", ["header only", "member leaves", "relay is killed"])
+async def test_backend_becomes_unused_when_no_member_waits_for_it(tmp_path: Path, end: str) -> None:
+    async with relayed(tmp_path) as served, AsyncExitStack() as connection:
+        await served.until_unused(FIRST)
+        stream = await connection.enter_async_context(served.connected(FIRST))
+        await stream.send_all(HEADER if end == "header only" else b"wait")
+        while True not in served.reports[FIRST]:  # noqa: ASYNC110
+            await trio.sleep(0.01)
+        if end == "member leaves":
+            await connection.aclose()
+        elif end == "relay is killed":
+            relay_process().kill()
+        await served.until_unused(FIRST)
+
+
+@pytest.mark.slow
+async def test_client_that_is_no_member_resumes_nothing(tmp_path: Path) -> None:
+    async with relayed(tmp_path) as served:
+        await served.until_unused(FIRST)
+        assert await served.exchange(client(served.identity(SECOND)), FIRST, b"hello") == b""
+        assert await served.as_member(SECOND) == b"hello"
+        await trio.sleep(PAST_LINGER)
+        assert served.reports[FIRST] == [False]
+        assert True in served.reports[SECOND]
 
 
 async def test_relay_process_is_confined_and_has_no_environment(tmp_path: Path) -> None:

@@ -210,9 +210,8 @@ def test_command_line_of_rqlited_follows_from_its_start_spec() -> None:
         assert ("-auto-optimize-int=0h" in line) == (which is newer)
     alone = arguments(old, attrs.evolve(spec, mode="restart", join=()), Timers(), Path("/d"), None)
     assert not [flag for flag in alone if "join" in flag or "-node-c" in flag]
-    for wrong in (0.004, 61.0):
-        with pytest.raises(ValueError, match="heartbeat"):
-            Timers(wrong)
+    with pytest.raises(ValueError, match="heartbeat"):
+        Timers(0.004)
 
 
 def test_members_on_different_machines_advertise_different_http_addresses() -> None:

@@ -8,15 +8,17 @@ real process, so that the two lists can be compared.
     report N: a read begins that lasts N seconds; report over: until it has ended    → nothing to see
     move: the next start advertises another address; lose marker|raft|directory      → nothing to see
 
-The scripts in ``group/`` are for the members a, b and c of one Raft group. Its timers never
-expire, unless the script gives a ``heartbeat`` timeout in seconds.
+The scripts in ``group/`` are for the members a, b and c of one Raft group. Its timers never expire.
 
-    start a bootstrap|join|restart → up, once Raft runs in it      stop a → the cause       call a: TimeoutNow
+    start a bootstrap|join|restart → up, once Raft runs in it      stop a → the cause
+    call a: a campaign, as a node starts it; call a bare: only TimeoutNow; demote a: its next term → nothing to see
     leader → the new one, once all follow it     leader soon → the one after half a second | none
     write N → acknowledged                       read → the rows, in order
-    pause a → stopped | running                  resume a [campaign]; wait N: N seconds pass → nothing to see
-    behind → the members whose logs lack an entry of the leader's, once those that run have caught up | none
-    terms → how many have passed from the last pause until the leader's log has a newer entry
+    submit N: a write begins → nothing to see    answer → acknowledged | unknown;  answer soon → waiting, too
+    pause a: SIGSTOP; resume a: SIGCONT; wait N: N seconds pass → nothing to see
+    terms → how many the leader has begun since the last pause
+    check a b → the state of b that a's node finds: current | behind | later term | unreachable
+    confirm a b → yes | no: whether b tells a's node that it leads
 """
 
 from __future__ import annotations
@@ -36,7 +38,6 @@ class Script:
     title: str
     steps: tuple[str, ...]
     outcomes: tuple[str, ...]
-    heartbeat: int = 60
 
 
 def _load(path: Path) -> Script:
@@ -47,7 +48,6 @@ def _load(path: Path) -> Script:
         found["title"],
         tuple(step for step, _ in steps),
         tuple(outcome for _, outcome in steps),
-        found.get("heartbeat", 60),
     )
 
 

@@ -11,10 +11,9 @@ from attrs import evolve
 from protocol.effects import Mode, Start
 from protocol.inputs import Cause
 from protocol.limits import SECOND
-from protocol.wire.records import LogEnd
 from sim.rqlite.disk import Directory, Disk
 from sim.rqlite.host import Host
-from sim.rqlite.member import Outcome
+from sim.rqlite.member import Member, Outcome
 from sim.rqlite.raft import Groups
 from sim.rqlite.rqlited import Rqlited, bootstrap
 from sim.schedule import Schedule
@@ -38,7 +37,7 @@ class Stage:
 
     def __init__(self, seed: int) -> None:
         self.schedule = Schedule()
-        self.host = Host(self.schedule, Random(seed), Disk(Random(seed)), heartbeat=50_000)
+        self.host = Host(self.schedule, Random(seed), Disk(Random(seed)))
         self.groups = Groups()
         self.process: Rqlited | None = None
         self.seen: list[str] = []
@@ -69,7 +68,13 @@ class Stage:
         self.process = Rqlited(
             self.groups, self.host, start, lambda _: self._record("ready"), self._exited
         )
+        self.process.on_leader = self._on_leader
         return self._until_seen()
+
+    def _on_leader(self, member: Member) -> None:
+        """Start the election, as the engine does. The real process has short timers instead."""
+        if self.process is not None and not member.known_leader:
+            self.process.timeout_now()
 
     def _exited(self, _process: Rqlited, _code: int | None, cause: Cause, _detail: str) -> None:
         self._record(cause)
@@ -149,12 +154,11 @@ class GroupStage:
         }
         self.running: dict[str, Rqlited] = {}
         self.seen: list[str] = []
+        self.answers: list[str] = []
         self.leader = ""
         self.paused_in_term = 0
 
     def play(self, script: Script) -> tuple[str, ...]:
-        for host in self.hosts.values():
-            host.heartbeat = script.heartbeat * SECOND
         steps = (step.split() for step in script.steps)
         return tuple(str(getattr(self, f"_{verb}")(*words)) for verb, *words in steps)
 
@@ -183,43 +187,53 @@ class GroupStage:
         self._until(lambda: self.seen)
         return self.seen.pop()
 
-    def _call(self, name: str) -> str:
-        self.running[name].timeout_now()
+    def _call(self, name: str, bare: str = "") -> str:
+        process = self.running[name]
+        if process.has_campaigned and not bare:
+            process.raise_term()
+        process.has_campaigned = True
+        process.timeout_now(transfer=True)  # A script may depose a stable leader.
         return ""
 
-    def _log_end(self, name: str) -> LogEnd:
-        return self.running[name].directory.log_end
+    def _demote(self, name: str) -> str:
+        self.running[name].raise_term()
+        return ""
 
-    def _catch_up(self) -> None:
-        """Let the members that run get all entries, also those without rows."""
-        self._wait("2")
+    def _term(self) -> int:
         leader = self.running[self.leader]
         assert leader.group is not None
-        leader.group.before_stop(leader)
+        return leader.group.term_of(leader)
 
     def _pause(self, name: str) -> str:
-        self._catch_up()
-        process, end = self.running[name], self._log_end(self.leader)
-        self.paused_in_term = end.term
-        stopped = process.stop_as_leader() if name == self.leader else process.stop_at(end)
-        return "stopped" if stopped else "running"
+        self.paused_in_term = self._term()
+        self.running[name].unused = True
+        self.running[name].rest(stops=True)
+        return ""
 
-    def _resume(self, name: str, campaign: str = "") -> str:
-        self.running[name].proceed(campaign=bool(campaign), transfer=False)
+    def _resume(self, name: str) -> str:
+        self.running[name].unused = False
+        self.running[name].proceed()
         return ""
 
     def _wait(self, seconds: str) -> str:
         self.schedule.run(self.schedule.now + int(seconds) * SECOND)
         return ""
 
-    def _behind(self) -> str:
-        self._catch_up()
-        end = self._log_end(self.leader)
-        return " ".join(name for name in self.running if self._log_end(name) < end) or "none"
-
     def _terms(self) -> str:
-        self._until(lambda: self._log_end(self.leader).term > self.paused_in_term)
-        return str(self._log_end(self.leader).term - self.paused_in_term)
+        return str(self._term() - self.paused_in_term)
+
+    def _responding(self, name: str) -> Rqlited | None:
+        process = self.running.get(name)
+        return None if process is None or process.paused else process
+
+    def _check(self, name: str, other: str) -> str:
+        own, follower = self.running[name], self._responding(other)
+        assert own.group is not None
+        return "unreachable" if follower is None else own.group.state_of(follower, own)
+
+    def _confirm(self, _name: str, other: str) -> str:
+        process = self._responding(other)
+        return "yes" if process is not None and process.leader else "no"
 
     def _followed(self) -> str:
         leaders = {rqlited.known_leader for rqlited in self.running.values()}
@@ -234,18 +248,29 @@ class GroupStage:
         return self.leader or "none"
 
     def _write(self, value: str) -> str:
+        self._submit(value)
+        return self._answer()
+
+    def _submit(self, value: str) -> str:
         def replied(_context: object, outcome: Outcome, *_rows: object) -> None:
-            self.seen.append("acknowledged" if outcome == "ok" else outcome)
+            self.answers.append({"ok": "acknowledged", "reset": "unknown"}.get(outcome, outcome))
 
         self._until(lambda: self.running[self.leader].replayed)
         self.running[self.leader].write(replied, None, int(value))
-        self._until(lambda: self.seen)
-        return self.seen.pop()
+        return ""
+
+    def _answer(self, soon: str = "") -> str:
+        if soon:
+            self.schedule.run(self.schedule.now + SECOND // 2)
+        else:
+            self._until(lambda: self.answers)
+        return self.answers.pop() if self.answers else "waiting"
 
     def _read(self) -> str:
         def replied(_context: object, _outcome: Outcome, rows: list[int], count: int) -> None:
             self.seen.append(" ".join(map(str, rows[:count])))
 
+        self._until(lambda: self.running[self.leader].replayed)
         self.running[self.leader].read(replied, None, strong=True)
         self._until(lambda: self.seen)
         return self.seen.pop()

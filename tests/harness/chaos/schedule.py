@@ -30,6 +30,8 @@ Kind: TypeAlias = Literal[
     "clock",
     "one-way",
     "partition",
+    "libp2p",
+    "raft",
     "disk",
     "syscall",
     "flip",
@@ -46,6 +48,8 @@ WEIGHTS: Final[dict[Kind, int]] = {
     "clock": 2,
     "one-way": 3,
     "partition": 2,
+    "libp2p": 3,
+    "raft": 3,
     "disk": 2,
     "syscall": 4,
     "flip": 3,
@@ -70,7 +74,8 @@ REPAIR_TIMEOUT: Final = 120.0
 @frozen
 class Fault:
     """``at`` is in seconds of the run. ``machines`` are the numbers of those affected, or of one
-    side of a partition. ``others`` are the senders that a one-way partition blocks."""
+    side of a partition. ``others`` are the senders that a one-way partition blocks, or the machines
+    from which one service is cut."""
 
     at: float
     kind: Kind
@@ -129,6 +134,9 @@ def transient(chance: random.Random, at: float, room: float, one: int, present: 
         return Fault(at, kind, (one, others[0]), seconds)
     if kind == "one-way":
         return Fault(at, kind, (one,), seconds, others=others[: chance.randint(1, 2)])
+    if kind in ("libp2p", "raft"):
+        everybody = tuple(machine for machine in present if machine != one)
+        return Fault(at, kind, (one,), seconds, others=chance.choice((others, everybody)))
     return Fault(at, kind, (one,), seconds, target)
 
 
@@ -190,6 +198,8 @@ class Injector:
             case "partition":
                 others = [machine for machine in self.machines.values() if machine not in affected]
                 await faults.partition(affected, others, seconds)
+            case "libp2p" | "raft":
+                await faults.cut_port(machine, self._resolve(fault.others), fault.kind, seconds)
             case "disk" if not machine.node.running:
                 # Its node could not start then.
                 self.journal.log(f"node {machine.number} is down, so its disk is not filled")

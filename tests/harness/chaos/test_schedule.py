@@ -26,8 +26,8 @@ def test_the_same_seed_gives_the_same_faults() -> None:
 
 def test_schedule_has_every_kind_of_fault_and_each_ends_within_the_run() -> None:
     for seed in range(50):
-        faults = schedule(seed, 600, 5)
-        assert all(0 < fault.at <= fault.at + fault.seconds < 600 for fault in faults)
+        faults = schedule(seed, 1200, 5)
+        assert all(0 < fault.at <= fault.at + fault.seconds < 1200 for fault in faults)
         assert {fault.kind for fault in faults} == {*WEIGHTS, "loss", "join"}
 
 

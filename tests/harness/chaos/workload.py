@@ -20,7 +20,7 @@ from tests.harness.chaos.past import Past
 from tests.harness.chaos.schedule import Injector, schedule
 from tests.harness.journal import SHOWN, Journal
 from tests.harness.machines import Machines
-from tests.launcher import Settings, event
+from tests.launcher import Settings
 
 NODES: Final = 5
 DATABASES: Final = ("ledger", "orders", "stock", "users")
@@ -31,11 +31,10 @@ SETTINGS: Final[Settings] = {
         "replication_factor": REPLICAS,
         "replace_after": "8s",
         "hibernation_timeout": "2s",
-        "keep_running": 0,
     },
 }
 """Only schedules are shorter than by default, so that a run of minutes has hibernations and
-replacements. Every database may be paused."""
+replacements."""
 AT_ONCE: Final = 8
 """Databases that are queried together after the faults. All nodes share this machine's CPUs."""
 AFTER_FAULTS: Final = 5.0
@@ -76,6 +75,7 @@ class Run:
                     await mirrors.begin(database)
             journal.log(f"{NODES} nodes, {len(DATABASES)} databases")
             counting.start_soon(machines.count_sleeps)
+            counting.start_soon(machines.count_pauses)
             await self._inject_faults(machines, past, mirrors)
             limiter = trio.CapacityLimiter(AT_ONCE)
             async with trio.open_nursery() as clients:
@@ -87,7 +87,6 @@ class Run:
             await past.restore()
             await self._gateways.close()
             self._judge(checker)
-            self._count_pauses(machines)
             counting.cancel_scope.cancel()
         self.finished = True
 
@@ -148,11 +147,6 @@ class Run:
     async def _insist(self, database: Database, limiter: trio.CapacityLimiter) -> None:
         async with limiter:
             self.journal.waited(database.name, await database.insist(AFTER_FAULTS))
-
-    def _count_pauses(self, machines: Machines) -> None:
-        nodes = [machine.node for machine in machines.by_number.values()]
-        for name, logged in (("pauses", "paused"), ("resumes", "resumed")):
-            self.journal.counts[name] = sum(node.count(event(logged)) for node in nodes)
 
     def _judge(self, checker: Checker) -> None:
         objects = self._history.judged()

@@ -49,7 +49,7 @@ from tests.history.bucket.conftest import S3
 from tests.history.bucket.seaweed import Seaweed
 from tests.launcher import APP, Node, cluster, event, is_live, joining, merged, single_node
 from tests.ports import free_port
-from tests.waits import inspected, until_all, until_asleep, until_leader, until_rows
+from tests.waits import inspected, until_asleep, until_leader, until_paused, until_rows
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
@@ -459,11 +459,10 @@ async def test_the_bucket_gets_every_write_and_drop_after_an_outage_a_crash_and_
 async def test_bucket_gets_the_writes_between_the_pauses_of_a_database(
     tmp_path: Path, directory: str
 ) -> None:
-    options = {"history": settings(tmp_path, directory), "database": {"keep_running": 0}}
-    async with cluster(tmp_path, **options) as nodes:
+    async with cluster(tmp_path, history=settings(tmp_path, directory)) as nodes:
         for row in (1, 2, 3):
             await fill(nodes[0], "orders", row)
-            await until_all(nodes, lambda view: view["process"] == "paused", database="orders")
+            await until_paused(nodes, "orders")
             await until_backed_up(tmp_path, directory, orders=[*range(1, row + 1)])
 
 

@@ -1,25 +1,25 @@
-title: A paused leader that campaigns two terms ahead wins the first election
+title: A paused leader resumes in the same term, and no election happens by itself
 story: |
-  The members are stopped for longer than any of Raft's timers. A follower is stopped only if its
-  log ends where the leader's does. The leader continues first, and its requests for votes wait for
-  the member that continues next. Exactly two terms have passed afterwards, so no vote was split.
-heartbeat: 2
+  The leader is silent for longer than rqlite's default timers would allow: first because it is
+  stopped, and then because it has exited. Its followers go on naming it.
 steps:
   - [start a bootstrap, up]
+  - [call a, ""]
   - [leader, a]
   - [start b join, up]
   - [start c join, up]
   - [write 1, acknowledged]
-  - [pause c, stopped]
+  - [pause a, ""]
+  - [wait 3, ""]
+  - [leader soon, a]
+  - [resume a, ""]
   - [write 2, acknowledged]
-  - [pause a, stopped]
-  - [pause b, stopped]
-  - [behind, c]
-  - [wait 5, ""]
-  - [resume a campaign, ""]
-  - [resume b, ""]
-  - [terms, "2"]
+  - [terms, "0"]
+  - [stop a, stopped]
+  - [wait 3, ""]
+  - [leader soon, a]
+  - [call b, ""]
+  - [leader, b]
   - [write 3, acknowledged]
-  - [resume c, ""]
+  - [terms, "1"]
   - [read, "1 2 3"]
-  - [behind, none]

@@ -2,7 +2,7 @@ title: TimeoutNow starts an election, but does not decide it
 story: |
   Raft's timers are too long to start any election here. The member that is called wins only if its
   log is long enough. It deposes a live leader, which is why the nodes hold a pre-vote first. A
-  member that is a candidate already ignores the call.
+  candidate that has lost ignores another TimeoutNow, and campaigns again once its term is raised.
 steps:
   - [start a bootstrap, up]
   - [leader soon, none]
@@ -33,5 +33,8 @@ steps:
   - [call b, ""]
   - [leader soon, none]
   - [start a restart, up]
-  - [call b, ""]
+  - [call b bare, ""]
   - [leader soon, none]
+  - [call b, ""]
+  - [leader, b]
+  - [read, "1 2 3"]
