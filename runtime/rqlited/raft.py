@@ -286,7 +286,7 @@ async def _sleep_in_steps(seconds: float) -> None:
 async def check_followers(run: Run, addresses: Sequence[str]) -> tuple[FollowerState, ...]:
     """Run a :class:`protocol.effects.CheckFollowers`. This takes up to 1.25 s."""
     term, index = await threads.run(raft_log.end_of, run.files, abandon_on_cancel=True)
-    states = dict[str, FollowerState].fromkeys(addresses, "unreachable")
+    states: dict[str, FollowerState] = dict.fromkeys(addresses, "unreachable")
     pending = set(addresses)
 
     async def compare(address: str, scope: trio.CancelScope) -> None:

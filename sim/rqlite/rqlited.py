@@ -49,10 +49,6 @@ def bootstrap(groups: Groups, host: Host, start: Start) -> tuple[Cause, str]:
     return "bootstrapped", ""
 
 
-def _ignore(_context: object, _outcome: Outcome, _rows: list[int], _count: int) -> None:
-    """Discard the result of a read that was made only for its log entry."""
-
-
 class Rqlited(Member):
     """One rqlited process, which begins to start as soon as this object is created.
 

@@ -86,7 +86,6 @@ scenarios = st.builds(
         Machines,
         workers=st.integers(1, 3),
         hibernation_timeout=st.sampled_from((400 * MS, 1 * SECOND, 3 * SECOND)),
-        heartbeat=st.sampled_from((50 * MS, 250 * MS, 1 * SECOND)),
         stop_timeout=st.sampled_from((200 * MS, 1 * SECOND, 5 * SECOND)),
     ),
     workload=st.lists(traffic(), min_size=1, max_size=8).map(tuple),

@@ -12,7 +12,7 @@ from protocol.limits import SECOND
 from sim.rqlite.disk import Disk
 from sim.rqlite.host import Host
 from sim.rqlite.member import Outcome
-from sim.rqlite.raft import Groups
+from sim.rqlite.raft import BACKOFF, Groups
 from sim.rqlite.rqlited import Rqlited, bootstrap
 from sim.schedule import Schedule
 from sim.world.network import links
@@ -30,7 +30,9 @@ class Three:
         self.ready = list[str]()
         self.causes = list[str]()
         self.members = {name: self.start(name, 1) for name in self.hosts}
-        self.run(5)
+        self.run(1)
+        self.elect("a")
+        self.run(3)
 
     def start(self, name: str, run: int) -> Rqlited:
         mode = "restart" if run > 1 or name == "a" else "join"
@@ -51,6 +53,11 @@ class Three:
 
     def run(self, seconds: int) -> None:
         self.schedule.run(self.schedule.now + seconds * SECOND)
+
+    def elect(self, name: str) -> None:
+        """Have a member campaign, as its node would. The model has no timers for that."""
+        self.members[name].timeout_now()
+        self.run(1)
 
     def write(self, name: str, value: int) -> list[Outcome]:
         seen = list[Outcome]()
@@ -94,10 +101,12 @@ def test_acknowledged_write_survives_the_death_of_the_leader() -> None:
         three.members[first].kill()
         three.run(2)
         others = [name for name in three.hosts if name != first]
+        assert three.read(others[0])[0] == "error"
+        three.elect(others[0])
         assert three.read(others[0]) == ("ok", [1])
         assert three.write(others[1], 2) == ["ok"]
         three.members[first] = three.start(first, 2)
-        three.run(3)
+        three.run(BACKOFF // SECOND + 1)
         assert three.read(first) == ("ok", [1, 2])
         assert three.members[first].directory.values == [1, 2]
 
@@ -106,21 +115,27 @@ def test_minority_acknowledges_nothing_and_a_majority_continues() -> None:
     three = Three()
     cut = three.leader()
     three.part(cut)
-    assert three.write(cut, 1) in (["error"], ["reset"])
+    held = three.write(cut, 1)
     other = next(name for name in three.hosts if name != cut)
+    three.elect(other)
+    assert (held, three.members[cut].leader) == ([], True)
     assert three.write(other, 2) == ["ok"]
     three.groups.cut.clear()
     three.groups.disturbed()
     three.run(2)
-    assert three.read(cut) == ("ok", [2])
+    assert held == ["reset"]
+    assert three.read(cut) in (("ok", [2]), ("ok", [1, 2]))
 
 
-def test_write_to_a_partitioned_leader_has_an_unknown_outcome() -> None:
+def test_write_to_a_partitioned_leader_has_an_unknown_outcome_once_that_steps_down() -> None:
     three = Three()
     leader = three.members[three.leader()]
     seen = list[Outcome]()
     leader.write(lambda _context, outcome, *_: seen.append(outcome), None, 1)
     three.part(leader.host.name)
+    assert not seen
+    leader.raise_term()
+    three.run(1)
     assert seen == ["reset"]
     assert not leader.leader
 
@@ -131,10 +146,13 @@ def test_readiness_needs_two_of_three_members() -> None:
         member.kill()
     three.ready.clear()
     three.members["b"] = three.start("b", 2)
-    three.run(10)
+    three.run(1)
+    three.elect("b")
     assert three.ready == []
     three.members["c"] = three.start("c", 2)
-    three.run(3)
+    three.run(1)
+    three.members["b"].raise_term()
+    three.elect("b")
     assert sorted(three.ready) == ["b", "c"]
 
 

@@ -66,11 +66,13 @@ def rqlited(host: Host, run: int = 1, groups: Groups | None = None) -> Rqlited:
     start = Start("app_users", "s-1-x", run, "restart", "n.s-1-x.0", voters=voters)
     if run == 1:
         bootstrap(groups, host, start)
-    return Rqlited(groups, host, start, lambda _: None, lambda *_: None)
+    process = Rqlited(groups, host, start, lambda _: None, lambda *_: None)
+    process.on_leader = lambda _: process.timeout_now()  # A node would start the election.
+    return process
 
 
 def host(seed: int = 1) -> Host:
-    return Host(Schedule(), Random(seed), Disk(Random(seed)), heartbeat=50_000)
+    return Host(Schedule(), Random(seed), Disk(Random(seed)))
 
 
 def test_killed_rqlited_keeps_all_acknowledged_and_some_pending_writes() -> None:
