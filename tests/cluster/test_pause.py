@@ -83,8 +83,9 @@ async def test_P80_paused_database_answers_reads_without_a_resume(three: list[No
 @pytest.mark.slow
 async def test_P80_reads_of_many_databases_share_a_lease(three: list[Node]) -> None:
     """Each node renews one lease with at most two others, however many databases it leads. So the
-    limit is a number for each renewal period, and a slow machine does not exceed it. A request is
-    repeated if its response is late, so the reads get several attempts."""
+    limit is 6 requests in each renewal period, on a machine of any speed. A lease for each database
+    would take 24. A request is repeated if its response is late, so the reads get several
+    attempts."""
     names = [f"tenant{number}" for number in range(24)]
     for name, node in zip(names, cycle(three)):
         await node.execute(name, CREATE)
@@ -93,15 +94,20 @@ async def test_P80_reads_of_many_databases_share_a_lease(three: list[Node]) -> N
     async def log_ends() -> list[tuple[int, int]]:
         return [await log_end(leader, name) for name, leader in leaders.items()]
 
+    async def read_until(client: httpx.AsyncClient, name: str, deadline: float) -> None:
+        while trio.current_time() < deadline:
+            assert await query(client, name) == [0]
+
     async def share_leases() -> bool:
         ends = await log_ends()
         began = trio.current_time()
         before = await messages_sent(three, "LeaseRequest")
-        for name, client in zip(10 * names, cycle(clients)):
-            assert await query(client, name) == [0]
+        async with trio.open_nursery() as nursery:
+            for name, client in zip(names, cycle(clients)):
+                nursery.start_soon(read_until, client, name, began + 2)
         requests = await messages_sent(three, "LeaseRequest") - before
         periods = 1 + (trio.current_time() - began) / RENEW_S
-        print(f"{requests} requests for {10 * len(names)} reads in {periods:.1f} periods")
+        print(f"{requests} requests in {periods:.1f} periods")
         # A read without a lease would have added an entry to its log.
         return 0 < requests <= 2 * len(three) * periods and await log_ends() == ends
 
