@@ -49,7 +49,7 @@ from tests.history.bucket.conftest import S3
 from tests.history.bucket.seaweed import Seaweed
 from tests.launcher import APP, Node, cluster, event, is_live, joining, merged, single_node
 from tests.ports import free_port
-from tests.waits import inspected, until_all, until_leader, until_rows
+from tests.waits import inspected, until_all, until_asleep, until_leader, until_rows
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
@@ -321,12 +321,15 @@ async def test_restore_rehearsal_does_not_write_to_the_bucket_and_a_real_restore
 async def test_bucket_outage_blocks_no_write_and_an_idle_database_sends_no_requests(
     tmp_path: Path, directory: str
 ) -> None:
-    async with single_node(tmp_path, history=settings(tmp_path, directory)) as node:
+    """The database hibernates by its timeout. An operator's ``sleep`` would add an entry to the
+    audit log, whose upload sends requests too."""
+    history = settings(tmp_path, directory)
+    async with single_node(tmp_path, hibernation_timeout="1s", history=history) as node:
         await fill(node, "users", 1)
         await until_backed_up(tmp_path, directory, users=[1])
         away = await trio.Path(directory).rename(tmp_path / "away")
         await fill(node, "users", 2)
-        await sleep([node], "users")
+        await until_asleep([node])
         await fill(node, "users", 3)
         await eventually(lambda: problems(node, "bucket-behind"))
         assert "create or mount it" in (await problems(node, "bucket-behind"))[0]
@@ -334,23 +337,29 @@ async def test_bucket_outage_blocks_no_write_and_an_idle_database_sends_no_reque
         assert (await node_rpc(node, "figures"))["bucket_lag_seconds"] >= 0.5
         await away.rename(directory)
         await until_backed_up(tmp_path, directory, users=[1, 2, 3])
-        await sleep([node], "users")
+        await until_asleep([node])
 
         async def quiet() -> bool:
+            if await problems(node, "audit-behind"):
+                return False  # An upload has failed in the outage, and has yet to be repeated.
             before = await about(node)
             await trio.sleep(1)
             return before == await about(node) and before["lag_seconds"] == 0
 
         await eventually(quiet)
+        # The repeated upload may have overtaken the checkpoint of that hibernation, which is then
+        # left to the next one.
+        await numbers(node, "users")
+        await until_asleep([node])
+        await eventually(quiet)
         assert not await problems(node, "bucket-behind")
         before = await about(node)
         assert await numbers(node, "users") == [1, 2, 3]  # it wakes, and nothing is written
-        await trio.sleep(0.5)
-        await sleep([node], "users")
+        await until_asleep([node])
         await trio.sleep(0.5)
         assert await about(node) == before
 
-        node.configure(history={"lag": "1h"})
+        node.configure(history={"lag": "1h"}, database={"hibernation_timeout": "60s"})
         await node.stop()
         await node.start()
         await fill(node, "users", 4)
