@@ -25,7 +25,7 @@ database:
   replication_factor: 3         # of each new database: 3 survives one failure, 5 two; on one or two nodes set 1
   hibernation_timeout: 60s      # idle for so long, a database goes to sleep; 0 = never
   create: write                 # write: the first write creates a database; explicit: only `torpor create` and imports
-  wake_on: query                # a sleeping database answers reads at once; query: they wake it a second later if half the slots are free, write: never
+  wake_on: query                # a sleeping database answers reads at once; query: frequent ones wake it if half the slots are free, write: never
   replace_after: 10m            # a node that is down or unhealthy for this long is replaced; 0 = only after `torpor node retire`
   rebalance_after: 10m          # hibernating replicas move to emptier nodes once all were up for this long; 0 = never
   max_databases: 100            # awake on this node at one time; asleep they count for nothing but disk

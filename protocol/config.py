@@ -45,8 +45,8 @@ class Config:
     maintenance: int = 0
     """How long the others wait for this node after a planned stop (R68)."""
     wake_behind: int = 0
-    """The delay from a read of the sealed copy to a background wake. If this is 0, a read causes no
-    wake (R39)."""
+    """The delay from frequent reads of the sealed copy to a background wake. If this is 0, reads
+    cause no wake (R39)."""
     stop_timeout: int = 5 * limits.SECOND
     """The time from SIGTERM to SIGKILL."""
     wake_deadline: int = limits.WAKE_DEADLINE

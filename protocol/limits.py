@@ -266,6 +266,15 @@ CREATIONS_WAITING: Final = 8
 """How many creations may be queued for each creation that may run at once."""
 KEPT_PART: Final = 10
 """One in this many slots for awake databases is reserved for other applications."""
+SPARE_PART: Final = 20
+"""One in this many slots is kept free, so that a wake need not wait for a hibernation."""
+SPARE_IDLE: Final = 10 * SECOND
+"""A database that was used within this time is not put to sleep only to keep a slot free."""
+SPARE_POLL: Final = 500 * MILLISECOND
+"""The interval at which a node looks for such databases, while too few slots are free."""
+SLOT_MEMORY: Final = 10 << 20
+"""The bytes of memory that a slot takes while it is in use, for rqlited and a share of the
+sandboxes. Only advice to operators uses this figure."""
 ROOM_POLL: Final = 250 * MILLISECOND
 """The interval at which queued starts are reconsidered."""
 ROOM_DEADLINE: Final = 30 * SECOND - WAKE_DEADLINE

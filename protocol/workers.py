@@ -144,7 +144,7 @@ class ReadSealed:
 
 @frozen
 class SealedReadServed:
-    """A worker has served a current read without a wake. Sent once for each sleep (R39)."""
+    """A worker has served so many reads from a sealed copy that a wake would pay (R39)."""
 
     now: int
     incarnation: str

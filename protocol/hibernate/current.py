@@ -152,9 +152,9 @@ def _prove(turn: Turn, replica: Replica, work: CurrentRound) -> None:
 
 
 def on_visited(turn: Turn, visited: SealedReadServed) -> None:
-    """Schedule a wake after a read of the sealed copy, because a write usually follows a read. The
-    wake is delayed because it would interrupt the reads, and a client that loads one page is done
-    in a moment."""
+    """Schedule a wake, because the sealed copy is read so often that its rounds cost more than a
+    wake would. The wake is delayed because it would interrupt the reads, and a client that sends a
+    burst of them is done in a moment."""
     replica, after = turn.state.replicas.get(visited.incarnation), turn.state.config.wake_behind
     if replica is not None and after and replica.state == "hibernating":
         if not turn.state.timers.is_set("behind", replica.incarnation):
@@ -162,15 +162,15 @@ def on_visited(turn: Turn, visited: SealedReadServed) -> None:
 
 
 def on_behind(turn: Turn, replica: Replica) -> None:
-    """Wake the database in the background after a read. No client waits for this wake, so it is
-    skipped if it would delay another start, or could evict another database."""
-    if not admission.has_slack(turn) or not _has_spare_slots(turn, replica):
+    """Wake the database in the background after many reads. No client waits for this wake, so it
+    is skipped if it would delay another start, or could evict another database."""
+    if not admission.has_slack(turn) or not _is_half_empty(turn, replica):
         return
-    turn.decide("woken behind a read", replica, "its clients have come back", "R39")
+    turn.decide("woken behind a read", replica, "it is read often", "R39")
     wake.request(turn, replica)
 
 
-def _has_spare_slots(turn: Turn, replica: Replica) -> bool:
+def _is_half_empty(turn: Turn, replica: Replica) -> bool:
     """Return whether fewer than half of this node's slots are in use, and no other member's node
     has reported that it is full. The other half is left to writes. If reads could fill a node, each
     further one would cost a wake and a hibernation, which is a hundred times its own CPU time."""

@@ -7,7 +7,8 @@ fewest queued.
 
 A node runs at most ``max_databases`` rqlited processes. To make room, it requests the sleep of the
 database that has been idle longest. The members vote as usual, so a database that is in use on any
-node stays awake.
+node stays awake. A hibernation takes longer than a wake, so the node does that in advance, and
+keeps a few *spare* slots free.
 
 A node that is short of CPU time admits fewer starts (:mod:`protocol.replica.overload`). It evicts
 nothing for that reason, because a pause saves as much CPU time for a fraction of the cost."""
@@ -217,6 +218,9 @@ def _begin(turn: Turn, evict: bool) -> None:
         if len(state.starting) >= overload.start_slots(state):
             return
         process.spawn(turn, replica)
+        if _missing_spares(state, app) and not state.timers.is_set("spare", app):
+            # The eviction is delayed, so that it takes no CPU time from this start.
+            turn.after("spare", app, limits.SPARE_POLL)
 
 
 def _urgent(turn: Turn, replica: Replica) -> bool:
@@ -250,12 +254,20 @@ def _awake(turn: Turn) -> list[Replica]:
     return [turn.state.replicas[incarnation] for incarnation in turn.state.awake]
 
 
+def _must_sleep(turn: Turn, replica: Replica) -> bool:
+    """Return whether a client or an operator waits for this database to hibernate. A request that
+    only keeps a slot free does not count, because it fails if any member has had a query lately.
+    A start that relied on such requests might never get a slot."""
+    sleep = replica.sleep
+    return turn.now < sleep.requested_until and sleep.idle_after < limits.SPARE_IDLE
+
+
 def _leaving(turn: Turn) -> list[Replica]:
     """Return the databases that are about to give up their place."""
     return [
         replica
         for replica in _awake(turn)
-        if turn.now < replica.sleep.requested_until
+        if _must_sleep(turn, replica)
         or (replica.state == "hibernating" and not replica.sleep.wake_pending)
     ]
 
@@ -265,7 +277,7 @@ def _idle(turn: Turn) -> list[Replica]:
     idle = [
         replica
         for replica in _awake(turn)
-        if _may_sleep(turn, replica) and turn.now >= replica.sleep.requested_until
+        if _may_sleep(turn, replica) and not _must_sleep(turn, replica)
     ]
     return sorted(
         idle,
@@ -302,15 +314,62 @@ def _may_sleep(turn: Turn, replica: Replica) -> bool:
 
 def _make_room(turn: Turn, needed: int, app: str = "") -> None:
     """Request the sleep of ``needed`` databases, less those that are already leaving."""
-    _evict(turn, _of(app, _idle(turn)), needed - len(_of(app, _leaving(turn))))
+    count = needed - len(_of(app, _leaving(turn)))
+    _evict(turn, _of(app, _idle(turn)), count, limits.LEAST_AWAKE)
 
 
-def _evict(turn: Turn, idle: list[Replica], count: int) -> None:
+def _evict(turn: Turn, idle: list[Replica], count: int, unused_for: int) -> None:
+    """Request the sleep of the first ``count`` databases. A member agrees only if its replica has
+    been unused for ``unused_for`` µs."""
     for replica in idle[: max(0, count)]:
         turn.decide("eviction requested", replica, "it was idle for longest here")
-        hibernation.request(turn, replica)
+        hibernation.request(turn, replica, unused_for)
         for peer in replica.record.peers:
-            turn.send(peer, SleepRequest(replica.incarnation, limits.LEAST_AWAKE))
+            turn.send(peer, SleepRequest(replica.incarnation, unused_for))
+
+
+def spare_slots(state: NodeState) -> int:
+    """Return how many slots this node keeps free. It keeps none if it has a slot for each of its
+    replicas, because then no wake ever has to wait for one."""
+    limit = state.config.max_databases
+    return limit // limits.SPARE_PART if len(state.replicas) > limit else 0
+
+
+def slots_for(databases: int) -> int:
+    """Return the value of ``max_databases`` with which so many databases can stay awake."""
+    return databases + databases // (limits.SPARE_PART - 1)
+
+
+def _missing_spares(state: NodeState, app: str) -> list[tuple[str, int]]:
+    """Return how many spare slots are in use: of this application's share, and of the whole node,
+    for which the name is empty. An entry is left out if its number is 0."""
+    spare = spare_slots(state)
+    if not spare:
+        return []
+    own = sum(state.replicas[key].record.creation.app == app for key in state.awake)
+    free = {app: _share(state, app) - own, "": state.config.max_databases - len(state.awake)}
+    return [(whose, spare - count) for whose, count in free.items() if count < spare]
+
+
+def on_spare_timer(turn: Turn, app: str) -> None:
+    """Evict databases until the spare slots are free again, after a database of ``app`` has
+    started. No client waits for these evictions, so they leave alone what was used lately. A node
+    whose databases are all in regular use would otherwise evict and wake them in turn."""
+    missing = _missing_spares(turn.state, app)
+    if not missing:
+        return
+    turn.after("spare", app, limits.SPARE_POLL)
+    if overload.strained(turn.state):
+        return
+    for whose, count in missing:
+        leaving = {replica.incarnation for replica in _of(whose, _leaving(turn))}
+        unused: list[Replica] = []
+        for replica in _of(whose, _idle(turn)):
+            if turn.now < replica.sleep.requested_until:
+                leaving.add(replica.incarnation)
+            elif turn.now >= replica.sleep.last_used + limits.SPARE_IDLE:
+                unused.append(replica)
+        _evict(turn, unused, count - len(leaving), limits.SPARE_IDLE)
 
 
 def _preempt(turn: Turn, queued: list[Replica]) -> None:
@@ -394,6 +453,8 @@ def on_sleep_request(turn: Turn, _sender: Peer, message: SleepRequest) -> None:
         return
     if message.idle and not replica.sleeps_after(turn.state.config):
         return
+    if message.idle >= limits.SPARE_IDLE and _must_sleep(turn, replica):
+        return  # The more urgent request stays in force.
     hibernation.request(turn, replica, message.idle)
     if replica.serving and replica.process.ready and not replica.closing:
         process.probe(turn, replica, "idle")

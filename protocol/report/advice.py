@@ -20,7 +20,7 @@ from protocol.cluster.liveness import is_live, majority
 from protocol.ids import DatabaseName, InvalidName, Peer
 from protocol.membership import join
 from protocol.planner import observe
-from protocol.replica import orphans, overload
+from protocol.replica import admission, orphans, overload
 from protocol.state.catalog import Group, size_of
 from protocol.state.node import NodeState
 from protocol.state.replica import Replica
@@ -493,7 +493,7 @@ def _capacity(turn: Turn, replicas: list[Replica]) -> Iterator[Finding]:
     if overload.strained(state):
         summary = f"The CPU is overloaded with {overload.running(state)} running databases"
         yield Finding("warning", "overloaded", summary, "Some requests are rejected as busy.")
-    if state.load() >= state.config.max_databases:
+    if state.load() >= state.config.max_databases - admission.spare_slots(state):
         summary = f"max_databases ({state.config.max_databases}) reached"
         yield Finding("info", "max-databases", summary, "Idle databases hibernate early.")
     live = epochs.live(turn, state.known)

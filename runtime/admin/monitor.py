@@ -139,6 +139,11 @@ class Monitor(Service):
         now = self._clock()
         return self._pace.forecast(now, health.unfinished(self._state, now), self._state.records)
 
+    def needless_wakes(self) -> list[Finding]:
+        """Which settings would save wakes. Only the node that shows the status reports this,
+        because the other members have had the same wakes."""
+        return self._usage.needless_wakes()
+
     async def _learn_names(self) -> None:
         """Request the name of each other node, once for each of its processes. Names are stored,
         because the name of a dead machine is the one that an operator needs most."""

@@ -97,7 +97,8 @@ class Status(Service):
         return node
 
     def _shown(self, findings: Iterable[Finding]) -> list[dict[str, Any]]:
-        own = (*self._monitor.problems_here(), *self._monitor.forecast())
+        monitor = self._monitor
+        own = (*monitor.problems_here(), *monitor.forecast(), *monitor.needless_wakes())
         return problems((*findings, *own), self._node.names.shown(), clock.now())
 
 

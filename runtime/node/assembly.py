@@ -97,8 +97,8 @@ from runtime.sql.sandbox.limits import shortfall
 from runtime.statistics.feature import add_statistics
 
 WAKE_BEHIND: Final = 1.0
-"""Seconds from a read that was answered from a sealed replica to the wake of its database. A client
-that only loads one page has all its responses by then."""
+"""Seconds from a worker's report of frequent reads of a sealed replica to the wake of its database.
+A client that only sends one burst has all its responses by then."""
 STARTS_PER_CORE: Final = 2
 """How many rqlited may start at one time for each core: one waits for its disk and for the others
 of its group while another one computes."""

@@ -126,8 +126,8 @@ class DatabaseSettings:
     wake_on: Literal["query", "write"] = setting(
         choice("query", "write"),
         "query",
-        "A hibernating database answers reads at once, and must wake for writes. With `query`, a "
-        "read also wakes it a second later, because a write usually follows, but only while "
+        "A hibernating database answers reads at once, and must wake for writes. With `query`, "
+        "100 reads within a minute also wake it, because reads then cost less, but only while "
         "fewer than half of `max_databases` are awake. With `write`, reads do not wake it.",
     )
     replace_after: float = setting(

@@ -8,16 +8,19 @@ again begins at zero. The same holds for the statistics of statements, which are
 from __future__ import annotations
 
 import time
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable
 from typing import Any, Final
 
 import attrs
 import msgspec
 
+from protocol import limits
 from protocol.cluster import directory
 from protocol.effects import Decision
 from protocol.node import Node
+from protocol.replica import admission
+from protocol.report.advice import Finding
 from runtime.channel.frames import Served
 from runtime.observability.histogram import Histogram
 from runtime.statistics.operations import OverShare
@@ -31,6 +34,10 @@ STEPS: Final = 90
 """Recent requests are counted in ``STEPS`` intervals of ``STEP`` seconds each."""
 OVER_SHARE_S: Final = 60
 """A database is named for this long after it has reached its share of a pool."""
+RECENT_MINUTES: Final = 10
+REPEATED_WAKES: Final = 60
+"""The status suggests other settings if so many wakes of the last ``RECENT_MINUTES`` were not the
+first of their database in that time. Such wakes take about a tenth of a core."""
 _FIRST_EPOCH: Final = 1
 """The epoch of a database until its first sleep."""
 _FAILED_WAKES: Final = {"wake refused": "no-room", "wake failed": "not-started"}
@@ -68,6 +75,8 @@ class Usage:
         for use in databases.values():
             for hour, wakes in use.hourly.items():
                 self._most_wakes[hour] = max(self._most_wakes[hour], wakes)
+        self._recent_wakes = deque[tuple[float, str]]()
+        """The time and the incarnation of each wake of the last ``RECENT_MINUTES``."""
         self.recent = Counter[int]()
         """Steps since 1970 → the requests in that step."""
         self._requests = Counter[tuple[str, int, str]]()
@@ -150,6 +159,38 @@ class Usage:
         use.hourly = {at: count for at, count in use.hourly.items() if at > hour - HOURS}
         use.hourly[hour] = use.hourly.get(hour, 0) + 1
         self._most_wakes[hour] = max(self._most_wakes[hour], use.hourly[hour])
+        self._recent_wakes.append((self._wall(), record.incarnation))
+        self._forget_old_wakes()
+
+    def _forget_old_wakes(self) -> None:
+        oldest = self._wall() - 60 * RECENT_MINUTES
+        while self._recent_wakes and self._recent_wakes[0][0] < oldest:
+            self._recent_wakes.popleft()
+
+    def needless_wakes(self) -> list[Finding]:
+        """Return a finding if more slots or a longer timeout would have saved many recent wakes."""
+        self._forget_old_wakes()
+        state = self._engine.state
+        woken = {incarnation for _, incarnation in self._recent_wakes}
+        repeated = len(self._recent_wakes) - len(woken)
+        in_use = len(woken | state.awake)
+        changes: list[str] = []
+        if in_use > state.config.max_databases - admission.spare_slots(state):
+            changes.append(f"database.max_databases to at least {admission.slots_for(in_use)}")
+        if 0 < state.config.hibernation_timeout < 60 * RECENT_MINUTES * limits.SECOND:
+            changes.append(f"database.hibernation_timeout to {RECENT_MINUTES}m")
+        if repeated < REPEATED_WAKES or not changes:
+            return []
+        summary = (
+            f"{repeated} of the {len(self._recent_wakes)} wakes of the last {RECENT_MINUTES} "
+            "minutes were of databases that had been woken before in that time"
+        )
+        memory = (in_use - len(state.awake)) * limits.SLOT_MEMORY >> 20
+        then = (
+            f"To save their CPU time, set {' and '.join(changes)}. That takes about {memory} MiB "
+            "more memory on this node."
+        )
+        return [Finding("info", "frequent-wakes", summary, then, databases=len(woken))]
 
     def forget(self) -> None:
         """Forget databases that were dropped, and steps that are no longer shown."""

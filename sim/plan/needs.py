@@ -13,7 +13,8 @@ from typing import Final
 from attrs import evolve, frozen
 
 from protocol.config import Config
-from protocol.limits import SECOND
+from protocol.limits import SECOND, SLOT_MEMORY
+from protocol.replica.admission import slots_for
 from sim.plan.trial import Load, Seen, Trial
 
 MIB: Final = 1 << 20
@@ -39,6 +40,12 @@ BUSY: Final = 0.7
 """A node that uses more than this fraction of its cores has too little left for a peak."""
 SLOW: Final = 250
 """A median latency above this many milliseconds means that queries are queueing."""
+WAKE_CPU: Final = 0.7
+"""The seconds of CPU time that a wake and a hibernation take on three members together."""
+NOTABLE: Final = 0.1
+"""The plan says how to avoid wakes if they take at least this many cores of the cluster."""
+LONGEST_TIMEOUT: Final = 3600 * SECOND
+"""The plan suggests no longer timeout than this."""
 
 ALL: Final = "all nodes run"
 DEAD: Final = "one has just died"
@@ -122,6 +129,7 @@ def advice(load: Load, found: dict[str, Needs]) -> Iterator[str]:
             yield "This does not fit: one process cannot keep up, although cores are free."
             yield "Try more --workers or --nodes, or a longer --sleep-after for fewer wakes."
         yield "Under overload the figures show what the nodes managed, not what they would need."
+        yield from _fewer_wakes(load, found)
         return
     if (REPLACED in found and overloaded(load, found[REPLACED])) or (
         DEAD in found and found[DEAD].cores > BUSY * load.cores
@@ -137,9 +145,29 @@ def advice(load: Load, found: dict[str, Needs]) -> Iterator[str]:
     else:
         yield "If a node dies, all databases stay available, and the other nodes take its place."
     awake = max(needs.awake_replicas for needs in found.values())
-    if awake > Config("").max_databases:
-        yield f"Set database.max_databases to more than {awake}."
+    replicas = max(needs.replicas for needs in found.values())
+    # A node that has a slot for each of its replicas keeps none free.
+    slots = min(slots_for(awake), replicas)
+    if slots > Config("").max_databases:
+        yield f"Set database.max_databases to at least {slots}."
     if load.size >= MAX_SIZE:
         yield f"Set database.max_size to more than {ceil(load.size / (1 << 30))}GiB."
-    if awake > PORTS:
-        yield f"Widen both port ranges of the section database to more than {awake} ports."
+    if slots > PORTS:
+        yield f"Widen both port ranges of the section database to more than {slots} ports."
+    yield from _fewer_wakes(load, found)
+
+
+def _fewer_wakes(load: Load, found: dict[str, Needs]) -> Iterator[str]:
+    """Say which settings would end the wakes, if that would pay. The clients visit all databases in
+    turn, so a longer timeout saves nothing until it covers the whole time between two visits."""
+    cores = WAKE_CPU * load.replicas / 3 * SECOND / load.between_visits
+    unused = load.databases * load.between_visits - load.visit
+    if cores < NOTABLE or not load.sleep_after < unused < LONGEST_TIMEOUT:
+        return
+    minutes = unused // (60 * SECOND) + 1
+    replicas = max(needs.replicas for needs in found.values())
+    awake = max(needs.awake_replicas for needs in found.values())
+    yield f"Wakes take about {cores:.2f} cores of the whole cluster. To avoid them:"
+    yield f"  set database.hibernation_timeout to {minutes}m,"
+    yield f"  give each node {replicas:,} slots or more (database.max_databases),"
+    yield f"  and add {max(0, replicas - awake) * SLOT_MEMORY // MIB:,} MiB of memory to each."

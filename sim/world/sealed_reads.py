@@ -167,6 +167,7 @@ class SealedReads:
             self._ordinary(query)
         else:
             query.sealed = True
+            # A real worker waits for many reads. One read stands for them here.
             self._worker.notify_node(SealedReadServed, incarnation)
             query.incarnation, query.generation = incarnation, reader.directory.generation
             at = between(self._rng, timings.TO_GATEWAY)

@@ -28,6 +28,10 @@ def requested(_turn: Turn, replica: Replica) -> bool:
     return replica.process.requested
 
 
+def any_request(turn: Turn, replica: Replica) -> bool:
+    return turn.now < replica.sleep.requested_until
+
+
 OVERLOAD: Final[tuple[Ablation, ...]] = (
     Ablation(
         "start-limit",
@@ -79,10 +83,22 @@ OVERLOAD: Final[tuple[Ablation, ...]] = (
         "crossed_starts",
     ),
     Ablation(
-        "spare-slots",
+        "half-empty",
         "a read wakes its database on a crowded node, and evicts another",
-        replaced(current, "_has_spare_slots", always),
+        replaced(current, "_is_half_empty", always),
         "reads_evict_nothing",
+    ),
+    Ablation(
+        "spare-slots",
+        "a full node evicts a database only when a write waits for its slot",
+        replaced(admission, "_missing_spares", nothing),
+        "spare_slots",
+    ),
+    Ablation(
+        "spare-slots",
+        "a start waits for evictions that the other members will reject",
+        replaced(admission, "_must_sleep", any_request),
+        "no_slot_to_spare",
     ),
     Ablation(
         "wake-cost",

@@ -10,6 +10,7 @@ from typing import Any
 
 import trio
 
+from runtime.gateway.routing.sealed import FREQUENT_READS
 from runtime.rqlited.binary import find_binary
 from runtime.spawned.cluster import node_rpc
 from tests.launcher import POLL_INTERVAL, WAIT_TIMEOUT, Node
@@ -106,3 +107,12 @@ async def import_file(node: Node, path: Path, within: float) -> None:
     async with node.client(timeout=within) as client:
         reply = await client.post("/v1/database/import?database=users", content=pieces())
     assert reply.status_code == 200, reply.text
+
+
+async def read_often(node: Node, database: str) -> None:
+    """Send enough reads to wake a hibernating database (R39). Each node counts those that it
+    serves, and this one may forward some to the last leader."""
+    body = {"database": database, "sql": "SELECT 1"}
+    async with node.client() as client:
+        for _ in range(3 * FREQUENT_READS):
+            (await client.post("/v1/database/query", json=body)).raise_for_status()

@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from runtime.spawned.cluster import node_rpc
-from tests.cluster.actions import answer
+from tests.cluster.actions import answer, read_often
 from tests.launcher import Node, cluster, event, merged
 from tests.waits import until_asleep
 
@@ -52,12 +52,13 @@ async def test_R39_P35_reads_and_exports_do_not_wake_and_never_miss_a_write(tmp_
             assert woken == [sum(map(event("woken"), node.lines)) for node in nodes]
 
 
-async def test_R39_a_read_wakes_its_database_a_moment_later(three: list[Node]) -> None:
+async def test_R39_frequent_reads_wake_their_database_a_moment_later(three: list[Node]) -> None:
     await three[0].execute("users", "CREATE TABLE t (n INT)")
     await node_rpc(three[0], "sleep", app=three[0].app, name="users")
     await until_asleep(three, sealed=True)
     before = len(three[1].lines)  # the first write may have waited for a wake too
     assert (await answer(three[1], "SELECT count(*) FROM t"))["asleep"] is True
+    await read_often(three[1], "users")
     await three[1].until(event("woken"), since=before)
     # The gateway may have forwarded the read to the last leader.
     assert any(node.count(event("woken behind a read")) for node in three)

@@ -18,8 +18,9 @@ import httpx
 import mcp
 import pytest
 
+from runtime.gateway.routing.sealed import FREQUENT_READS
 from runtime.spawned.cluster import node_rpc
-from tests.cluster.actions import die
+from tests.cluster.actions import die, read_often
 from tests.docs.blocks import Block, blocks
 from tests.examples.project import Project, project
 from tests.launcher import Node, blocking
@@ -403,9 +404,10 @@ def test_mcp_agent_is_read_only_by_default_and_wakes_nothing(
                 "rows": [[{"base64": "/w=="}], [2**63 - 1]],
                 "row_count": 3,
             }
-        # A later, ordinary read wakes its database after the same delay that the agent's would have.
-        async with node.client() as http:
-            await http.post("/v1/database/query", json={"database": "read-too", "sql": "SELECT 1"})
+            for _ in range(FREQUENT_READS):
+                await result(reader, "query", database="read-me", sql="SELECT 1")
+        # Ordinary reads wake their database after the same delay that the agent's would have.
+        await read_often(node, "read-too")
         await until_leader(three, "read-too")
         view = await inspected(node, "read-me")
         assert (view["phase"], view["epoch"]) == ("hibernating", asleep["epoch"])

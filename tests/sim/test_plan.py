@@ -74,14 +74,27 @@ def test_R64_paused_databases_need_memory_and_slots_but_no_cpu(plan: Any) -> Non
     assert usual["running_replicas"] < 20 < 110 < usual["awake_replicas"]
     assert usual["cores"] < usual["awake_replicas"] * timings.IDLE_SHARE / 3
     assert usual["memory_bytes"] > usual["awake_replicas"] * needs.RQLITED
-    assert answer["advice"][-1].startswith("Set database.max_databases to more than 1")
+    assert answer["advice"][2].startswith("Set database.max_databases to at least 1")
+
+
+@pytest.mark.slow
+def test_R64_plan_names_the_timeout_and_the_memory_that_would_end_the_wakes(plan: Any) -> None:
+    answer = plan("--queries 1/s")
+    asleep = 20 - max(case["awake_replicas"] for case in answer["needs"].values())
+    assert answer["advice"][2:] == [
+        "Wakes take about 0.35 cores of the whole cluster. To avoid them:",
+        "  set database.hibernation_timeout to 1m,",
+        "  give each node 20 slots or more (database.max_databases),",
+        f"  and add {10 * asleep} MiB of memory to each.",
+    ]
+    assert not plan("--queries 1/s --awake 10%")["advice"][2:], "so few wakes do not matter"
 
 
 @pytest.mark.slow
 def test_R64_settings_that_are_too_small_are_named(plan: Any) -> None:
     advice = plan("--nodes 1 --databases 1100 --awake 10% --cores 8 --sleep-after 1m")["advice"]
-    assert advice[2].startswith("Set database.max_databases to more than 11")
-    assert not advice[3:], "hibernating databases hold no ports"
+    assert advice[2].startswith("Set database.max_databases to at least 1")
+    assert "ports" not in " ".join(advice), "hibernating databases hold no ports"
     large = plan("--databases 3 --queries 1/s --size 500GiB")["advice"]
     assert large[-1] == "Set database.max_size to more than 500GiB."
     real = load(None).database

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from protocol.config import Config
 from protocol.effects import Decision
 from protocol.inputs import CreateFrom
 from protocol.limits import SECOND
@@ -29,6 +30,25 @@ def test_R62_usage_does_not_count_a_creation_as_a_wake_and_discards_old_hours() 
     assert usage.totals()["database_hourly_wakes_max"] == 2
     now[0] += 2 * HOUR
     assert usage.totals()["database_hourly_wakes_max"] == 0
+
+
+def test_status_names_the_settings_and_the_memory_that_would_save_repeated_wakes() -> None:
+    solo, now = Solo(Config("p1", replication_factor=1, max_databases=2)), [0]
+    for name in "abc":
+        solo.query(name)
+        solo.wait(100 * SECOND)
+    usage = Usage(solo.node, {}, lambda: now[0])
+    for name in "abc" * 21:
+        assert usage.needless_wakes() == []
+        usage.decided(Decision("woken", f"myapp_{name}", "", "", (("wakeup_ms", 400),)))
+    (finding,) = usage.needless_wakes()
+    assert finding.summary.startswith("60 of the 63 wakes of the last 10 minutes")
+    assert finding.detail == (
+        "To save their CPU time, set database.max_databases to at least 3 and "
+        "database.hibernation_timeout to 10m. That takes about 30 MiB more memory on this node."
+    )
+    now[0] += 601
+    assert usage.needless_wakes() == []
 
 
 def test_R62_the_first_start_of_a_fork_is_a_wake() -> None:

@@ -256,8 +256,8 @@ class Database:
             consistency: ``"weak"`` (the default) reads from the leader. ``"strong"`` also sees
                 every acknowledged write across a change of leader. ``"none"`` reads from any
                 replica, which may lag.
-            wake: By default a hibernating database returns its newest rows, and wakes a second
-                later. ``False`` lets it sleep on. ``True`` waits until it is awake.
+            wake: By default a hibernating database returns its newest rows, and wakes if it is
+                read often. ``False`` lets it sleep on. ``True`` waits until it is awake.
             at: Read an earlier state, as for :meth:`position`. This needs the scope ``admin``.
             timeout: Seconds for the whole call, retries included. Defaults to the client's.
 

@@ -132,8 +132,8 @@ class Query(Struct, frozen=True, forbid_unknown_fields=True):
             extra_json_schema={
                 "description": (
                     "What happens if the database sleeps. false: it answers and sleeps on. true: "
-                    "it is woken first. By default it answers, and is woken a second later. never: "
-                    "as false, but if it has to wake to answer, the query fails instead."
+                    "it is woken first. By default it answers, and is woken if it is read often. "
+                    "never: as false, but if it has to wake to answer, the query fails instead."
                 )
             }
         ),

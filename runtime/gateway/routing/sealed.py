@@ -46,6 +46,11 @@ GIVEN_UP_S: Final = 0.02
 machine the start must not wait until they are scheduled."""
 RETRY_S: Final = (0.005, 0.01, 0.02, 0.04, 0.08, 0.16)
 """The backoff between requests for a replica whose start is about to begin."""
+FREQUENT_READS: Final = 100
+FREQUENT_WITHIN_S: Final = 60.0
+"""After so many reads within this time, the node is notified that a wake would pay. A wake and its
+hibernation take about as much CPU time as these reads. If a single read woke its database, a node
+with more free slots would only wake more tenants that have already left."""
 
 _Name = tuple[str, str]
 
@@ -72,6 +77,14 @@ class _Reading:
 
 
 @define(eq=False)
+class _Tally:
+    """The reads of one sealed replica since the time ``began``."""
+
+    began: float
+    reads: int = 0
+
+
+@define(eq=False)
 class SealedReader:
     """All sealed replicas that one worker may read."""
 
@@ -85,8 +98,8 @@ class SealedReader:
     """Incarnation → the message that closed its replica, as long as readers are in it."""
     _checks: dict[_Name, _Check] = field(factory=dict[_Name, _Check], init=False)
     _readings: set[_Reading] = field(factory=set[_Reading], init=False)
-    _visited: set[str] = field(factory=set[str], init=False)
-    """The incarnations for which the node has already been notified of a read during this sleep."""
+    _tallies: dict[str, _Tally] = field(factory=dict[str, _Tally], init=False)
+    """Incarnation → its recent reads during this sleep, of which the node has not been notified."""
 
     # Messages from the node.
 
@@ -105,7 +118,7 @@ class SealedReader:
             check.answer.set_result(replica)
 
     def _close(self, replica: SealedReplica) -> None:
-        self._visited.discard(replica.incarnation)
+        self._tallies.pop(replica.incarnation, None)
         inside = [other for other in self._readings if other.incarnation == replica.incarnation]
         for reading in inside:
             reading.result.cancel()
@@ -149,8 +162,7 @@ class SealedReader:
         """Call ``run`` on the sealed replica of the database ``name``.
 
         Args:
-            wake_later: Notify the node of the read, so that it can wake the database before a write
-                comes.
+            wake_later: Count the read, so that the node can wake a database that is read often.
 
         Returns:
             The reply, or None if the database has to wake.
@@ -178,7 +190,7 @@ class SealedReader:
             if not reading.void.done():
                 reply = result.result() if self.gates.serving else None
                 if reply is not None and wake_later:
-                    self._report_read(replica)
+                    self._count_read(replica.incarnation)
                 return reply
         finally:
             result.cancel()
@@ -199,10 +211,14 @@ class SealedReader:
             done.exception()  # mark it as seen: the client has got it, or has left
         self._ended(reading)
 
-    def _report_read(self, replica: SealedReplica) -> None:
-        if replica.incarnation not in self._visited:
-            self._visited.add(replica.incarnation)
-            self.send(SealedReadServed(0, replica.incarnation))
+    def _count_read(self, incarnation: str) -> None:
+        now, tally = self.gates.clock(), self._tallies.get(incarnation)
+        if tally is None or now > tally.began + FREQUENT_WITHIN_S:
+            tally = self._tallies[incarnation] = _Tally(now)
+        tally.reads += 1
+        if tally.reads == FREQUENT_READS:
+            del self._tallies[incarnation]
+            self.send(SealedReadServed(0, incarnation))
 
     async def _newest(self, call: Call, name: str) -> SealedReplica | None:
         """Return the replica if the node confirms that it has the newest rows (P35), or else None.

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from attrs import define, evolve, field
 
-from protocol.workers import ReadSealed
+from protocol.workers import ReadSealed, SealedReadServed
 from runtime.channel.frames import SealedReplica
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.routing import sealed
@@ -46,13 +46,13 @@ def reader(node: Node) -> sealed.SealedReader:
     return sealed.SealedReader(config, gates, Routes(clock), node.frames.append)
 
 
-async def read(here: sealed.SealedReader, node: Node) -> object:
+async def read(here: sealed.SealedReader, node: Node, *, wake_later: bool = False) -> object:
     async def run(source: Source) -> Reply:
         node.read += source.paths
         return Reply("done", [Outcome()])
 
     call = Call(Caller("one"), "", "query", b"", 1e6, asyncio.get_running_loop().time() + 1e6)
-    return await here.read(call, "users", run, wake_later=False)
+    return await here.read(call, "users", run, wake_later=wake_later)
 
 
 async def turns() -> None:
@@ -128,6 +128,28 @@ def test_sealed_read_interrupted_by_a_start_is_retried_a_limited_number_of_times
             assert not without_result.done()
             here.learn(not_yet)
         assert await without_result is None
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize(
+    ("reads", "seconds_apart", "reports"), [(99, 0, 0), (100, 0.5, 1), (250, 0, 2), (250, 1, 0)]
+)
+def test_R39_only_frequent_reads_are_a_reason_to_wake(
+    reads: int, seconds_apart: float, reports: int
+) -> None:
+    async def story() -> None:
+        node, now = Node(), [0.0]
+        gates = Gates(1, 1e6, node.frames.append, lambda: now[0])
+        config = WorkerConfig(worker=1, keys={})
+        here = sealed.SealedReader(config, gates, Routes(gates.clock), node.frames.append)
+        for _ in range(reads):
+            reading = asyncio.create_task(read(here, node, wake_later=True))
+            await turns()
+            here.learn(COPY)
+            assert await reading is not None
+            now[0] += seconds_apart
+        assert sum(isinstance(frame, SealedReadServed) for frame in node.frames) == reports
 
     asyncio.run(story())
 
