@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import argparse
 import json
+import os
 import re
 import shutil
 import sys
@@ -39,6 +40,8 @@ _FAILURES: Final = (BenchFailed, NodeDidNotStart, BaselineFailed, httpx.HTTPErro
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run a benchmark; gives the exit code."""
     given = _parsed(arguments)
+    # Otherwise each new process would compile the nodes' code again, which would be measured too.
+    os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
     directory = Path(tempfile.mkdtemp(prefix="torpor-bench-"))
     try:
         return _run(given, directory)
@@ -162,9 +165,7 @@ def _parsed(arguments: Sequence[str] | None) -> Any:
 
 def _add_tenants(command: argparse.ArgumentParser) -> None:
     command.add_argument("--case", choices=tenants.CASES, default="zipf", help="(default: zipf)")
-    command.add_argument(
-        "--tenants", type=_at_least(1), help="(default: 150; for rest 100, and for first 20)"
-    )
+    command.add_argument("--tenants", type=_at_least(1), help=_defaults("tenants"))
     command.add_argument(
         "--rate",
         type=_at_least(1),
@@ -178,33 +179,43 @@ def _add_tenants(command: argparse.ArgumentParser) -> None:
         help="requests a second before and after an overload (default: 50)",
     )
     command.add_argument(
-        "--seconds",
-        type=_at_least(1),
-        help="that are measured (default: 45; for rest 15, for first 24, and for overload 60)",
+        "--seconds", type=_at_least(1), help=f"that are measured {_defaults('seconds')}"
     )
     command.add_argument(
         "--warm-up",
         type=_at_least(1),
-        default=30,
-        help="seconds of load before zipf is measured, and around an overload (default: 30)",
+        help=f"seconds of load before a measurement, and around an overload {_defaults('warm_up')}",
     )
-    for option, meaning in (
-        ("--set", "a setting of all nodes"),
-        ("--against", "run again with this setting changed, and show the ratios"),
-    ):
-        command.add_argument(
-            option,
-            action="append",
-            type=_setting,
-            default=[],
-            metavar="SECTION.KEY=VALUE",
-            help=f"{meaning}; may be repeated",
-        )
+    command.add_argument(
+        "--set",
+        action="append",
+        type=_setting,
+        default=[],
+        metavar="SECTION.KEY=VALUE",
+        help="a setting of all nodes; may be repeated",
+    )
+    command.add_argument(
+        "--against",
+        action="append",
+        type=_other_system,
+        default=[],
+        metavar="WHAT",
+        help="also run on `postgres`, on the checkout in this directory, or with this "
+        "SECTION.KEY=VALUE, and show the ratios; may be repeated for more settings",
+    )
+    command.add_argument(
+        "--runs", type=_at_least(1), default=1, help="show the medians of so many (default: 1)"
+    )
     command.add_argument(
         "--keep", type=Path, metavar="DIR", help="keep the prepared cluster here, or reuse it"
     )
     shown = ("case", "tenants", "rate", "normal_rate", "seconds", "warm_up", "set", "against")
-    command.set_defaults(run=_tenants, shown=shown, beside="against")
+    command.set_defaults(run=_tenants, shown=(*shown, "runs"), beside="against")
+
+
+def _defaults(option: str) -> str:
+    values = (f"{name} {getattr(case, option)}" for name, case in tenants.CASES.items())
+    return f"(default: {', '.join(values)})"
 
 
 def _add_neighbours(command: argparse.ArgumentParser) -> None:
@@ -225,6 +236,18 @@ def _setting(text: str) -> str:
     if not re.fullmatch(r"\w+\.\w+=.*", text):
         raise argparse.ArgumentTypeError("write it as section.key=value")
     return text
+
+
+def _other_system(text: str) -> str:
+    if text == tenants.POSTGRES:
+        return text
+    if "=" in text:
+        return _setting(text)
+    if not Path(text, "runtime", "node").is_dir():
+        raise argparse.ArgumentTypeError(
+            "this is not `postgres`, a setting or a checkout of Torpor"
+        )
+    return str(Path(text).resolve())
 
 
 def _at_least(least: int) -> Callable[[str], int]:
@@ -277,9 +300,17 @@ async def _query(directory: Path, given: Any, console: Console) -> list[Figure]:
 async def _tenants(directory: Path, given: Any, console: Console) -> list[Figure]:
     case = tenants.CASES[given.case]
     given.tenants, given.seconds = given.tenants or case.tenants, given.seconds or case.seconds
+    given.warm_up = given.warm_up or case.warm_up
     load = tenants.Load(given.tenants, given.rate, given.normal_rate, given.seconds, given.warm_up)
     return await tenants.tenants(
-        directory, case, load, given.set, given.against, kept=given.keep, console=console
+        directory,
+        case,
+        load,
+        given.set,
+        given.against,
+        runs=given.runs,
+        kept=given.keep,
+        console=console,
     )
 
 

@@ -1,66 +1,55 @@
 """``python -m tests.bench tenants``: three nodes at default settings, and many tenants.
 
-    zipf      cores, memory, failures and latency, while few of the tenants are busy
+    zipf      cores, memory, failures and latency of full nodes, while few of the tenants are busy
+    awake     the same while every tenant has a slot and is awake
+    pages     an ORM's page for a busy, a hibernating and a quiet tenant, and a busy tenant's reads
     rest      the CPU time of awake databases that nobody uses, against that of none
-    first     the latency of a read and of a write after a few seconds without any
     overload  how long the cluster needs to recover from more requests than it can serve
 
-A cluster with one database is prepared once. Each run starts a copy of it, in which that database
-is cloned for every tenant. So all runs begin in the same state, with every tenant hibernating. Each
-run ends with a check that every acknowledged write is there."""
+The same work can run beside it on other settings, on another checkout or on PostgreSQL
+(:mod:`tests.bench.systems`). Each run of Torpor ends with a check that every acknowledged write is
+there."""
 
 from __future__ import annotations
 
-import json
+import itertools
 import os
 import shutil
 import statistics
 import time
 from collections import Counter, defaultdict
-from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import psutil
 import trio
-from attrs import Factory, define, evolve, frozen
+from attrs import evolve, frozen
 from rich.console import Console
 
-from runtime.node.recorder import DIRECTORY as RECORDINGS
-from runtime.spawned.cluster import formed
-from runtime.spawned.node import command
-from tests.bench import traffic
-from tests.bench.baseline import CREATE
-from tests.bench.clones import MODEL, clone, copy_replica, name_of_clone
+from tests.bench import postgres, systems, traffic
 from tests.bench.figures import BenchFailed, Figure, Objective
-from tests.bench.load import generate
-from tests.bench.measured import Measured, authorization, eventually, measured, until
+from tests.bench.systems import NONE_LOST, Run
 from tests.bench.traffic import GATEWAYS, Request, Response, between, percentile
-from tests.launcher import Node, Settings
-from tests.ports import port_block
 
-WITHIN: Final = 120.0
+POSTGRES: Final = "postgres"
 NO_FAILURE: Final = Objective(most=0)
-NONE_LOST: Final = Objective(most=0, binding=True)
 AT_REST: Final = Objective(most=1.3)
+AFTER_QUIET: Final = Objective(most=1.3)
 RECOVERY: Final = Objective(most=10)
-SILENCE_S: Final = 4.0
-"""The time between two requests to a database in the case ``first``. At least three seconds of it
-remain after the response."""
+QUIET_S: Final = 3.0
+"""The time between two pages of a quiet tenant."""
+_BUSY_PAGES: Final = 25
+_BUSY_READS: Final = 1_000
+"""How many pages and reads a busy tenant sends for each of ``--seconds``."""
+_READERS: Final = 16
 _SETTLE_S: Final = 5.0
 """How long the nodes get to finish their starts and wakes, before they count as being at rest."""
-_PORTS: Final = 999
-"""The size of the default port ranges."""
-_SHORTENED: Final = (
-    ("database", "max_databases"),
-    ("discovery", "health_check_interval"),
-    ("discovery", "discovery_interval"),
-)
-"""The settings in which the launcher's nodes differ from the defaults."""
-_PREPARED: Final = "prepared.json"
-"""Has the keys and the settings of the prepared nodes. It is written last."""
+
+Start = Callable[[Path, int], AbstractAsyncContextManager[Run]]
+"""Starts a system in a directory, with a number of tenants."""
 
 
 @frozen
@@ -72,86 +61,6 @@ class Load:
     normal_rate: int
     seconds: int
     warm_up: int
-
-
-@define(eq=False)
-class Run:
-    """The nodes of one run, and the rows that they have acknowledged for each tenant."""
-
-    ours: Measured
-    acknowledged: defaultdict[int, set[int]] = Factory(lambda: defaultdict[int, set[int]](set))
-
-    async def send(self, requests: Sequence[Request], begins: float) -> list[Response]:
-        """Send each request at its time after ``begins``, a time of ``time.monotonic``."""
-        nodes = self.ours.nodes
-        urls, key = [node.gateway for node in nodes], authorization(nodes[0])
-        responses = await generate(traffic.send_all, urls, key, requests, begins)
-        for response in responses:
-            if response.request.row and not response.failure:
-                self.acknowledged[response.request.tenant].add(response.request.row)
-        return responses
-
-    async def wake(self, tenants: int) -> None:
-        """Wake the tenants one after the other, each with a write. Raises :class:`BenchFailed`."""
-
-        async def woken(tenant: int) -> bool:
-            sql = "INSERT OR REPLACE INTO bench VALUES (0, 'x')"
-            reply = await self.ours.send(tenant % GATEWAYS, "exec", name_of_clone(tenant), sql)
-            return reply.is_success
-
-        for tenant in range(1, tenants + 1):
-            await eventually(partial(woken, tenant), WITHIN, f"tenant {tenant} is not awake", 1)
-            self.acknowledged[tenant].add(0)
-
-    async def lost_writes(self) -> Figure:
-        """Count the acknowledged rows that a strong read misses. Raises :class:`BenchFailed`."""
-        lost = 0
-
-        async def checked(tenant: int) -> bool:
-            nonlocal lost
-            sql = "SELECT json_group_array(id) AS ids FROM bench"
-            body = {"database": name_of_clone(tenant), "sql": sql}
-            body |= {"consistency": "strong", "wake": False}
-            reply = await self.ours.client.post("/v1/database/query", json=body)
-            if reply.is_success:
-                present = json.loads(reply.json()["items"][0]["ids"])
-                lost += len(self.acknowledged[tenant].difference(present))
-            return reply.is_success
-
-        for tenant in self.acknowledged:
-            await eventually(partial(checked, tenant), WITHIN, f"tenant {tenant} is unreadable", 1)
-        note = f"of {sum(map(len, self.acknowledged.values()))} that were acknowledged"
-        return Figure("lost_writes", lost, "", None, NONE_LOST, note)
-
-    def _processes(self) -> list[psutil.Process]:
-        nodes = [psutil.Process(node.pid) for node in self.ours.nodes]
-        return [process for node in nodes for process in (node, *node.children(recursive=True))]
-
-    def _cpu_seconds(self) -> float:
-        """The time of a process that has exited is among the children's times of its parent."""
-        seconds = 0.0
-        for process in self._processes():
-            with suppress(psutil.NoSuchProcess):
-                seconds += sum(process.cpu_times()[:4])
-        return seconds
-
-    async def cores(self, seconds: float) -> float:
-        """Return the cores that all processes of the nodes use during the next ``seconds``."""
-        before, began = self._cpu_seconds(), time.monotonic()
-        await trio.sleep(seconds)
-        return (self._cpu_seconds() - before) / (time.monotonic() - began)
-
-    def footprint(self) -> list[Figure]:
-        """Return the memory of all processes, and the number of databases that are awake."""
-        memory = 0
-        for process in self._processes():
-            with suppress(psutil.NoSuchProcess):
-                memory += process.memory_full_info().pss
-        replicas = sum(len(node.rqliteds()) for node in self.ours.nodes)
-        return [
-            Figure("memory", memory / 2**20, "MiB", note="PSS of all three nodes"),
-            Figure("awake", replicas / GATEWAYS, "", note="rqlited processes of each node"),
-        ]
 
 
 def failures(name: str, responses: Sequence[Response], objective: Objective | None) -> Figure:
@@ -179,13 +88,31 @@ def _served(responses: Sequence[Response]) -> dict[str, list[Response]]:
     return dict(sorted(by_kind.items()))
 
 
+def medians(runs: Sequence[Sequence[Figure]]) -> list[Figure]:
+    """Return the median of each figure over several runs. Figures that must be 0 are added up
+    instead, because a median would hide a run with failures."""
+    if len(runs) == 1:
+        return list(runs[0])
+    by_name = defaultdict[str, list[Figure]](list)
+    for figure in itertools.chain(*runs):
+        by_name[figure.name].append(figure)
+    combined: list[Figure] = []
+    for figures in by_name.values():
+        values = [figure.value for figure in figures]
+        must_be_zero = figures[0].objective in (NO_FAILURE, NONE_LOST)
+        value = sum(values) if must_be_zero else statistics.median(values)
+        note = f"runs: {', '.join(f'{value:.4g}' for value in values)}"
+        combined.append(evolve(figures[0], value=value, note=note, details={"runs": values}))
+    return combined
+
+
 def compared(figures: Sequence[Figure], others: Sequence[Figure]) -> list[Figure]:
     """Put the value of the same name beside each figure. The writes that either run has lost count,
     because only the figure's own value decides the exit code."""
     values = {other.name: other.value for other in others}
     return [
-        evolve(figure, value=figure.value + values[figure.name], note="in both runs")
-        if figure.objective == NONE_LOST
+        evolve(figure, value=figure.value + values[figure.name], note="in both systems")
+        if figure.objective == NONE_LOST and figure.name in values
         else evolve(figure, beside=values.get(figure.name))
         for figure in figures
     ]
@@ -221,6 +148,11 @@ async def _zipf(run: Run, load: Load) -> list[Figure]:
     ]
 
 
+async def _awake(run: Run, load: Load) -> list[Figure]:
+    await run.wake(load.tenants)
+    return await _zipf(run, load)
+
+
 async def _rest(run: Run, load: Load) -> list[Figure]:
     await trio.sleep(_SETTLE_S)
     without = await run.cores(load.seconds)
@@ -235,27 +167,45 @@ async def _rest(run: Run, load: Load) -> list[Figure]:
     ]
 
 
-async def _first(run: Run, load: Load) -> list[Figure]:
-    await run.wake(load.tenants)
-    # In each turn, every tenant gets one request. Turns of reads and of writes alternate. The first
-    # two turns do not count, because they start the sandboxes.
-    requests = [
-        Request(
-            at=SILENCE_S * (turn + (tenant - 1) / load.tenants),
-            tenant=tenant,
-            gateway=(tenant + turn // 2) % GATEWAYS,
-            row=turn if turn % 2 else 0,
-        )
-        for turn in range(2 + max(2, round(load.seconds / SILENCE_S)))
-        for tenant in range(1, load.tenants + 1)
+async def _pages(run: Run, load: Load) -> list[Figure]:
+    """The first tenant is the busy one. The others get their first page while they hibernate, and
+    then one every :data:`QUIET_S`."""
+    rows, others = itertools.count(1), range(2, load.tenants + 1)
+    if not others:
+        raise BenchFailed("this case needs at least two tenants")
+
+    def page(tenant: int, at: float = 0) -> Request:
+        row = next(rows)
+        return Request(at, tenant, row % GATEWAYS, row, page=True)
+
+    # These pages wake the busy tenant and start its sandboxes.
+    await run.send_in_turn([page(1) for _ in range(3 * GATEWAYS)])
+    busy = await run.send_in_turn([page(1) for _ in range(_BUSY_PAGES * load.seconds)])
+    requests = [Request(0, 1, number % GATEWAYS) for number in range(_BUSY_READS * load.seconds)]
+    reads = await run.send_in_turn(requests, _READERS)
+    first = await run.send_in_turn([page(tenant) for tenant in others])
+    await trio.sleep(QUIET_S - 1)
+    visits = [*others] * max(1, round(load.seconds / QUIET_S))
+    requests = [page(tenant, QUIET_S * turn / len(others)) for turn, tenant in enumerate(visits)]
+    quiet = await run.send(requests, _soon())
+    busy_ms, quiet_ms = _median_ms(busy), _median_ms(quiet)
+    return [
+        Figure("busy_page", busy_ms, "ms"),
+        Figure("busy_read", _median_ms(reads), "ms", note=f"{_READERS} clients"),
+        Figure("first_page", _median_ms(first), "ms", note="of a hibernating tenant"),
+        Figure("quiet_page", quiet_ms, "ms", note=f"after {QUIET_S:g} s"),
+        Figure("quiet_to_busy", quiet_ms / busy_ms, "", None, AFTER_QUIET),
+        failures("failures", [*busy, *reads, *first, *quiet], NO_FAILURE),
     ]
-    counted = (await run.send(requests, _soon()))[2 * load.tenants :]
-    # The generator's timer is up to a millisecond late, which would bring all ratios nearer to 1.
-    medians = [
-        Figure(f"first_{kind}", statistics.median(one.ms - one.late_ms for one in served), "ms")
-        for kind, served in _served(counted).items()
-    ]
-    return [*medians, failures("failures", counted, NO_FAILURE)]
+
+
+def _median_ms(responses: Sequence[Response]) -> float:
+    """The generator's timer is up to a millisecond late, which would bring all ratios nearer to 1.
+    So these times count from when a request was sent."""
+    served = [one.ms - one.late_ms for one in responses if not one.failure]
+    if not served:
+        raise BenchFailed(f"all requests failed, the first with {responses[0].failure}")
+    return statistics.median(served)
 
 
 async def _overload(run: Run, load: Load) -> list[Figure]:
@@ -290,14 +240,17 @@ class Case:
     measure: Callable[[Run, Load], Awaitable[list[Figure]]]
     tenants: int
     seconds: int
+    warm_up: int = 30
     settings: tuple[str, ...] = ()
 
 
-_STAY_AWAKE: Final = ("database.hibernation_timeout=1h",)
+_STAY_AWAKE: Final = "database.hibernation_timeout=1h"
 CASES: Final[Mapping[str, Case]] = {
-    "zipf": Case(_zipf, 150, 45),
-    "rest": Case(_rest, 100, 15, _STAY_AWAKE),
-    "first": Case(_first, 20, 24, _STAY_AWAKE),
+    # The warm-up fills the nodes, and outlasts the first hibernation timeouts.
+    "zipf": Case(_zipf, 1_000, 50, warm_up=90),
+    "awake": Case(_awake, 150, 24, 8, (_STAY_AWAKE, "database.max_databases=300")),
+    "pages": Case(_pages, 25, 6),
+    "rest": Case(_rest, 100, 15, settings=(_STAY_AWAKE,)),
     "overload": Case(_overload, 150, 60),
 }
 
@@ -309,6 +262,7 @@ async def tenants(
     settings: Sequence[str],
     against: Sequence[str],
     *,
+    runs: int,
     kept: Path | None,
     console: Console,
 ) -> list[Figure]:
@@ -319,90 +273,47 @@ async def tenants(
         case: One of :data:`CASES`.
         load: Its size.
         settings: Settings of all nodes, each as ``section.key=value``.
-        against: If there are any, a second run has these settings too, and its figures stand beside
-            those of the first.
+        against: Describes a second system, whose figures stand beside those of the first. It is
+            :data:`POSTGRES`, or has further settings and the path of another checkout.
+        runs: How often each system is measured. They take turns, because a machine's speed drifts.
         kept: Where the prepared cluster is, or is to be kept. The default is in ``directory``.
         console: Shows the progress.
     """
-    prepared = kept or directory / "prepared"
-    if not (prepared / _PREPARED).exists():
-        with console.status("preparing a cluster"):
-            await _prepare(directory / "model", prepared)
-
-    async def figures_with(name: str, overrides: Sequence[str]) -> list[Figure]:
-        with console.status(f"{load.tenants} tenants {' '.join(overrides)}"):
-            async with _started(prepared, directory / name, load.tenants, overrides) as run:
-                found = await case.measure(run, load)
+    if _is_in_memory(directory):
+        console.print("torpor: the data is in memory, where writes cost less: set TMPDIR to a disk")
+    ours = partial(
+        systems.started_torpor,
+        checkout=systems.HERE,
+        prepared=kept or directory / "prepared",
+        settings=[*case.settings, *settings],
+    )
+    starts: dict[str, Start] = {"measured": ours}
+    if POSTGRES in against:
+        postgres.programs()  # If it is missing, say so before the first run.
+        starts["against"] = systems.started_postgres
+    elif against:
+        further = [word for word in against if "=" in word]
+        other = partial(ours, settings=[*case.settings, *settings, *further])
+        for checkout in set(against).difference(further):
+            other = partial(other, checkout=Path(checkout), prepared=directory / "other")
+        starts["against"] = other
+    found: dict[str, list[list[Figure]]] = {name: [] for name in starts}
+    for number, name in itertools.product(range(1, runs + 1), starts):
+        with console.status(f"{load.tenants} tenants: {name}, run {number} of {runs}"):
+            async with starts[name](directory / name, load.tenants) as run:
+                await run.send([], 0)  # This starts the generator's process.
+                figures = await case.measure(run, load)
                 machine = Figure("load_average", os.getloadavg()[0], "", note="of the machine")
-                return [*found, await run.lost_writes(), machine]
-
-    figures = await figures_with("measured", [*case.settings, *settings])
-    if not against:
-        return figures
-    return compared(figures, await figures_with("against", [*case.settings, *settings, *against]))
+                found[name].append([*figures, *await run.checks(), machine])
+            shutil.rmtree(directory / name)
+    figures = medians(found["measured"])
+    return compared(figures, medians(found["against"])) if against else figures
 
 
-# The nodes.
-
-
-async def _prepare(directory: Path, prepared: Path) -> None:
-    """Form a cluster in ``directory``, let one database hibernate, and copy it to ``prepared``."""
-    each = [_ports() for _ in range(GATEWAYS)]
-    async with measured(directory, GATEWAYS, replicas=GATEWAYS, each=each) as ours:
-        await ours.timed(0, "exec", MODEL, CREATE)
-        await ours.put_to_sleep(MODEL, WITHIN, sealed=True)
-        await until(
-            lambda: all(any(node.data.glob("*/*/seal.json")) for node in ours.nodes),
-            WITHIN,
-            "a replica is not sealed",
-        )
-    without = shutil.ignore_patterns(RECORDINGS)
-    for number, node in enumerate(ours.nodes):
-        shutil.copytree(node.data, prepared / f"node{number}", ignore=without)
-        for section, key in _SHORTENED:
-            del node.settings[section][key]
-        node.settings["security"].pop("cluster_secret_file", None)  # The node has joined.
-    stored = {"keys": ours.nodes[0].keys, "settings": [node.settings for node in ours.nodes]}
-    (prepared / _PREPARED).write_text(json.dumps(stored))
-
-
-def _ports() -> Settings:
-    block = port_block(_PORTS, 1 + _PORTS)
-    return {
-        "node": {"raft_port": block.raft[0]},
-        "database": {
-            "port_range_http_start": block.http[0],
-            "port_range_http_end": block.http[1],
-            "port_range_raft_start": block.raft[0] + 1,
-            "port_range_raft_end": block.raft[1],
-        },
-    }
-
-
-@asynccontextmanager
-async def _started(
-    prepared: Path, directory: Path, count: int, overrides: Sequence[str]
-) -> AsyncGenerator[Run]:
-    """Start a copy of the prepared cluster, with ``count`` tenants."""
-    stored: dict[str, Any] = json.loads((prepared / _PREPARED).read_text())
-    nodes: list[Node] = []
-    for number, settings in enumerate(stored["settings"]):
-        node = Node.of(directory / f"node{number}", {})
-        node.keys, node.settings = stored["keys"], settings
-        node.configure(node={"data_dir": str(node.data)})
-        shutil.copytree(prepared / f"node{number}", node.data)
-        clone(node.data, count, copy_replica)
-        nodes.append(node)
-    os.sync()  # Otherwise the nodes' own syncs would wait for the clones to be written.
-    arguments = [word for override in overrides for word in ("--set", override)]
-    async with AsyncExitStack() as stack:
-        for node in nodes:
-            stack.push_async_callback(node.close)
-        async with trio.open_nursery() as nursery:
-            for node in nodes:
-                # A forked node would share its memory with the fork server.
-                nursery.start_soon(partial(node.start, *arguments, start=command))
-        await formed(nodes)
-        run = Run(Measured(nodes, await stack.enter_async_context(nodes[0].client())))
-        await run.send([], 0)  # This starts the generator's process.
-        yield run
+def _is_in_memory(directory: Path) -> bool:
+    mounts = [
+        mount
+        for mount in psutil.disk_partitions(all=True)
+        if directory.resolve().is_relative_to(mount.mountpoint)
+    ]
+    return max(mounts, key=lambda mount: len(mount.mountpoint)).fstype == "tmpfs"

@@ -13,7 +13,8 @@ import pytest
 import trio
 
 from runtime.spawned.node import NodeDidNotStart, port_blocks
-from tests.bench.figures import Figure, Objective, as_json, broken
+from tests.bench import postgres
+from tests.bench.figures import BenchFailed, Figure, Objective, as_json, broken
 from tests.spawned.leftovers import REPOSITORY, leftovers
 
 
@@ -169,3 +170,20 @@ async def test_tenants_benchmark_wakes_its_clones_and_finds_their_writes(tmp_pat
     figures = report["figures"]
     assert (figures["failures"]["value"], figures["lost_writes"]["value"]) == (0, 0)
     assert all(figures[name]["ratio"] > 0 for name in ("cores", "memory", "awake", "write_p50"))
+
+
+@pytest.mark.real
+@pytest.mark.long
+async def test_tenants_benchmark_sends_the_same_pages_to_torpor_and_postgres(
+    tmp_path: Path,
+) -> None:
+    try:
+        postgres.programs()
+    except BenchFailed as missing:
+        pytest.skip(str(missing))
+    options = "--case pages --tenants 3 --seconds 1 --against postgres"
+    code, report = await bench(tmp_path, "tenants", *options.split())
+    assert code == 0, report
+    figures = report["figures"]
+    assert (figures["failures"]["value"], figures["failures"]["beside"]) == (0, 0)
+    assert all(figures[f"{name}_page"]["ratio"] > 0 for name in ("busy", "first", "quiet"))

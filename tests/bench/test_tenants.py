@@ -7,7 +7,8 @@ from collections import Counter
 import pytest
 
 from tests.bench.figures import Figure, broken
-from tests.bench.tenants import NONE_LOST, compared, failures, latencies
+from tests.bench.systems import NONE_LOST
+from tests.bench.tenants import NO_FAILURE, compared, failures, latencies, medians
 from tests.bench.traffic import Request, Response, recovery, zipf_schedule
 
 
@@ -71,3 +72,11 @@ def test_comparison_gives_ratios_and_fails_if_the_second_run_lost_a_write() -> N
     figures = compared(run(0.5, 0), run(2, 1))
     assert figures[0].ratio == 0.25
     assert broken(figures) == ["lost_writes: 1, accepted is ≤ 0"]
+
+
+def test_several_runs_give_medians_but_hide_no_failure() -> None:
+    runs = [
+        [Figure("cores", cores, ""), Figure("failures", failed, "", None, NO_FAILURE)]
+        for cores, failed in ((1, 0), (9, 4), (2, 0))
+    ]
+    assert [figure.value for figure in medians(runs)] == [2, 4]

@@ -14,11 +14,11 @@ import statistics
 import time
 from collections import defaultdict
 from collections.abc import Sequence
-from typing import Final
+from typing import Any, Final, Protocol
 from urllib.parse import urlsplit
 
 import httptools
-from attrs import frozen
+from attrs import Factory, define, frozen
 
 from tests.bench.clones import name_of_clone
 
@@ -31,17 +31,49 @@ _TIMEOUT_S: Final = 35.0
 """A gateway responds within its ``query_timeout``, which is 30 s."""
 _REUSED_S: Final = 5.0
 """A connection that was idle for longer is not used again, because its gateway may be closing it."""
+_READ: Final = "SELECT * FROM bench ORDER BY id DESC LIMIT 1"
+_INSERT: Final = "INSERT INTO bench VALUES (?, 'x')"
+
+Statement = tuple[str, list[int]]
+"""SQL, and the values of its parameters."""
 
 
 @frozen
 class Request:
     """``at`` is in seconds from the beginning. ``row`` is the id that a write inserts, and 0 for a
-    read."""
+    read. A *page* is what an ORM sends for one page of an application: five reads, and then a
+    transaction of three statements, each in a round trip of its own."""
 
     at: float
     tenant: int
     gateway: int
     row: int = 0
+    page: bool = False
+
+    def statements(self) -> tuple[list[Statement], list[Statement]]:
+        """Return the reads, and the statements of the transaction that follows them."""
+        newest: Statement = (_READ, [])
+        insert: Statement = (_INSERT, [self.row])
+        if not self.page:
+            return ([], [insert]) if self.row else ([newest], [])
+        reads: list[Statement] = [
+            newest,
+            ("SELECT * FROM bench WHERE id = ?", [0]),
+            ("SELECT * FROM bench ORDER BY id LIMIT 20", []),
+            ("SELECT count(*) FROM bench WHERE id < ?", [50]),
+            ("SELECT max(id) FROM bench", []),
+        ]
+        update = ("UPDATE bench SET value = 'changed' WHERE id = ?", [self.row])
+        return reads, [newest, insert, update]
+
+
+class Client(Protocol):
+    """Sends requests to one of the systems that are compared. It is pickled before its first use,
+    because the requests come from a process of their own."""
+
+    async def send(self, request: Request) -> str:
+        """Return the type of the failure, or nothing. Raises OSError."""
+        ...
 
 
 @frozen
@@ -102,18 +134,40 @@ def recovery(before: Sequence[Response], after: Sequence[Response], ended: float
     return max(abnormal, default=-1) + 1
 
 
-async def send_all(
-    urls: Sequence[str], authorization: str, requests: Sequence[Request], begins: float
-) -> list[Response]:
-    """Send each request at its time after ``begins``, which is a time of ``time.monotonic``.
-    ``authorization`` is a header line. Run this with :func:`tests.bench.load.generate`."""
-    gateways = [_Gateway(url, authorization) for url in urls]
+async def send_all(client: Client, requests: Sequence[Request], begins: float) -> list[Response]:
+    """Send each request at its time after ``begins``, which is a time of ``time.monotonic``. Run
+    this with :func:`tests.bench.load.generate`."""
     sent: list[asyncio.Task[Response]] = []
     for request in requests:
         due = begins + request.at
         await asyncio.sleep(max(0.0, due - time.monotonic()))
-        sent.append(asyncio.create_task(gateways[request.gateway].send(request, due)))
+        sent.append(asyncio.create_task(_timed(client, request, due)))
     return await asyncio.gather(*sent)
+
+
+async def send_in_turn(client: Client, requests: Sequence[Request], users: int) -> list[Response]:
+    """Let each of ``users`` send the next request as soon as it has its last response. Run this
+    with :func:`tests.bench.load.generate`."""
+    remaining, responses = iter(requests), list[Response]()
+
+    async def user() -> None:
+        for request in remaining:
+            responses.append(await _timed(client, request, time.monotonic()))
+
+    await asyncio.gather(*(user() for _ in range(users)))
+    return responses
+
+
+async def _timed(client: Client, request: Request, due: float) -> Response:
+    late = time.monotonic() - due
+    try:
+        async with asyncio.timeout(_TIMEOUT_S):
+            failure = await client.send(request)
+    except TimeoutError:
+        failure = "no-response"
+    except OSError:
+        failure = "connection-failed"
+    return Response(request, 1e3 * (time.monotonic() - due), failure, 1e3 * late)
 
 
 class _Connection:
@@ -134,8 +188,8 @@ class _Connection:
     def on_message_complete(self) -> None:
         self._complete, self._keeps_alive = True, self._parser.should_keep_alive()
 
-    async def exchange(self, request: bytes) -> str:
-        """Return the type of the error in the response, or nothing. Raises OSError."""
+    async def exchange(self, request: bytes) -> tuple[int, Any]:
+        """Return the status and the JSON body of the response. Raises OSError."""
         self._parts.clear()
         self._complete = self._keeps_alive = False
         self.writer.write(request)
@@ -144,47 +198,75 @@ class _Connection:
                 raise ConnectionResetError
             self._parser.feed_data(data)
         self._used_at = time.monotonic()
-        if self._parser.get_status_code() == 200:
-            return ""
-        return json.loads(b"".join(self._parts))["type"].rpartition(":")[2]
+        return self._parser.get_status_code(), json.loads(b"".join(self._parts))
 
 
-class _Gateway:
-    """The connections to one gateway."""
+class _Failed(Exception):
+    """A request got an error. The argument is the error's type."""
 
-    def __init__(self, url: str, authorization: str) -> None:
-        self._url, self._authorization = urlsplit(url), authorization
-        self._idle: list[_Connection] = []
 
-    async def send(self, request: Request, due: float) -> Response:
-        late = time.monotonic() - due
+@define(eq=False)
+class Gateways:
+    """A :class:`Client` of Torpor. ``authorization`` is a header line. A single statement uses the
+    native API, and a page uses Hrana, as the ORMs do."""
+
+    urls: Sequence[str]
+    authorization: str
+    _idle: dict[int, list[_Connection]] = Factory(dict[int, list[_Connection]])
+    """The unused connections to each gateway."""
+
+    async def send(self, request: Request) -> str:
         try:
-            async with asyncio.timeout(_TIMEOUT_S):
-                connection = await self._connection()
-                failure = await connection.exchange(self._encoded(request))
-            self._idle.append(connection)
-        except TimeoutError:
-            failure = "no-response"
-        except OSError:
-            failure = "connection-failed"
-        return Response(request, 1e3 * (time.monotonic() - due), failure, 1e3 * late)
+            await (self._page(request) if request.page else self._statement(request))
+        except _Failed as failed:
+            return str(failed)
+        return ""
 
-    async def _connection(self) -> _Connection:
-        while self._idle:
-            if (connection := self._idle.pop()).reusable:
+    async def _statement(self, request: Request) -> None:
+        reads, writes = request.statements()
+        ((sql, arguments),) = reads + writes
+        body = {"database": name_of_clone(request.tenant), "sql": sql, "args": arguments}
+        await self._post(request.gateway, f"/v1/database/{'exec' if writes else 'query'}", body)
+
+    async def _page(self, request: Request) -> None:
+        """Like libSQL's clients, this sends BEGIN together with the first statement."""
+        reads, (first, *rest) = request.statements()
+        close = {"type": "close"}
+        pipelines = [[_execute(*read), close] for read in reads]
+        pipelines.append([_execute("BEGIN IMMEDIATE", []), _execute(*first)])
+        pipelines += [[_execute(*statement)] for statement in rest]
+        pipelines.append([_execute("COMMIT", []), close])
+        path, baton = f"/db/{name_of_clone(request.tenant)}/v2/pipeline", None
+        for steps in pipelines:
+            reply = await self._post(request.gateway, path, {"baton": baton, "requests": steps})
+            for result in reply["results"]:
+                if result["type"] == "error":
+                    raise _Failed(result["error"].get("code") or "sql-error")
+            baton = reply["baton"]
+
+    async def _post(self, gateway: int, path: str, body: object) -> Any:
+        text = json.dumps(body)
+        connection = await self._connection(gateway)
+        status, reply = await connection.exchange(
+            f"POST {path} HTTP/1.1\r\nHost: {urlsplit(self.urls[gateway]).netloc}\r\n"
+            f"{self.authorization}Content-Type: application/json\r\n"
+            f"Content-Length: {len(text)}\r\n\r\n{text}".encode()
+        )
+        self._idle[gateway].append(connection)
+        if status != 200:
+            raise _Failed(reply.get("type", f"HTTP {status}").rpartition(":")[2])
+        return reply
+
+    async def _connection(self, gateway: int) -> _Connection:
+        idle = self._idle.setdefault(gateway, [])
+        while idle:
+            if (connection := idle.pop()).reusable:
                 return connection
             connection.writer.close()
-        return _Connection(*await asyncio.open_connection(self._url.hostname, self._url.port))
+        url = urlsplit(self.urls[gateway])
+        return _Connection(*await asyncio.open_connection(url.hostname, url.port))
 
-    def _encoded(self, request: Request) -> bytes:
-        what, sql, arguments = "query", "SELECT * FROM bench ORDER BY id DESC LIMIT 1", list[int]()
-        if request.row:
-            what, sql, arguments = "exec", "INSERT INTO bench VALUES (?, 'x')", [request.row]
-        body = json.dumps(
-            {"database": name_of_clone(request.tenant), "sql": sql, "args": arguments}
-        )
-        return (
-            f"POST /v1/database/{what} HTTP/1.1\r\nHost: {self._url.netloc}\r\n"
-            f"{self._authorization}Content-Type: application/json\r\n"
-            f"Content-Length: {len(body)}\r\n\r\n{body}"
-        ).encode()
+
+def _execute(sql: str, arguments: Sequence[int]) -> dict[str, Any]:
+    values = [{"type": "integer", "value": str(value)} for value in arguments]
+    return {"type": "execute", "stmt": {"sql": sql, "args": values, "want_rows": True}}

@@ -1,0 +1,269 @@
+"""The systems that ``python -m tests.bench tenants`` measures, each with three copies of the data:
+Torpor of this checkout or of another one, and PostgreSQL (:mod:`tests.bench.postgres`).
+
+A cluster of Torpor with one database is prepared once for each checkout. Each run starts a copy of
+it, in which that database is cloned for every tenant. So all runs begin in the same state, with
+every tenant hibernating. Another checkout writes those files with its own code, because the formats
+may differ. It uses this environment's packages and rqlited."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import sys
+import time
+from collections import defaultdict
+from collections.abc import AsyncGenerator, Mapping, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+import psutil
+import trio
+from attrs import Factory, define, field
+
+from runtime.node.recorder import DIRECTORY as RECORDINGS
+from runtime.spawned.cluster import formed
+from runtime.spawned.node import command
+from tests.bench import postgres, traffic
+from tests.bench.baseline import CREATE
+from tests.bench.clones import MODEL, name_of_clone
+from tests.bench.figures import BenchFailed, Figure, Objective
+from tests.bench.load import generate
+from tests.bench.measured import Measured, authorization, eventually, measured, until
+from tests.bench.traffic import GATEWAYS, Request, Response
+from tests.launcher import Node, Settings
+from tests.ports import port_block
+
+HERE: Final = Path(__file__).parents[2]
+"""This checkout."""
+WITHIN: Final = 120.0
+NONE_LOST: Final = Objective(most=0, binding=True)
+_PORTS: Final = 999
+"""The size of the default port ranges."""
+_SHORTENED: Final = (
+    ("database", "max_databases"),
+    ("discovery", "health_check_interval"),
+    ("discovery", "discovery_interval"),
+)
+"""The settings in which the launcher's nodes differ from the defaults."""
+_PREPARED: Final = "prepared.json"
+"""Has the keys and the settings of the prepared nodes. It is written last."""
+_CLONE: Final = """
+import pathlib, sys
+from tests.bench.clones import clone, copy_replica
+for data in sys.argv[2:]:
+    clone(pathlib.Path(data), int(sys.argv[1]), copy_replica)
+"""
+
+
+@define(eq=False)
+class Run:
+    """A running system. ``pids`` are its three servers, from which all its processes descend."""
+
+    client: traffic.Client
+    pids: Sequence[int]
+    acknowledged: defaultdict[int, set[int]] = Factory(lambda: defaultdict[int, set[int]](set))
+    """The rows that the system has acknowledged for each tenant."""
+
+    async def send(self, requests: Sequence[Request], begins: float) -> list[Response]:
+        """Send each request at its time after ``begins``, a time of ``time.monotonic``."""
+        return self._noted(await generate(traffic.send_all, self.client, requests, begins))
+
+    async def send_in_turn(self, requests: Sequence[Request], users: int = 1) -> list[Response]:
+        """Send the requests as fast as so many users can."""
+        return self._noted(await generate(traffic.send_in_turn, self.client, requests, users))
+
+    def _noted(self, responses: list[Response]) -> list[Response]:
+        for response in responses:
+            if response.request.row and not response.failure:
+                self.acknowledged[response.request.tenant].add(response.request.row)
+        return responses
+
+    async def wake(self, tenants: int) -> None:
+        """Wake the first tenants, if the system has such a thing as a wake."""
+
+    async def checks(self) -> list[Figure]:
+        """Return the figures that show whether the system has worked correctly."""
+        return []
+
+    def _processes(self) -> list[psutil.Process]:
+        servers = [psutil.Process(pid) for pid in self.pids]
+        return [process for root in servers for process in (root, *root.children(recursive=True))]
+
+    def _cpu_seconds(self) -> float:
+        """The time of a process that has exited is among the children's times of its parent."""
+        seconds = 0.0
+        for process in self._processes():
+            with suppress(psutil.NoSuchProcess):
+                seconds += sum(process.cpu_times()[:4])
+        return seconds
+
+    async def cores(self, seconds: float) -> float:
+        """Return the cores that all processes use during the next ``seconds``."""
+        before, began = self._cpu_seconds(), time.monotonic()
+        await trio.sleep(seconds)
+        return (self._cpu_seconds() - before) / (time.monotonic() - began)
+
+    def footprint(self) -> list[Figure]:
+        """Return the memory of all processes."""
+        memory = 0
+        for process in self._processes():
+            with suppress(psutil.NoSuchProcess):
+                memory += process.memory_full_info().pss
+        return [Figure("memory", memory / 2**20, "MiB", note="PSS of all three nodes")]
+
+
+@define(eq=False)
+class TorporRun(Run):
+    """Three nodes of Torpor."""
+
+    ours: Measured = field(kw_only=True)
+
+    async def wake(self, tenants: int) -> None:
+        """Wake the tenants one after the other, each with a write. Raises :class:`BenchFailed`."""
+
+        async def woken(tenant: int) -> bool:
+            sql = "INSERT OR REPLACE INTO bench VALUES (0, 'x')"
+            reply = await self.ours.send(tenant % GATEWAYS, "exec", name_of_clone(tenant), sql)
+            return reply.is_success
+
+        for tenant in range(1, tenants + 1):
+            await eventually(partial(woken, tenant), WITHIN, f"tenant {tenant} is not awake", 1)
+            self.acknowledged[tenant].add(0)
+
+    async def checks(self) -> list[Figure]:
+        """Count the acknowledged rows that a strong read misses. Raises :class:`BenchFailed`."""
+        lost = 0
+
+        async def checked(tenant: int) -> bool:
+            nonlocal lost
+            sql = "SELECT json_group_array(id) AS ids FROM bench"
+            body = {"database": name_of_clone(tenant), "sql": sql}
+            body |= {"consistency": "strong", "wake": False}
+            reply = await self.ours.client.post("/v1/database/query", json=body)
+            if reply.is_success:
+                present = json.loads(reply.json()["items"][0]["ids"])
+                lost += len(self.acknowledged[tenant].difference(present))
+            return reply.is_success
+
+        for tenant in self.acknowledged:
+            await eventually(partial(checked, tenant), WITHIN, f"tenant {tenant} is unreadable", 1)
+        note = f"of {sum(map(len, self.acknowledged.values()))} that were acknowledged"
+        return [Figure("lost_writes", lost, "", None, NONE_LOST, note)]
+
+    def footprint(self) -> list[Figure]:
+        """Return the memory of all processes, and the number of databases that are awake."""
+        replicas = sum(len(node.rqliteds()) for node in self.ours.nodes)
+        awake = Figure("awake", replicas / GATEWAYS, "", note="rqlited processes of each node")
+        return [*super().footprint(), awake]
+
+
+@asynccontextmanager
+async def started_postgres(directory: Path, tenants: int) -> AsyncGenerator[Run]:
+    """Start PostgreSQL in ``directory``. Raises :class:`BenchFailed`."""
+    async with postgres.started(directory, tenants) as (client, pids):
+        yield Run(client, pids)
+
+
+@asynccontextmanager
+async def started_torpor(
+    directory: Path, tenants: int, *, checkout: Path, prepared: Path, settings: Sequence[str]
+) -> AsyncGenerator[Run]:
+    """Start three nodes in ``directory``. Raises :class:`BenchFailed`.
+
+    Args:
+        directory: Gets the nodes' directories.
+        tenants: The number of hibernating databases.
+        checkout: Has the nodes' code.
+        prepared: Where the prepared cluster of that checkout is, or is to be kept.
+        settings: Settings of all nodes, each as ``section.key=value``.
+    """
+    if not (prepared / _PREPARED).exists():
+        if checkout == HERE:
+            await _prepare(directory / "model", prepared)
+        else:
+            shortest = ("--tenants", "1", "--seconds", "1", "--warm-up", "1")
+            await _python(checkout, "-m", "tests.bench", "tenants", *shortest, "--keep", prepared)
+    stored: dict[str, Any] = json.loads((prepared / _PREPARED).read_text())
+    nodes: list[Node] = []
+    for number, sections in enumerate(stored["settings"]):
+        node = Node.of(directory / f"node{number}", {})
+        node.keys, node.settings = stored["keys"], sections
+        node.configure(node={"data_dir": str(node.data)})
+        shutil.copytree(prepared / f"node{number}", node.data)
+        nodes.append(node)
+    await _python(checkout, "-c", _CLONE, tenants, *(node.data for node in nodes))
+    os.sync()  # Otherwise the nodes' own syncs would wait for the clones to be written.
+
+    # The nodes are not forked, because they would share their memory with the fork server.
+    async def start(
+        arguments: Sequence[str], environment: Mapping[str, str], stderr: int | None
+    ) -> trio.Process:
+        return await command(arguments, {**environment, **_imports_from(checkout)}, stderr)
+
+    arguments = [word for setting in settings for word in ("--set", setting)]
+    async with AsyncExitStack() as stack:
+        for node in nodes:
+            stack.push_async_callback(node.close)
+        async with trio.open_nursery() as nursery:
+            for node in nodes:
+                nursery.start_soon(partial(node.start, *arguments, start=start))
+        await formed(nodes)
+        ours = Measured(nodes, await stack.enter_async_context(nodes[0].client()))
+        client = traffic.Gateways([node.gateway for node in nodes], authorization(nodes[0]))
+        yield TorporRun(client, [node.pid for node in nodes], ours=ours)
+
+
+def _imports_from(checkout: Path) -> dict[str, str]:
+    return {"PYTHONPATH": f"{checkout}{os.pathsep}{checkout / 'runtime' / 'client'}"}
+
+
+async def _python(checkout: Path, *arguments: object) -> None:
+    done = await trio.run_process(
+        [sys.executable, *map(str, arguments)],
+        cwd=checkout,
+        env=os.environ | _imports_from(checkout),
+        capture_stdout=True,
+        capture_stderr=True,
+        check=False,
+    )
+    if done.returncode:
+        output = " ".join((done.stdout + done.stderr).decode().split())
+        raise BenchFailed(f"{checkout} could not prepare its nodes: {output[-300:]}")
+
+
+async def _prepare(directory: Path, prepared: Path) -> None:
+    """Form a cluster in ``directory``, let one database hibernate, and copy it to ``prepared``."""
+    each = [_ports() for _ in range(GATEWAYS)]
+    async with measured(directory, GATEWAYS, replicas=GATEWAYS, each=each) as ours:
+        await ours.timed(0, "exec", MODEL, CREATE)
+        await ours.put_to_sleep(MODEL, WITHIN, sealed=True)
+        await until(
+            lambda: all(any(node.data.glob("*/*/seal.json")) for node in ours.nodes),
+            WITHIN,
+            "a replica is not sealed",
+        )
+    without = shutil.ignore_patterns(RECORDINGS)
+    for number, node in enumerate(ours.nodes):
+        shutil.copytree(node.data, prepared / f"node{number}", ignore=without)
+        for section, key in _SHORTENED:
+            del node.settings[section][key]
+        node.settings["security"].pop("cluster_secret_file", None)  # The node has joined.
+    stored = {"keys": ours.nodes[0].keys, "settings": [node.settings for node in ours.nodes]}
+    (prepared / _PREPARED).write_text(json.dumps(stored))
+
+
+def _ports() -> Settings:
+    block = port_block(_PORTS, 1 + _PORTS)
+    return {
+        "node": {"raft_port": block.raft[0]},
+        "database": {
+            "port_range_http_start": block.http[0],
+            "port_range_http_end": block.http[1],
+            "port_range_raft_start": block.raft[0] + 1,
+            "port_range_raft_end": block.raft[1],
+        },
+    }
