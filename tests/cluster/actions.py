@@ -10,6 +10,7 @@ from typing import Any
 
 import trio
 
+from runtime.gateway.routing.sealed import FREQUENT_READS
 from runtime.rqlited.binary import find_binary
 from runtime.spawned.cluster import node_rpc
 from tests.launcher import POLL_INTERVAL, WAIT_TIMEOUT, Node
@@ -111,3 +112,12 @@ async def import_file(node: Node, path: Path, within: float) -> None:
 async def messages_sent(nodes: list[Node], kind: str) -> int:
     """How many direct messages of this kind the nodes have sent since they started."""
     return sum([(await node_rpc(node, "status"))["sent"]["direct"].get(kind, 0) for node in nodes])
+
+
+async def read_often(node: Node, database: str) -> None:
+    """Send enough reads to wake a hibernating database (R39). Each node counts those that it
+    serves, and this one may forward some to the last leader."""
+    body = {"database": database, "sql": "SELECT 1"}
+    async with node.client() as client:
+        for _ in range(3 * FREQUENT_READS):
+            (await client.post("/v1/database/query", json=body)).raise_for_status()
