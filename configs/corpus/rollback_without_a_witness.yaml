@@ -1,6 +1,6 @@
 title: A store is rolled back while the only node that could detect it is down (P62)
 story: "It promises an epoch for the second time, which then has two writers. This is the known gap of\nP62. No write may be lost by it, and the nodes have to agree in the end.\n"
-seed: 80000399
+seed: 7
 lasts: 71s
 nodes: {count: 3, replication_factor: 3, skew: 600s, drift: 200}
 workload:

@@ -125,6 +125,8 @@ class Group:
     terms: dict[str, int] = Factory(dict[str, int])
     """Node id → the current term that this member has stored. Only comparisons among these mean
     anything, and none with ``term``."""
+    voted_in: dict[str, int] = Factory(dict[str, int])
+    """Node id → the last of those terms in which this member has voted."""
     index: int = 0
     tail: list[Entry] = Factory(list[Entry])
     """The entries that the leader has appended and that no majority has yet. Any prefix of them may
@@ -442,12 +444,12 @@ class Group:
             return
         electors = [member] if votes else []
         for other in reached:
-            # A member that is in this term already has voted, unless it has only stepped down.
-            has_voted = self.term_of(other) == term and (other.candidate or other.known_leader)
             if self.term_of(other) < term:
                 self.adopt_term(other, term)
-            may_vote = other.start.node_id in self.voters and not has_voted
+            node_id = other.start.node_id
+            may_vote = node_id in self.voters and self.voted_in.get(node_id) != term
             if may_vote and _log_length(other) <= _log_length(member):
+                self.voted_in[node_id] = term
                 electors.append(other)
         if 2 * len(electors) > len(self.voters):
             self._elect(member, [member, *reached])

@@ -181,6 +181,7 @@ class Rqlited(Member):
             if not transfer:
                 self.group.check_call(self)
             self.group.adopt_term(self, self.group.term_of(self) + 1)
+            self.group.voted_in[self.start.node_id] = self.group.term_of(self)
             self.candidate = True
             self.after(timings.ELECTION, self.group.timeout_now, self)
         else:

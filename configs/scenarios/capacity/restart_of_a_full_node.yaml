@@ -3,7 +3,7 @@ story: |
   Each node runs at most three databases, and clients keep waking others. n2 restarts. It must start
   its replicas of the databases that are awake, although none of its clients wants them. Otherwise
   those could not hibernate, and would keep the slots of n1 and n3.
-seed: 3
+seed: 1
 lasts: 60s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 30s, max_databases: 3}
 workload:

@@ -4,7 +4,7 @@ story: |
   the next attempt. Its files may be empty or may have voted, so it never starts by itself, which
   could bootstrap a second group. It requests to join again, under a new node id if it has no data,
   and ends up with every row.
-seed: 16
+seed: 4
 lasts: 60s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s}
 workload:

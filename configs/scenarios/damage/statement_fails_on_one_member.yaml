@@ -4,7 +4,7 @@ story: |
   replica silently lacks the row. The comparison before the next sleep detects that. n3 stops its
   rqlited without a snapshot and replays its log, and the next sleep is sealed. Then only n2 and n3
   are reachable, and every row is there.
-seed: 1
+seed: 3
 nodes: {count: 3, replication_factor: 3, hibernation_timeout: 3s}
 workload:
   - {database: myapp/users, node: n1, at: 1s, every: 400ms, until: 6s, writes: 1.0}

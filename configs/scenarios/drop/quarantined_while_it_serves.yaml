@@ -2,7 +2,7 @@ title: A replica is quarantined while it serves, and then dropped (P15, R8)
 story: |
   As in two_of_one_name, but n3 is cut off instead of down, so the loser is running when the
   partition ends. Its clients are sent to the winner. Later an operator drops the loser.
-seed: 1
+seed: 2
 lasts: 60s
 nodes: {count: 3, replication_factor: 1, health_interval: 1s, hibernation_timeout: 0}
 workload:

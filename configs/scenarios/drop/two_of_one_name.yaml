@@ -5,7 +5,7 @@ story: |
   second database of that name. When n3 returns, every node chooses the same winner, which serves
   all clients. The other is quarantined: its rqlited is stopped, its data is kept, and every node
   reports it.
-seed: 2
+seed: 4
 lasts: 68s
 nodes: {count: 3, replication_factor: 1, health_interval: 1s, hibernation_timeout: 6s}
 workload:

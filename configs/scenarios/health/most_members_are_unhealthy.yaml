@@ -3,7 +3,7 @@ story: |
   The database never hibernates. A firewall closes around n2, and n3 loses its rqlited. Raft has no
   quorum to replace either. But their logs are intact and their nodes respond, so a reconfiguration
   moves the database to healthy nodes with every write.
-seed: 1
+seed: 2
 lasts: 60s
 nodes: {count: 5, replication_factor: 3, health_interval: 1s, hibernation_timeout: 0, replace_after: 10s, late: [n4, n5]}
 workload:

@@ -3,7 +3,7 @@ story: |
   n3 rejoins, and is killed once it is a voter. The others hibernate, and n1 dies. Then clients
   query n3, which resumes catching up. Its disk is slow, so that takes seconds. Meanwhile it learns
   that the database is still recorded as hibernating, and does not give up.
-seed: 305
+seed: 1
 lasts: 70s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s}
 workload:

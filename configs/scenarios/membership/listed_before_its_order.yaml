@@ -1,7 +1,7 @@
 title: A new member restarts after it is listed, and before its join order (R44)
 story: |
   n4 replaces n2. The join order is lost, and n4 loses power. It still gets its replica.
-seed: 94143737
+seed: 1
 lasts: 40s
 nodes: {count: 4, replication_factor: 3, health_interval: 2s, hibernation_timeout: 1s, replace_after: 2s}
 workload:
