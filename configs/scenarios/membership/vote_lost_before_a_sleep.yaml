@@ -5,7 +5,7 @@ story: |
   until that is repaired, although no client needs it.
 seed: 22
 lasts: 90s
-nodes: {count: 4, replication_factor: 3, health_interval: 2s, replace_after: 2s}
+nodes: {count: 4, replication_factor: 3, health_interval: 2s, replace_after: 2s, leader: n2}
 workload:
   - {database: shop/orders, at: 4s, node: n3, queries: 3}
   - {database: shop/orders, at: 12592ms, node: n1, queries: 3}
