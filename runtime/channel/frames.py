@@ -110,6 +110,16 @@ class Leave:
 
 
 @frozen
+class RaftPort:
+    """The port at which an rqlited takes batches, and the TLS identity of its database."""
+
+    port: int = 0
+    identity: str = ""
+    """The path of the PEM file. It is empty if that rqlited runs without TLS."""
+    server_name: str = ""
+
+
+@frozen
 class Gate:
     """The gate of this database is open, or closed. The worker answers with :class:`GateAck`.
 
@@ -132,6 +142,7 @@ class Gate:
     baseline: int = 0
     """How many batches the database had when this rqlited became ready. A follower is ready before
     it has applied its log, and until then its files show its last snapshot, however old that is."""
+    raft: RaftPort = field(factory=RaftPort)
     paused: PausedAs = ""
 
 

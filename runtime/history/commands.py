@@ -1,18 +1,18 @@
 """Decodes the commands in rqlited's Raft log, which are Protocol Buffers (``command.proto``).
 
-Only a handful of fields are read, so there is no generated code. Malformed bytes raise ValueError.
+Malformed bytes raise ValueError.
 """
 
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterator
 from typing import Any, Final, NamedTuple
 
 import msgspec
 import orjson
 
 from runtime.encoding.compression import decompress
+from runtime.encoding.protobuf import as_bytes, fields
 from runtime.sql.batch import LARGEST, position_in_fence, time_in
 from runtime.sql.messages import Effect
 
@@ -31,14 +31,14 @@ class Request(NamedTuple):
 
 def request(command: bytes) -> Request:
     """The request in a write."""
-    fields = dict(_fields(command))
-    if fields.get(1) not in (_EXECUTE, _EXECUTE_QUERY):
-        raise ValueError(f"rqlited's command of type {fields.get(1)} is not one that Torpor sends")
-    body = _bytes(fields.get(2, b""))
-    if fields.get(3):
+    outer = dict(fields(command))
+    if outer.get(1) not in (_EXECUTE, _EXECUTE_QUERY):
+        raise ValueError(f"rqlited's command of type {outer.get(1)} is not one that Torpor sends")
+    body = as_bytes(outer.get(2, b""))
+    if outer.get(3):
         body = decompress(body, "gzip", 2 * LARGEST)
-    inner = [*_fields(_bytes(dict(_fields(body)).get(1, b"")))]
-    return Request((1, 1) in inner, [_bytes(value) for number, value in inner if number == 2])
+    inner = [*fields(as_bytes(dict(fields(body)).get(1, b"")))]
+    return Request((1, 1) in inner, [as_bytes(value) for number, value in inner if number == 2])
 
 
 class LoggedBatch(NamedTuple):
@@ -88,16 +88,16 @@ def effect_of(origin: dict[str, Any]) -> Effect | None:
 def statement(data: bytes) -> tuple[str, list[Value]]:
     """The text of a statement, and its positional arguments."""
     sql, args = "", list[Value]()
-    for number, value in _fields(data):
+    for number, value in fields(data):
         if number == 1:
-            sql = _bytes(value).decode()
+            sql = as_bytes(value).decode()
         elif number == 2:
-            args.append(_value(_bytes(value)))
+            args.append(_value(as_bytes(value)))
     return sql, args
 
 
 def _value(parameter: bytes) -> Value:
-    match [*_fields(parameter)]:
+    match [*fields(parameter)]:
         case []:
             return None
         case [(1, int(number))]:
@@ -110,34 +110,3 @@ def _value(parameter: bytes) -> Value:
             return data.decode()
         case _:
             raise ValueError("a parameter has a name, or an unknown type")
-
-
-def _bytes(value: int | bytes) -> bytes:
-    if isinstance(value, int):
-        raise ValueError("a field has the wrong type")  # noqa: TRY004 (the bytes are wrong)
-    return value
-
-
-def _fields(data: bytes) -> Iterator[tuple[int, Any]]:
-    """Number and value of each field: an int, or bytes. All numbers here are below 16."""
-    at, end = 0, len(data)
-    while at < end:
-        tag, at = data[at], at + 1
-        if tag & 7 == 1:
-            value = 8
-        else:
-            value = shift = 0
-            while True:
-                if at >= end or shift > 63:
-                    raise ValueError("a command is cut short")
-                byte, at = data[at], at + 1
-                value |= (byte & 127) << shift
-                if byte < 128:
-                    break
-                shift += 7
-        if tag & 7:
-            if (at := at + value) > end:
-                raise ValueError("a command is cut short")
-            yield tag >> 3, data[at - value : at]
-        else:
-            yield tag >> 3, value

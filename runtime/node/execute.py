@@ -38,6 +38,7 @@ from runtime.rqlited import contents, pause, sealed_files
 from runtime.rqlited.bootstrap import OriginMissing
 from runtime.rqlited.running import Run
 from runtime.rqlited.supervisor import Exit, Ready, StartSpec, Supervisor
+from runtime.rqlited.tls import server_name
 
 PROBE_TIMEOUT: Final = 5.0
 """Seconds for a probe. If it takes longer, rqlited is unresponsive, and the engine treats that
@@ -82,6 +83,7 @@ class _Served(NamedTuple):
     replicated: bool = False
     run: int = 0
     baseline: int = 0
+    raft: frames.RaftPort = frames.RaftPort()
 
 
 class Executor:
@@ -306,7 +308,12 @@ class Executor:
         def on_ready(ready: Ready) -> None:
             self._release_copy(place)
             self._served[action.incarnation] = _Served(
-                ready.http_url, str(place.database), spec.replicated, action.run, ready.batches
+                ready.http_url,
+                str(place.database),
+                spec.replicated,
+                action.run,
+                ready.batches,
+                frames.RaftPort(raft, str(place.tls), server_name(action.incarnation)),
             )
             self._report(
                 inputs.ProcessReady(

@@ -216,9 +216,15 @@ def _branch_key(branch: bytes, number: int) -> bytes:
 
 def _items(leaf: bytes) -> dict[bytes, bytes]:
     items: dict[bytes, bytes] = {}
+    total = 0
     for number in range(_HEAD.unpack_from(leaf)[2]):
         at = _HEAD.size + number * _LEAF.size
         _, offset, key_size, value_size = _LEAF.unpack_from(leaf, at)
+        # A page that rqlited has just reused may hold a tenant's bytes, whose elements could all
+        # claim the same large range.
+        total += key_size + value_size
+        if total > len(leaf):
+            raise ValueError("the elements of a page are larger than the page")
         key = at + offset
         items[leaf[key : key + key_size]] = leaf[key + key_size : key + key_size + value_size]
     return items

@@ -1,7 +1,8 @@
 """Writes the requests with which rqlited changes the outer file (:mod:`runtime.pages.layout`).
 
 A *batch* is one transaction, and one entry of the Raft log. All its SQL is written here. What comes
-from a tenant or a sandbox is only ever an argument.
+from a tenant or a sandbox is only ever an argument. A batch is sent in Protocol Buffers
+(:func:`encoded`), because rqlited's HTTP API takes no arguments that are blobs.
 
 A batch begins with the *fence*, with which each replica compares the writer's position and head
 with its own. The other statements take effect only if those are equal. A position is a
@@ -36,6 +37,7 @@ import msgspec
 import orjson
 from attrs import frozen
 
+from runtime.encoding.protobuf import delimited, integer
 from runtime.pages.layout import Edits, is_valid_edit
 from runtime.sql.messages import STAGE_BYTES, ChangeSet, WriterState
 
@@ -45,7 +47,7 @@ Sql = list[Any]
 POSITION: Final = "SELECT epoch, batches, began, writer FROM state"
 """See :class:`runtime.pages.layout.State`."""
 LARGEST: Final = 64 << 20
-"""The largest size of a batch as JSON, in bytes. History does not decompress much more than
+"""The largest size of an encoded batch, in bytes. History does not decompress much more than
 this."""
 
 _NEXT_TOKEN: Final = "UPDATE state SET epoch = epoch + 1, began = batches, writer = "
@@ -53,6 +55,15 @@ _COUNTED: Final = re.compile(r", epoch = ([0-9]+), batches = max\(batches, ([0-9
 _DATED: Final = re.compile(r" /\* at ([0-9]+) \*/$")
 _STAGE_ROWS: Final = 2 * STAGE_BYTES
 """The keys of the table ``staged`` that are set aside for each stage."""
+_LENGTH_BITS: Final = 13
+"""The length of any edit fits in this many bits."""
+_EDITS: Final = (
+    f"key + 0, substr(?, value >> {_LENGTH_BITS}, value & {(1 << _LENGTH_BITS) - 1}) "
+    "FROM json_each(?)"
+)
+"""Selects the place and the bytes of each edit, from the two arguments of :func:`_packed`."""
+_EXECUTE: Final = 2
+"""The type of rqlited's command that runs statements, and the number of its field."""
 _KEYS_SWEPT: Final = 16
 """How many expired keys a batch may delete for each key that it stores."""
 _KEYS_EXPIRED: Final = 20_000
@@ -127,12 +138,26 @@ def time_in(sql: str) -> int | None:
 
 
 def encoded(statements: list[Sql]) -> bytes:
-    """Encode statements as the body of a request to rqlited. Raises :class:`Invalid` if the body
+    """Encode statements as one transaction, in the command with which a follower forwards a write
+    to its leader (rqlite's ``cluster/proto/message.proto``). The entry in the Raft log has the same
+    form, and :mod:`runtime.history.commands` decodes it. Raises :class:`Invalid` if the command
     exceeds :data:`LARGEST`."""
-    body = orjson.dumps(statements)
-    if len(body) > LARGEST:
+    request = [integer(1, value=True)]  # The statements are one transaction.
+    for sql, *arguments in statements:
+        parameters = (delimited(2, _parameter(argument)) for argument in arguments)
+        request.append(delimited(2, delimited(1, sql.encode()), *parameters))
+    command = integer(1, _EXECUTE) + delimited(_EXECUTE, delimited(1, *request))
+    if len(command) > LARGEST:
         raise Invalid("the batch is too large")
-    return body
+    return command
+
+
+def _parameter(argument: int | bytes | str) -> bytes:
+    if isinstance(argument, int):
+        return integer(1, (argument << 1) ^ (argument >> 63))  # This is the ZigZag encoding.
+    if isinstance(argument, bytes):
+        return delimited(4, argument)
+    return delimited(5, argument.encode())
 
 
 def is_accepted(results: Sequence[dict[str, Any]]) -> bool:
@@ -172,8 +197,8 @@ def stage(after: WriterState, number: int, edits: bytes | None) -> list[Sql]:
         except msgspec.MsgspecError as error:
             raise Invalid(str(error)) from None
         key = f"{number * _STAGE_ROWS} + row_number() OVER ()"
-        rows = f"SELECT {key}, key + 0, unhex(value) FROM json_each(?) WHERE {accepted}"
-        statements.append([f"INSERT INTO staged {rows}", _as_json(decoded)])
+        rows = f"SELECT {key}, {_EDITS} WHERE {accepted}"
+        statements.append([f"INSERT INTO staged {rows}", *_packed(decoded)])
     return statements
 
 
@@ -209,8 +234,7 @@ def _apply(changes: ChangeSet, accepted: str) -> Iterator[Sql]:
         rows = f"FROM staged WHERE {accepted} AND n BETWEEN {first} AND {first + _STAGE_ROWS - 1}"
         yield [f"INSERT INTO edits SELECT at, bytes {rows} ORDER BY n; DELETE {rows}"]
     if changes.edits:
-        rows = f"SELECT key + 0, unhex(value) FROM json_each(?) WHERE {accepted}"
-        yield [f"INSERT INTO edits {rows}", _as_json(changes.edits)]
+        yield [f"INSERT INTO edits SELECT {_EDITS} WHERE {accepted}", *_packed(changes.edits)]
     if changes.migrations is not None:
         values = ", ".join(f"value ->> {column}" for column in range(6))
         yield [f"DELETE FROM migrations WHERE {accepted}"]
@@ -220,15 +244,21 @@ def _apply(changes: ChangeSet, accepted: str) -> Iterator[Sql]:
         ]
 
 
-def _as_json(edits: Edits) -> str:
-    """Validate the edits, and encode them as one JSON object of hexadecimal strings. Rqlited 8.26
-    has no arguments that are blobs. One long argument is cheaper for it than many short ones, and
-    than a long statement, which it would compress."""
+def _packed(edits: Edits) -> tuple[bytes, str]:
+    """Validate the edits. Return all their bytes as one blob, and a JSON object that maps the place
+    of each edit to its start and length in that blob. Two long arguments are cheaper for rqlited
+    than many short ones, and than a long statement, which it would compress."""
     if len(edits) + sum(map(len, edits.values())) >= 2 * STAGE_BYTES:
         raise Invalid("the edits should have been divided into stages")
     if not all(map(is_valid_edit, edits, edits.values())):
         raise Invalid("an edit is outside its page")
-    return "{" + ",".join([f'"{at}":"{data.hex()}"' for at, data in edits.items()]) + "}"
+    ranges: list[str] = []
+    start = 1
+    for at, data in edits.items():
+        ranges.append(f'"{at}":{start << _LENGTH_BITS | len(data)}')
+        start += len(data)
+    # The last byte keeps the blob from being empty, because substr() of an empty blob is NULL.
+    return b"".join([*edits.values(), b"."]), "{" + ",".join(ranges) + "}"
 
 
 def _store(keys: Sequence[Key], accepted: str) -> Iterator[Sql]:

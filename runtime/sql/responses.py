@@ -10,25 +10,20 @@ from typing import Any, Final
 
 import orjson
 
+from runtime.encoding.protobuf import as_bytes, delimited, fields
 from runtime.requests.problems import ApiError
 from runtime.sql.upstream.connection import Response
 
 _NOT_APPLIED: Final = (
     "not leader",
-    "leader not found",
-    "no leader",
-    "stale read",
     "not ready",
-    "store not open",
     "not open",
-    "pool get: ",
-    "write protobuf ",
+    "unauthorized",
 )
-"""Failures that rqlited reports before it gives a statement to Raft.
-
-The last two come from a follower that could not connect to its leader, or could not send it the
-whole statement. (When the connection broke while the follower was *reading*, the leader may have
-received the statement.) *Leadership lost* comes later than that, so it is not in this list."""
+"""Failures that rqlited reports before it gives a statement to Raft. *Leadership lost* comes later
+than that, so it is not in this list."""
+NOT_LEADER: Final = delimited(1, b"not leader")
+"""The whole response of a Raft port to a batch that it has rejected because it does not lead."""
 _UNAUTHORIZED: Final = 401
 """The HTTP status when rqlited, or the leader to which it has passed the request on, was shown a
 wrong password. Nothing of the request has run."""
@@ -38,13 +33,14 @@ class StaleRead(ApiError):
     """rqlited has rejected a read that only a leader passes."""
 
 
-def results_of(response: Response, *, write: bool) -> list[dict[str, Any]]:
-    """Return the results in rqlited's response, including errors of single statements. Raises
-    :class:`ApiError` for rqlited's own failures."""
+def results_of(response: Response) -> list[dict[str, Any]]:
+    """Return the results in rqlited's response to an HTTP request, which is always safe to repeat.
+    They include errors of single statements. Raises :class:`ApiError` for rqlited's own
+    failures."""
     if response.status == _UNAUTHORIZED:
         raise ApiError("unavailable", "rqlited does not accept the password of this gateway")
     if response.status != 200:
-        raise failure(response.body.decode("utf-8", "replace").strip(), write=write)
+        raise failure(response.body.decode("utf-8", "replace").strip(), write=False)
     try:
         answer = orjson.loads(response.body)
         error = answer.get("error")
@@ -53,10 +49,34 @@ def results_of(response: Response, *, write: bool) -> list[dict[str, Any]]:
     except (ValueError, LookupError, AttributeError, TypeError):
         error, results, good = "", [], False
     if error:
-        raise failure(str(error), write=write)
+        raise failure(str(error), write=False)
     if not good:
-        raise failure("rqlited's answer is not understood", write=write)
+        raise failure("rqlited's answer is not understood", write=False)
     return results
+
+
+def results_of_batch(response: Response) -> list[dict[str, Any]]:
+    """Return ``rows_affected`` and ``error`` for each statement of a batch that has run. Raises
+    :class:`ApiError` for rqlited's own failures."""
+    results: list[dict[str, Any]] = []
+    try:
+        for number, value in fields(response.body):
+            if number == 1:
+                raise failure(as_bytes(value).decode("utf-8", "replace"), write=True)
+            results.append(_result(as_bytes(value)))
+    except ValueError:
+        results = []
+    if not results:
+        raise failure("rqlited's answer is not understood", write=True)
+    return results
+
+
+def _result(message: bytes) -> dict[str, Any]:
+    """Decode an ``ExecuteQueryResponse`` of rqlite's ``command.proto``. Raises ValueError."""
+    either = dict(fields(message))
+    executed = dict(fields(as_bytes(either.get(2, b""))))
+    error = as_bytes(either.get(3) or executed.get(3, b""))
+    return {"rows_affected": executed.get(2, 0), "error": error.decode("utf-8", "replace")}
 
 
 def failure(text: str, *, write: bool) -> ApiError:

@@ -32,6 +32,7 @@ from functools import partial
 from typing import Any, Final
 
 import msgspec
+import orjson
 from attrs import define, frozen
 
 from runtime.encoding.compression import decompress
@@ -58,7 +59,6 @@ from runtime.sql.messages import (
     encode,
 )
 from runtime.sql.replica import Differs, Replica, not_leading
-from runtime.sql.responses import results_of
 from runtime.sql.sandboxes import Crashed, Sandboxes, restrict, seconds_until
 from runtime.sql.stages import Stages
 from runtime.sql.storage import Storage, growth_of, only_deletes
@@ -87,9 +87,9 @@ _APPLY_STAGE_S: Final = 0.05
 """The timeout of a batch grows by this much for each stage that the batch applies."""
 _ORIGIN_CHARACTERS: Final = 200
 ORIGIN_STATEMENTS: Final = 32
-_OPTIONS: Final = "noparse&retries=0"
-"""With these options a follower forwards a batch only once. After a retry, nobody would know the
-outcome of the first attempt."""
+_TAKEOVER: Final = "/db/request?noparse&retries=0&transaction"
+"""A takeover is no batch: it has no pages, and returns a row. So it is sent over HTTP, and with
+these options a follower forwards it only once."""
 
 
 class _NoRoom(Exception):
@@ -521,16 +521,13 @@ class Writer:
         if position is None:
             raise Fenced
         try:
-            body = batch.encoded(batch.dated(write(position), clock.now_ns()))
+            command = batch.encoded(batch.dated(write(position), clock.now_ns()))
         except batch.Invalid:
             raise Crashed(late=False) from None
         self._services.gates.note_write(permit)
-        now = asyncio.get_running_loop().time()
-        deadline = max(deadline, now + _COMMIT_S)
-        target = f"/db/execute?{_OPTIONS}&transaction&timeout={round(deadline - now)}s"
+        deadline = max(deadline, asyncio.get_running_loop().time() + _COMMIT_S)
         try:
-            response = await self._replica.post(permit, target, body, deadline)
-            results = results_of(response, write=True)
+            results = await self._replica.execute(permit, command, deadline)
             committed = await self._outcome(permit, position, results, deadline)
         except (NotSent, Broken, TooLarge, TimeoutError, ApiError) as error:
             self._replica.drop_lease()
@@ -641,10 +638,8 @@ class Writer:
     async def _state(self, permit: Permit, statements: list[Sql], deadline: float) -> Row:
         """Run statements that raise the fencing token through the Raft log. Returns this replica's
         row with the token that the leader has reported. Raises :class:`Retry`."""
-        target = f"/db/request?{_OPTIONS}&transaction"
-        results, _ = await self._replica.through_log(
-            permit, target, batch.encoded(batch.dated(statements, clock.now_ns())), deadline
-        )
+        body = orjson.dumps(batch.dated(statements, clock.now_ns()))
+        results, _ = await self._replica.through_log(permit, _TAKEOVER, body, deadline)
         if error := next((result["error"] for result in results if "error" in result), None):
             raise Retry(ApiError("storage-failed", str(error)))
         token, batches, began, writer = results[-1]["values"][0]

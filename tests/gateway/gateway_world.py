@@ -48,6 +48,7 @@ from runtime.channel.frames import (
     Names,
     Operate,
     Operated,
+    RaftPort,
     SealedReplica,
     worker_of,
 )
@@ -105,6 +106,8 @@ certificates."""
 
 databases: dict[str, str] = {}
 """URL of an rqlited → its database."""
+raft_ports: dict[str, int] = {}
+"""The Raft port of each rqlited, by its URL."""
 
 
 @frozen
@@ -139,6 +142,7 @@ class Rqlited:
             files.path.mkdir(parents=True)
             files.rqlite.symlink_to(self.directory)
         databases[self.url] = str(files.database)
+        raft_ports[self.url] = self.raft
         options = ["-node-id", "n", "-http-addr", f"127.0.0.1:{self.http}"]
         options += ["-raft-addr", f"127.0.0.1:{self.raft}", "-raft-timeout", "100ms"]
         options += ["-raft-election-timeout", "100ms", "-raft-leader-lease-timeout", "100ms"]
@@ -324,7 +328,8 @@ class FakeEngine:
         self.generation += 1
         url = self.urls.get((app, name), "http://127.0.0.1:1")
         file = databases.get(url, "")
-        gate = Gate(f"{app}-{name}", app, name, self.generation, is_open, url, file)
+        raft = RaftPort(raft_ports.get(url, 1))
+        gate = Gate(f"{app}-{name}", app, name, self.generation, is_open, url, file, raft=raft)
         self.host.send(worker, gate)
         return self.generation
 

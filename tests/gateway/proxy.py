@@ -1,4 +1,5 @@
-"""An HTTP proxy in front of a real rqlited, which delays, drops or answers chosen requests."""
+"""A proxy in front of both ports of a real rqlited, which delays, drops or answers chosen
+requests."""
 
 from __future__ import annotations
 
@@ -13,6 +14,7 @@ import httpx
 import trio
 from attrs import Factory, define
 
+from runtime.sql.responses import NOT_LEADER
 from tests.gateway.gateway_world import (
     NO_TLS,
     Rqlited,
@@ -20,14 +22,18 @@ from tests.gateway.gateway_world import (
     databases,
     gateway,
     prepare,
+    raft_ports,
     rqliteds,
 )
 
-Response = tuple[int, str]
-"""A status and a body."""
-CLOSED: Response = (0, "")
+Response = tuple[int, bytes]
+"""A status and a body. The response to a batch is only the body."""
+_WithHeaders = tuple[int, bytes, list[tuple[str, str]]]
+CLOSED: Response = (0, b"")
 """The connection ends without a response."""
-BATCH = "/db/execute"
+BATCH = "batch"
+"""Stands for the target of a request to the Raft port."""
+_FORWARDING = b"\x02"
 
 
 @define(eq=False)
@@ -58,7 +64,7 @@ class Proxy:
     url: str = ""
     faults: list[Fault] = Factory(list)
     always: Response | None = None
-    """The response to every request for the database."""
+    """The response to every HTTP request for the database. Meanwhile rqlited does not lead."""
     requests: list[tuple[str, bytes]] = Factory(list)
     """The target and the body of each."""
 
@@ -73,33 +79,65 @@ class Proxy:
         with suppress(trio.BrokenResourceError, h11.RemoteProtocolError):
             http = h11.Connection(h11.SERVER)
             while request := await _receive(http, stream):
-                status, body = await self._respond(*request)
+                status, body, headers = await self._respond(*request)
                 if not status:
                     return
                 length = [("Content-Length", str(len(body)))]
-                head = http.send(h11.Response(status_code=status, headers=length))
+                head = http.send(h11.Response(status_code=status, headers=length + headers))
                 await stream.send_all(head + http.send(h11.Data(body)))
                 http.send(h11.EndOfMessage())
                 http.start_next_cycle()
 
-    async def _respond(self, method: str, target: str, body: bytes) -> tuple[int, bytes]:
+    async def serve_batches(self, stream: trio.SocketStream) -> None:
+        with suppress(trio.BrokenResourceError, EOFError):
+            assert await _exactly(stream, 1) == _FORWARDING
+            while True:
+                status, body, _ = await self._respond("", BATCH, await _message(stream))
+                if not status:
+                    return
+                await stream.send_all(_framed(body))
+
+    async def _forward(self, method: str, target: str, body: bytes) -> _WithHeaders:
+        if target == BATCH:
+            async with await trio.open_tcp_stream("127.0.0.1", self.rqlited.raft) as stream:
+                await stream.send_all(_FORWARDING + _framed(body))
+                return 200, await _message(stream), []
+        headers = {"Content-Type": "application/json"}
+        real = await self._client.request(method, target, content=body, headers=headers)
+        served_by = [item for item in real.headers.items() if item[0] == "x-rqlite-served-by"]
+        return real.status_code, real.content, served_by
+
+    async def _respond(self, method: str, target: str, body: bytes) -> _WithHeaders:
         self.requests.append((target, body))
         fault = Fault()
         if self.always is not None and target.startswith("/db/"):
             fault = Fault(self.always, forwarded=False)
+        elif self.always is not None and target == BATCH:
+            fault = Fault((200, NOT_LEADER), forwarded=False)
         elif self.faults and target.startswith(self.faults[0].target):
             fault = self.faults.pop(0)
         await fault.passes("request")
-        status, content = 0, b""
-        if fault.forwarded:
-            headers = {"Content-Type": "application/json"}
-            real = await self._client.request(method, target, content=body, headers=headers)
-            status, content = real.status_code, real.content
+        real = await self._forward(method, target, body) if fault.forwarded else (*CLOSED, [])
         await fault.passes("response")
         fault.done.set()
-        if fault.response is not None:
-            return fault.response[0], fault.response[1].encode()
-        return status, content
+        return real if fault.response is None else (*fault.response, [])
+
+
+def _framed(message: bytes) -> bytes:
+    return len(message).to_bytes(8, "little") + message
+
+
+async def _message(stream: trio.SocketStream) -> bytes:
+    return await _exactly(stream, int.from_bytes(await _exactly(stream, 8), "little"))
+
+
+async def _exactly(stream: trio.SocketStream, size: int) -> bytes:
+    received = bytearray()
+    while len(received) < size:
+        if not (more := await stream.receive_some(size - len(received))):
+            raise EOFError
+        received += more
+    return bytes(received)
 
 
 async def _receive(
@@ -131,6 +169,8 @@ async def proxied(rqlited: Rqlited) -> AsyncIterator[Proxy]:
         listener, *_ = await nursery.start(serve, proxy.serve, 0)
         proxy.url = f"http://127.0.0.1:{listener.socket.getsockname()[1]}"
         databases[proxy.url] = databases[rqlited.url]
+        listener, *_ = await nursery.start(serve, proxy.serve_batches, 0)
+        raft_ports[proxy.url] = listener.socket.getsockname()[1]
         yield proxy
         nursery.cancel_scope.cancel()
 

@@ -41,25 +41,9 @@ START = time.time_ns() - 100 * HOUR
 """The write with index n happens n hours after this."""
 
 
-def _varint(value: int) -> bytes:
-    return bytes([value]) if value < 128 else bytes([value & 127 | 128]) + _varint(value >> 7)
-
-
-def _field(number: int, data: bytes) -> bytes:
-    return bytes([number << 3 | 2]) + _varint(len(data)) + data
-
-
-def _argument(value: int | str) -> bytes:
-    return b"\x08" + _varint(2 * value) if isinstance(value, int) else _field(5, value.encode())
-
-
 def logged(index: int, statements: list[batch.Sql]) -> Write:
     """A transaction as rqlited writes it to its log."""
-    request = b"\x08\x01"
-    for sql, *arguments in statements:
-        encoded = b"".join(_field(2, _argument(value)) for value in arguments)
-        request += _field(2, _field(1, sql.encode()) + encoded)
-    return Write(index, START + index * HOUR, b"\x08\x02" + _field(2, _field(1, request)))
+    return Write(index, START + index * HOUR, batch.encoded(statements))
 
 
 def write(index: int) -> Write:

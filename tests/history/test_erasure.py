@@ -42,7 +42,7 @@ def plain(data: bytes) -> Iterator[bytes]:
 
 
 def contains(data: bytes, secret: str) -> bool:
-    """The Raft log has the bytes of pages in hexadecimal."""
+    """The Raft log has the outcomes of idempotency keys in hexadecimal."""
     forms = secret.encode(), secret.encode().hex().encode()
     return any(form in part for part in plain(data) for form in forms)
 

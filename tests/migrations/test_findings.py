@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import json
 from pathlib import Path
 
 import pytest
 
 from runtime.pages.inner import cost
-from runtime.sql.messages import Request
+from runtime.pages.layout import Edits
+from runtime.sql.messages import Request, decode
 from tests.migrations.sandbox import (
     DATABASE,
     FOLDERS,
@@ -93,12 +93,7 @@ def test_rehearsal_predicts_the_size_of_the_change_set(
     with replica_with_sandbox(file) as (replica, sandbox):
         reply = sandbox.prepare(Request([plan.statement(2, DATABASE)], seconds=60))
         batches = sandbox.batches(reply, replica.position)
-    sent = [
-        json.loads(statement[1])
-        for batch in batches
-        for statement in batch
-        if "unhex(value)" in statement[0]
-    ]
-    size = sum(cost({int(at): bytes.fromhex(data) for at, data in part.items()}) for part in sent)
+        stages = [decode(stage, Edits) for stage in sandbox.stages]
+    size = sum(map(cost, [*stages, reply.changes.edits]))
     assert (predicted, len(batches) > 1) == (size, is_staged)
     assert size > 0

@@ -13,6 +13,7 @@ import apsw
 import msgspec
 
 from runtime.channel.sql_limits import Limits
+from runtime.history import commands
 from runtime.migrations.sandbox.connection import MigratingConnection
 from runtime.pages import layout, outer
 from runtime.sql import batch, lexer
@@ -31,6 +32,12 @@ LIMITS = Limits(
 def request(*texts: str, fetch: int = 0) -> Request:
     statements = [Statement(sql, lexer.verb(sql), entry=0) for sql in texts]
     return Request(statements, Form(rows=True), fetch=fetch, seconds=60)
+
+
+def statements_of(command: bytes) -> list[batch.Sql]:
+    """Decode what :func:`batch.encoded` has returned."""
+    decoded = map(commands.statement, commands.request(command).statements)
+    return [[sql, *arguments] for sql, arguments in decoded]
 
 
 def rows_of(reply: Reply) -> list[tuple[Any, ...]]:

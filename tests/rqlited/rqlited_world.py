@@ -3,6 +3,7 @@ start, question and end."""
 
 from __future__ import annotations
 
+import asyncio
 import signal
 import subprocess
 import sys
@@ -14,22 +15,28 @@ from typing import Any, Literal, NamedTuple
 from urllib.parse import quote
 
 import trio
+import uvloop
 from attrs import define, evolve, field
 
+from runtime.channel.frames import RaftPort
 from runtime.history.replay import replay_log
 from runtime.machine import processes
 from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.machine.reserve import DiskReserve
 from runtime.pages import outer
 from runtime.pages.wal_view import FilesReplaced, ViewLost
-from runtime.rqlited import credentials
+from runtime.requests.problems import ApiError
+from runtime.rqlited import credentials, tls
 from runtime.rqlited.binary import Binary, find_binary
 from runtime.rqlited.confinement import ConfinementStatus, choose
-from runtime.rqlited.http import RqliteHttp
+from runtime.rqlited.http import RqliteError, RqliteHttp
 from runtime.rqlited.relay import Relay
 from runtime.rqlited.supervisor import LONG_LOG, Exit, Ready, StartSpec, Supervisor
 from runtime.sql import batch
 from runtime.sql.messages import WriterState
+from runtime.sql.responses import NOT_LEADER, results_of_batch
+from runtime.sql.upstream.client import Upstream
+from runtime.sql.upstream.connection import Broken, NotSent, RaftTarget, Response
 from tests.pages.replica import Sandbox, request, rows_of
 from tests.ports import free_port
 
@@ -126,12 +133,42 @@ class Run:
                         return Sandbox(_Files(paths, position))
                 await trio.sleep(0.01)
 
+    async def to_raft_port(
+        self, statements: list[batch.Sql], *, leader: str = "", password: str = ""
+    ) -> Response:
+        """Send statements as a worker does: to this member, or to the Raft address ``leader``.
+        Raises :class:`RqliteError`."""
+        password = password or credentials.password_of(self.files)
+        url = credentials.url(f"127.0.0.1:{self.spec.http_port}", password)
+        name = tls.server_name(self.spec.incarnation)
+        target = RaftTarget(RaftPort(self.spec.raft_port, str(self.files.tls), name), leader)
+
+        async def exchange() -> Response:
+            upstream = Upstream(1)
+            until = asyncio.get_running_loop().time() + WITHIN
+            try:
+                return await upstream.send(url, target, batch.encoded(statements), 1 << 20, until)
+            except (NotSent, Broken, TimeoutError) as error:
+                raise RqliteError(str(error)) from error.__cause__
+            finally:
+                upstream.retire(url)
+
+        return await trio.to_thread.run_sync(lambda: uvloop.run(exchange()), abandon_on_cancel=True)
+
     async def send(self, statements: list[batch.Sql]) -> None:
         """Commit a batch, which has to pass the fence. Raises :class:`RqliteError`."""
-        body = batch.encoded(statements)
-        async with self.client() as client:
-            reply = await client.request("POST", "/db/execute?transaction&noparse", WITHIN, body)
-        assert batch.is_accepted(reply.json()["results"])
+        response = await self.to_raft_port(statements)
+        if response.body == NOT_LEADER:
+            async with self.client() as client:
+                status = (await client.request("GET", "/status", WITHIN)).json()
+            response = await self.to_raft_port(statements, leader=status["store"]["leader"]["addr"])
+        try:
+            results = results_of_batch(response)
+        except ApiError as error:
+            raise RqliteError(error.detail) from None
+        if results[-1]["error"]:
+            raise RqliteError(results[-1]["error"])
+        assert batch.is_accepted(results)
 
     async def execute(self, *texts: str) -> None:
         """Run a tenant's statements, and commit the pages that they change."""

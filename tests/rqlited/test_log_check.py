@@ -5,6 +5,7 @@ See ``specs/design/writes.md#the-log-decides``.
 
 from __future__ import annotations
 
+import json
 import random
 import secrets
 from contextlib import suppress
@@ -34,9 +35,10 @@ def maybe_dated(chance: random.Random, statements: list[batch.Sql]) -> list[batc
     return chance.choice((batch.dated(statements, 1 << 60), statements))
 
 
-async def send(run: Run, statements: list[batch.Sql], path: str = "/db/execute") -> None:
+async def take_over(run: Run, statements: list[batch.Sql]) -> None:
     async with run.client() as client:
-        await client.request("POST", f"{path}?transaction&noparse", 10, batch.encoded(statements))
+        body = json.dumps(statements).encode()
+        await client.request("POST", "/db/request?transaction&noparse", 10, body)
 
 
 def row(run: Run) -> Row:
@@ -67,17 +69,14 @@ async def test_log_leads_to_the_row_that_SQLite_computes(tmp_path: Path) -> None
             statements = written.statements(WriterState(epoch, batches))
             match chance.randrange(6):
                 case 0:
-                    await send(
-                        run,
-                        maybe_dated(chance, batch.takeover(chance.getrandbits(62) + 1)),
-                        "/db/request",
-                    )
+                    writer = chance.getrandbits(62) + 1
+                    await take_over(run, maybe_dated(chance, batch.takeover(writer)))
                 case 1:
-                    await send(run, maybe_dated(chance, batch.end_of(epoch)), "/db/request")
+                    await take_over(run, maybe_dated(chance, batch.end_of(epoch)))
                 case 2:  # rqlited compresses a request with this many statements.
-                    await send(run, statements + [["DELETE FROM staged"]] * 600)
+                    await run.to_raft_port(statements + [["DELETE FROM staged"]] * 600)
                 case _:
-                    await send(run, statements)
+                    await run.to_raft_port(statements)
             assert check.compare_quickly() == Comparison(row(run), None)
             if step == 100:
                 assert (await w.supervisor.snapshot(INCARNATION, 10)).ok
@@ -94,7 +93,7 @@ async def test_replica_that_has_missed_a_batch_takes_no_snapshot(
     async with world(tmp_path) as w:
         run = await w.start()
         with failing(w.supervisor.pids().values()):
-            await send(run, FIRST)
+            await run.to_raft_port(FIRST)
         assert row(run).batches == 0
         assert (await w.supervisor.snapshot(INCARNATION, 10)).ok == ablated
         await run.stop()
@@ -106,7 +105,7 @@ async def test_orderly_stop_does_not_make_a_missed_batch_permanent(tmp_path: Pat
     async with world(tmp_path) as w:
         run = await w.start()
         with failing(w.supervisor.pids().values()):
-            await send(run, FIRST)
+            await run.to_raft_port(FIRST)
         assert row(run).batches == 0
         assert (await run.stop()).cause == "stopped"
         assert row(await w.start("restart")).batches == 1
@@ -120,7 +119,7 @@ async def test_snapshot_whose_checkpoint_fails_silently_is_completed(
         monkeypatch.setattr(module, "is_unfinished", lambda _: False)
     async with world(tmp_path) as w:
         run = await w.start()
-        await send(run, FIRST)
+        await run.to_raft_port(FIRST)
         with failing(w.supervisor.pids().values(), r"pwrite64 .*/rsnapshots/.*\.db$"):
             assert (await w.supervisor.snapshot(INCARNATION, 10)).ok == ablated
         await run.stop()
@@ -133,11 +132,11 @@ async def test_batch_that_SQLite_always_rejects_does_not_restart_a_replica_for_e
     changes = replace(NO_EDITS, edits={PAGE + USABLE: b"mismatch"})
     async with world(tmp_path) as w:
         run = await w.start()
-        await send(run, batch.Batch((), changes).statements(WriterState(0, 0)))
+        await run.to_raft_port(batch.Batch((), changes).statements(WriterState(0, 0)))
         for _ in range(2):
             assert not await is_intact(w)
             await run.until_ended()
             run = await w.start("restart")
-        await send(run, FIRST)
+        await run.to_raft_port(FIRST)
         assert await is_intact(w)
         assert row(run).batches == 1

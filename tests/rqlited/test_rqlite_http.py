@@ -25,6 +25,8 @@ async def test_error_in_a_response_with_status_200_raises(tmp_path: Path) -> Non
             await run.send(Batch((), changes).statements(before))
         assert await run.position() == before, "all or nothing"
         async with run.client() as client:
+            with pytest.raises(RqliteError, match="no such table"):
+                await client.query("SELECT * FROM missing", 5, "weak")
             store = await client.store(5)
             assert (store.leader_id, store.leads, store.voters) == (NODE_ID, True, (NODE_ID,))
         await run.stop()

@@ -48,6 +48,7 @@ from runtime.node.assembly import Parts, Platform, Prerequisites, assemble
 from runtime.node.execute import Halted
 from runtime.node.monitors import Monitors
 from runtime.node.store import Store
+from runtime.rqlited import tls
 from runtime.rqlited.binary import Binary
 from runtime.rqlited.confinement import ConfinementStatus
 from runtime.rqlited.http import Reply, RqliteError, RqliteHttp
@@ -366,14 +367,23 @@ class Machine:
                 sandbox.kill()
             process.exited.set()
 
-    def _connect(self, host: str, port: int) -> Endpoint:
-        """Connect to an rqlited of this machine, or to the gateway at ``host``."""
+    def _connect(self, host: str, port: int, server_name: str | None = None) -> Endpoint:
+        """Connect to an rqlited of this machine, or to the gateway or the relay at ``host``.
+        ``server_name`` is that of TLS."""
         cluster = self.cluster
         if host == "127.0.0.1" and port in self.rqliteds:
             ours, theirs = Endpoint.pair()
             self.rqliteds[port].accept(theirs)
             return ours
         for other in cluster.running():
+            for process in other.rqliteds.values():
+                spec = process.spec
+                local = other is self and (host, port) == ("127.0.0.1", spec.raft_port)
+                relayed = f"{host}:{port}" == spec.raft_address
+                if (local or relayed) and server_name == tls.server_name(spec.incarnation):
+                    ours, theirs = Endpoint.pair()
+                    process.accept_batches(theirs)
+                    return ours
             if other.host == host and port in other.listeners:
                 ours, theirs = Endpoint.pair(cluster.chance.random() / 1000)
                 if port == _MEMBER_PORT:

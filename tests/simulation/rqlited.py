@@ -18,12 +18,14 @@ import apsw
 import msgspec
 import trio
 
+from runtime.encoding.protobuf import delimited, fields, integer
 from runtime.history import commands
 from runtime.rqlited import boltdb
 from runtime.rqlited.boltdb import Entry
 from runtime.rqlited.running import Run
 from runtime.rqlited.snapshot_files import META, SNAPSHOTS, newest_snapshot, snapshot_end
-from tests.history.places import logged
+from runtime.sql import batch
+from runtime.sql.responses import NOT_LEADER
 from tests.simulation.scheduling import Endpoint, Process
 
 if TYPE_CHECKING:
@@ -322,6 +324,40 @@ class Rqlited(Process):
         os.utime(self.files.wal, ns=(0, self.machine.wall_ns()))
         return {"results": results}
 
+    # The Raft port, as far as workers use it.
+
+    def accept_batches(self, connection: Endpoint) -> None:
+        self._connections[connection] = None
+        self._tasks.start_soon(self._serve_batches, connection)
+
+    async def _serve_batches(self, connection: Endpoint) -> None:
+        await connection.receive_some()  # This is the header byte.
+        while request := await connection.receive_some():
+            await self._maybe_lose_response(connection)
+            # The credentials do not enter the log.
+            command = dict(fields(request[8:]))
+            response = await self._commit(integer(1, command[1]) + delimited(2, command[2]))
+            connection.write(len(response).to_bytes(8, "little") + response)
+        del self._connections[connection]
+
+    async def _commit(self, command: bytes) -> bytes:
+        if self.leader is not self:
+            return NOT_LEADER
+        try:
+            outcome = await self._propose(COMMAND, command)
+        except Failed as failure:
+            outcome = {"error": str(failure)}
+        if "error" in outcome:
+            return delimited(1, outcome["error"].encode())
+        counts = (integer(2, result["rows_affected"]) for result in outcome["results"])
+        return b"".join(delimited(2, delimited(2, count)) for count in counts)
+
+    async def _maybe_lose_response(self, connection: Endpoint) -> None:
+        if self.machine.cluster.strikes("lost response"):
+            # The request may take effect long after its sender has given up.
+            connection.close()
+            await trio.sleep(self._chance.choice((0, 0.002, 0.05, 1)))
+
     # HTTP.
 
     def accept(self, connection: Endpoint) -> None:
@@ -332,18 +368,17 @@ class Rqlited(Process):
         while request := await connection.receive_some():
             head, _, body = request.partition(b"\r\n\r\n")
             target = head.split()[1].decode()
-            if "transaction" in target and self.machine.cluster.strikes("lost response"):
-                # The request may take effect long after its sender has given up.
-                connection.close()
-                await trio.sleep(self._chance.choice((0, 0.002, 0.05, 1)))
-            status, body, forwarded = await self.respond(target, body)
-            served_by = b"X-Rqlite-Served-By: leader\r\n" if forwarded else b""
+            if "transaction" in target:
+                await self._maybe_lose_response(connection)
+            status, body, leader = await self.respond(target, body)
+            served_by = f"X-Rqlite-Served-By: {leader}\r\n".encode() if leader else b""
             head = b"HTTP/1.1 %d \r\n%bContent-Length: %d" % (status, served_by, len(body))
             connection.write(head + b"\r\n\r\n" + body)
         del self._connections[connection]
 
-    async def respond(self, target: str, body: bytes) -> tuple[int, bytes, bool]:
-        """Return the status and the body of the response, and whether the leader has given it."""
+    async def respond(self, target: str, body: bytes) -> tuple[int, bytes, str]:
+        """Return the status and the body of the response, and the leader's Raft address if the
+        request was forwarded."""
         url = urlsplit(target)
         options = {name: value for name, (value,) in parse_qs(url.query).items()}
         local = not url.path.startswith(("/db/", "/remove")) or options.get("level") == "none"
@@ -353,8 +388,8 @@ class Rqlited(Process):
                 raise Failed("leader not found")
             result = await server._handle(url.path, options, body)
         except Failed as failure:
-            return 503, str(failure).encode(), False
-        return 200, json.dumps(result).encode(), server is not self
+            return 503, str(failure).encode(), ""
+        return 200, json.dumps(result).encode(), "" if server is self else server.spec.raft_address
 
     async def _handle(self, path: str, options: dict[str, str], body: bytes) -> Any:
         match path:
@@ -372,8 +407,8 @@ class Rqlited(Process):
                     await self._propose(COMMAND, STRONG_READ)
                 sql = options["q"] if "q" in options else json.loads(body)[0]
                 return {"results": [{"values": self._db.execute(sql).fetchall()}]}
-            case "/db/execute" | "/db/request":
-                return await self._propose(COMMAND, logged(0, json.loads(body)).command)
+            case "/db/request":
+                return await self._propose(COMMAND, batch.encoded(json.loads(body)))
         return {}
 
     def _status(self) -> dict[str, Any]:

@@ -68,10 +68,13 @@ class Threads:
 
 class EventLoop(asyncio.AbstractEventLoop):
     """A worker's event loop, which one trio task runs. ``connect`` returns the endpoint of a new
-    connection to a host and port, and ``on_error`` gets the exceptions that nobody has caught."""
+    connection to a host, a port and a TLS server name, and ``on_error`` gets the exceptions that
+    nobody has caught."""
 
     def __init__(
-        self, connect: Callable[[str, int], Endpoint], on_error: Callable[[BaseException], None]
+        self,
+        connect: Callable[[str, int, str | None], Endpoint],
+        on_error: Callable[[BaseException], None],
     ) -> None:
         self.context = contextvars.copy_context()
         self.endpoints: dict[Endpoint, None] = {}
@@ -150,7 +153,7 @@ class EventLoop(asyncio.AbstractEventLoop):
     async def create_connection(self, make, host=None, port=None, *, sock=None, **tls):
         if self._killed:
             raise ConnectionRefusedError
-        endpoint = sock or self._connect(host, port)
+        endpoint = sock or self._connect(host, port, tls.get("server_hostname"))
         endpoint.attach(self, protocol := make())
         return endpoint, protocol
 

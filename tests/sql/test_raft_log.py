@@ -81,8 +81,20 @@ def test_rqlited_receives_only_internal_statements_and_no_tenant_sql(db: Databas
                 sql, arguments = commands.statement(statement)
                 texts.add(sql)
                 # The argument of the fence is the origin, which only `torpor history` reads.
-                assert MARK not in sql + (repr(arguments) if n else "")
+                # Blobs are the bytes of pages.
+                others = [value for value in arguments if n and not isinstance(value, bytes)]
+                assert MARK not in sql + repr(others)
         assert ours <= {*map(shape, texts)} <= ours | after_a_fault
+
+
+def test_a_byte_of_data_takes_at_most_1_4_bytes_of_log(db: Database) -> None:
+    rows = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 3000)"
+    db.run("CREATE TABLE t (v)")
+    db.run(f"{rows} INSERT INTO t SELECT randomblob(1000) FROM n")
+    db.states()
+    for file in db.files():
+        logged = sum(len(entry.data) for entry in between(file.with_name("raft.db"), 1, 2**62))
+        assert 1 <= logged / 3_000_000 <= 1.4
 
 
 def test_the_first_write_after_a_sealed_hibernation_takes_two_entries(db: Database) -> None:

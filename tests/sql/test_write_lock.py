@@ -28,9 +28,9 @@ from runtime.sql.messages import GROUP, Outcome, Reply, SandboxJob, WriterState
 from runtime.sql.sandboxes import Crashed, Source
 from runtime.sql.stages import Stages
 from runtime.sql.storage import Storage
-from runtime.sql.upstream.connection import Broken, NotSent, Response
+from runtime.sql.upstream.connection import Broken, NotSent
 from runtime.sql.write_lock import Services, Writer
-from tests.pages.replica import LIMITS, Replica, Sandbox, request, rows_of, stored
+from tests.pages.replica import LIMITS, Replica, Sandbox, request, rows_of, statements_of, stored
 
 LARGE = "INSERT INTO t VALUES (1, randomblob(1200000))"
 """A write that is sent in stages."""
@@ -55,7 +55,7 @@ class Leader:
         self.storage = Storage()
         self.has_quorum = True
         self.revoked = False
-        self.deliver: Callable[[list[batch.Sql]], Any] = self.execute
+        self.deliver: Callable[[list[batch.Sql]], Any] = self.apply
         self.after_sandbox: Callable[[SandboxJob], Awaitable[Any]] = lambda _: asyncio.sleep(0)
         self.writer = Writer(self, Services(self.gates, self, self.storage, None, 3600))
 
@@ -84,7 +84,7 @@ class Leader:
         """Return the number of rows in a table of the outer file."""
         return self.file.db.execute(f"SELECT count(*) FROM {table}").get
 
-    def execute(self, statements: list[batch.Sql]) -> list[dict[str, Any]]:
+    def apply(self, statements: list[batch.Sql]) -> list[dict[str, Any]]:
         db = self.file.db
         with db:
             return [
@@ -115,13 +115,13 @@ class Leader:
         await self.after_sandbox(job)
         return reply
 
-    async def post(self, permit: Permit, target: str, body: bytes, deadline: float) -> Response:
-        return Response(200, orjson.dumps({"results": self.deliver(orjson.loads(body))}))
+    async def execute(self, permit: Permit, command: bytes, deadline: float) -> Any:
+        return self.deliver(statements_of(command))
 
     async def through_log(self, permit: Permit, target: str, body: bytes, deadline: float) -> Any:
         if not self.has_quorum:
             raise Retry(ApiError("unavailable", "there is no leader"))
-        return self.execute(orjson.loads(body)), True
+        return self.apply(orjson.loads(body)), True
 
     async def reached(self, permit: Permit, position: WriterState, deadline: float) -> Row:
         columns = "epoch, batches, began, writer, head"
@@ -199,7 +199,7 @@ async def test_batch_that_the_leader_accepts_counts_only_once_this_replica_has_i
 @in_asyncio
 async def test_keys_expire_faster_than_a_busy_database_stores_them(leader: Leader) -> None:
     await asyncio.gather(*(leader.insert(1, key=f"old {n}") for n in range(32)))
-    leader.execute([["UPDATE keys SET at = at - 4000"]])
+    leader.apply([["UPDATE keys SET at = at - 4000"]])
     await asyncio.gather(*(leader.insert(1, key=f"new {n}") for n in range(8)))
     assert leader.count("keys") == 8
 
@@ -262,10 +262,10 @@ async def test_lost_response_is_resolved_unless_two_writers_have_taken_over(
 
     def lose_response(statements: list[batch.Sql]) -> None:
         if arrives:
-            leader.execute(statements)
+            leader.apply(statements)
         for writer in range(takeovers):
-            leader.execute(batch.takeover(writer))
-            leader.execute(batch.Batch(()).statements(leader.file.position))
+            leader.apply(batch.takeover(writer))
+            leader.apply(batch.Batch(()).statements(leader.file.position))
         raise Broken("the connection was reset")
 
     leader.deliver = lose_response
@@ -286,21 +286,21 @@ async def test_batch_that_arrives_after_its_resolution_stores_neither_rows_nor_k
 
     leader.deliver = delay
     assert await leader.insert(1, key="a") == "retry"
-    leader.execute(delayed)
-    leader.deliver = leader.execute
+    leader.apply(delayed)
+    leader.deliver = leader.apply
     assert (await leader.insert(1, key="a"), leader.rows()) == ("ok", [1])
 
 
 @in_asyncio
 async def test_fenced_write_runs_again_after_a_takeover(leader: Leader) -> None:
     def overtake(statements: list[batch.Sql]) -> Any:
-        leader.deliver = leader.execute
-        leader.execute(batch.takeover(7))
-        return leader.execute(statements)
+        leader.deliver = leader.apply
+        leader.apply(batch.takeover(7))
+        return leader.apply(statements)
 
     leader.deliver = overtake
     assert await leader.insert(1) == "ok"
-    leader.execute(batch.takeover(8))  # This time the sandbox notices it.
+    leader.apply(batch.takeover(8))  # This time the sandbox notices it.
     assert (await leader.insert(2), leader.rows()) == ("ok", [1, 2])
 
 
@@ -319,9 +319,9 @@ async def test_only_writes_that_cannot_be_repeated_wait_for_a_new_leader(leader:
     later = []
 
     def lose_quorum(statements: list[batch.Sql]) -> Any:
-        leader.execute(statements)
+        leader.apply(statements)
         leader.has_quorum = False
-        leader.deliver = leader.execute
+        leader.deliver = leader.apply
         session = result_of(leader.writer.acquire(leader.call().deadline))
         later.extend([leader.insert(3), asyncio.create_task(session)])
         return [{"error": "disk I/O error"}]
@@ -365,7 +365,7 @@ async def test_large_write_leaves_no_stages_whether_it_commits_or_not(
     def after_first_stage(statements: list[batch.Sql]) -> Any:
         leader.storage.takes_writes = expected != "storage-low"
         leader.revoked = expected == "unauthorized"
-        return leader.execute(statements)
+        return leader.apply(statements)
 
     leader.deliver = after_first_stage
     assert await leader.write(LARGE) == expected
@@ -410,10 +410,10 @@ async def test_only_expired_idempotency_keys_are_deleted(leader: Leader) -> None
     for key in "abc":
         await leader.insert(1, key=key)
     age = "UPDATE keys SET at = at - ? WHERE key = ?"
-    leader.execute([[age, 4000, "a"], [age, 3000, "b"]])
+    leader.apply([[age, 4000, "a"], [age, 3000, "b"]])
     await leader.writer.expire_keys(leader.call(), leader.permit)
     assert leader.count("keys") == 2
-    leader.execute([[age, 4000, "c"]])
+    leader.apply([[age, 4000, "c"]])
     results = [await leader.insert(1, key=key) for key in "abc"]
     assert results == ["ok", "repeated", "ok"], "a keyed write deletes expired keys too"
 

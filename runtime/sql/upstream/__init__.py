@@ -1,4 +1,4 @@
-"""A worker's HTTP client for rqlited.
+"""A worker's client for rqlited.
 
 ``client`` sends requests, ``pool`` hands out connections, and ``connection`` is one of them.
 """

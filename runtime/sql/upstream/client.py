@@ -1,4 +1,4 @@
-"""Sends HTTP/1.1 requests to the local rqlited.
+"""Sends requests to the local rqlited: batches to its Raft port, and all others over HTTP/1.1.
 
 Connections are kept alive, and carry one request at a time. Every failure shows whether any byte
 may have reached the server, and nothing is sent twice. A caller that is cancelled before its
@@ -13,16 +13,27 @@ from __future__ import annotations
 
 import asyncio
 import math
+import ssl
 from base64 import b64encode
 from collections.abc import Callable, Container
+from functools import partial
 from typing import Final
 
-from runtime.sql.upstream.connection import Connection, NotSent, Response
+from runtime.channel.frames import RaftPort
+from runtime.encoding.protobuf import delimited
+from runtime.sql.upstream.connection import (
+    Connection,
+    HttpConnection,
+    NotSent,
+    RaftConnection,
+    RaftTarget,
+    Response,
+)
 from runtime.sql.upstream.pool import Pool
 
 CONNECT_S: Final = 5.0
 """On the same machine a connection is made or refused at once. A longer wait means that the other
-side's queue is full."""
+side's queue is full, or that a leader on another machine is not reachable."""
 SWEEP_S: Final = 0.1
 """Time between two checks of the deadlines, while requests are in flight."""
 OLD_LEADER_S: Final = 1.0
@@ -31,25 +42,37 @@ notice, and then fails its writes itself."""
 _STALLED: Final = "rqlited is stalled"
 
 
-def _request(pool: Pool, target: str, body: bytes | None) -> bytes:
+def _request(pool: Pool, target: str | RaftTarget, body: bytes | None) -> bytes:
+    if isinstance(target, RaftTarget):
+        assert body is not None
+        return body + pool.common
     if body is None:
-        return f"GET {target} HTTP/1.1\r\n{pool.headers}\r\n".encode("ascii")
-    about = f"Content-Type: application/json\r\nContent-Length: {len(body)}\r\n"
-    return f"POST {target} HTTP/1.1\r\n{pool.headers}{about}\r\n".encode("ascii") + body
+        return b"GET %b HTTP/1.1\r\n%b\r\n" % (target.encode("ascii"), pool.common)
+    about = b"Content-Type: application/json\r\nContent-Length: %d\r\n" % len(body)
+    return b"POST %b HTTP/1.1\r\n%b%b\r\n%b" % (target.encode("ascii"), pool.common, about, body)
+
+
+def _tls_context(raft: RaftPort) -> ssl.SSLContext:
+    """Return a context that presents a database's identity, and trusts no other. Raises OSError."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.load_verify_locations(raft.identity)
+    context.load_cert_chain(raft.identity)
+    return context
 
 
 class Upstream:
-    """Connection pools, one for each rqlited.
+    """Connection pools, one for each port of each rqlited.
 
     Args:
-        connections: The most to one server.
+        connections: The most to one port.
         stalled: The URLs of servers that get no new requests.
     """
 
     def __init__(self, connections: int, *, stalled: Container[str] = ()) -> None:
         self._connections = connections
         self._stalled = stalled
-        self._pools: dict[str, Pool] = {}
+        self._pools: dict[str, dict[RaftTarget | None, Pool]] = {}
+        """The pools by the URL of the local rqlited, and then by :attr:`Pool.raft`."""
         self._loop = asyncio.get_running_loop()
         self._sent: set[Connection] = set()
         """Connections with a request in flight."""
@@ -58,17 +81,17 @@ class Upstream:
     async def send(
         self,
         url: str,
-        target: str,
+        target: str | RaftTarget,
         body: bytes | None,
         max_bytes: int,
         until: float | None = None,
         done: Callable[[], None] | None = None,
     ) -> Response:
-        """POST JSON to ``target``, or GET it if ``body`` is None. Returns a response of at most
-        ``max_bytes``.
+        """POST JSON to ``target``, or GET it if ``body`` is None. For a :class:`RaftTarget`,
+        ``body`` is a command without credentials. Returns a response of at most ``max_bytes``.
 
         Args:
-            url: ``http://[user:password@]host:port``.
+            url: ``http://[user:password@]host:port``, which names the local rqlited for any target.
             until: The deadline, in loop time. A timeout or cancellation closes the connection.
             done: Keep the connection open instead, and call this when the server has finished,
                 or will never get the request.
@@ -77,7 +100,8 @@ class Upstream:
             NotSent: Nothing has reached the server.
             Broken, TooLarge, TimeoutError: The request may have run.
         """
-        pool = self._pools.get(url) or self._pool(url)
+        raft = target if isinstance(target, RaftTarget) else None
+        pool = self._pools.get(url, {}).get(raft) or self._pool(url, raft)
         # Make the request before taking a connection, so that a failure here leaves none taken.
         request = _request(pool, target, body)
         try:
@@ -131,9 +155,9 @@ class Upstream:
     def abandon(self, url: str) -> None:
         """The server at ``url`` is stalled. Its requests raise :class:`Broken`, and those that
         wait for a connection raise :class:`NotSent`."""
-        pool = self._pools.get(url)
-        if pool is not None:
-            self.retire(url)
+        pools = self._pools.get(url, {})
+        self.retire(url)
+        for pool in pools.values():
             pool.fail_waiters(NotSent(_STALLED))
         for connection in tuple(self._sent):
             if connection.url == url:
@@ -142,7 +166,7 @@ class Upstream:
     def _give_back(self, pool: Pool, connection: Connection) -> None:
         """Return a connection: the other side has finished with the request on it."""
         pool.leave()
-        if connection.reusable and self._pools.get(pool.url) is pool:
+        if connection.reusable and self._pools.get(pool.url, {}).get(pool.raft) is pool:
             pool.idle.append(connection)
         else:
             connection.abort()
@@ -150,18 +174,23 @@ class Upstream:
     def retire(self, url: str) -> None:
         """Close the connections to a server that is no longer used: idle ones now, busy ones when
         they are done."""
-        pool = self._pools.pop(url, None)
-        for connection in pool.idle if pool else ():
-            connection.abort()
+        for pool in self._pools.pop(url, {}).values():
+            for connection in pool.idle:
+                connection.abort()
 
-    def _pool(self, url: str) -> Pool:
+    def _pool(self, url: str, raft: RaftTarget | None) -> Pool:
         credentials, _, address = url.partition("://")[2].rstrip("/").rpartition("@")
+        if raft is None:
+            common = b"Host: %b\r\n" % address.encode()
+            if credentials:
+                common += b"Authorization: Basic %b\r\n" % b64encode(credentials.encode())
+        else:
+            user, _, password = credentials.encode().partition(b":")
+            common = delimited(4, delimited(1, user), delimited(2, password))
+            address = raft.leader or f"{address.rpartition(':')[0]}:{raft.local.port}"
         host, _, port = address.rpartition(":")
-        headers = f"Host: {address}\r\n"
-        if credentials:
-            headers += f"Authorization: Basic {b64encode(credentials.encode()).decode()}\r\n"
-        pool = Pool(url, host, int(port), headers, self._connections)
-        self._pools[url] = pool
+        pool = Pool(url, host, int(port), common, self._connections, raft)
+        self._pools.setdefault(url, {})[raft] = pool
         return pool
 
     async def _taken(self, pool: Pool, until: float | None) -> Connection:
@@ -193,8 +222,7 @@ class Upstream:
     async def _made(self, pool: Pool) -> Connection:
         try:
             async with asyncio.timeout(CONNECT_S):
-                host = pool.host.strip("[]")
-                _, connection = await self._loop.create_connection(Connection, host, pool.port)
+                _, connection = await self._connect(pool)
         except TimeoutError as error:
             raise NotSent(f"no connection to rqlited within {CONNECT_S:g} s") from error
         except OSError as error:
@@ -204,6 +232,17 @@ class Upstream:
         if not connection.reusable:
             raise NotSent("rqlited closed the connection at once")
         return connection
+
+    async def _connect(self, pool: Pool) -> tuple[asyncio.Transport, Connection]:
+        host, raft = pool.host.strip("[]"), pool.raft
+        if raft is None:
+            return await self._loop.create_connection(HttpConnection, host, pool.port)
+        make = partial(RaftConnection, remote=bool(raft.leader))
+        context = _tls_context(raft.local) if raft.local.identity else None
+        name = raft.local.server_name or None
+        return await self._loop.create_connection(
+            make, host, pool.port, ssl=context, server_hostname=name
+        )
 
 
 def _detach(waiting: list[tuple[Connection, asyncio.Future[Response] | None]]) -> None:

@@ -1,4 +1,4 @@
-"""One HTTP/1.1 connection to the local rqlited.
+"""One connection to an rqlited: to its HTTP port, or to its Raft port for batches.
 
 - After :class:`NotSent` a request can be sent again. After :class:`Broken` a write may have
   committed.
@@ -18,6 +18,15 @@ from typing import Final, cast
 import httptools
 from msgspec import Struct
 
+from runtime.channel.frames import RaftPort
+
+_FORWARDING: Final = b"\x02"
+"""rqlite's header byte for its cluster service."""
+_LENGTH: Final = 8
+"""The size of the length before each message of that service, in bytes."""
+_KEPT_BYTES: Final = 256 << 10
+"""A TLS connection is closed after a longer request, because its buffer never shrinks."""
+
 
 class NotSent(Exception):
     """Nothing of the request has reached the other side, because there was no connection."""
@@ -31,8 +40,16 @@ class TooLarge(Exception):
     """The response is larger than the caller allows."""
 
 
+class RaftTarget(Struct, frozen=True):
+    """Where a batch goes: to the Raft port of the local rqlited, or to ``leader`` if that is given.
+    The latter is the Raft address of another member, as ``host:port``."""
+
+    local: RaftPort
+    leader: str = ""
+
+
 class Response(Struct, frozen=True):
-    """A complete HTTP response."""
+    """A complete response. One from a Raft port has only a body, and the status 200."""
 
     status: int
     body: bytes
@@ -41,7 +58,8 @@ class Response(Struct, frozen=True):
 
     @property
     def served_by(self) -> bytes:
-        """The member to which rqlited has passed the request on; empty when it answered itself."""
+        """The Raft address of the member to which rqlited has passed the request on. It is empty if
+        rqlited has responded itself."""
         found = _SERVED_BY.search(self.head.partition(b"\r\n\r\n")[0])
         return found[1] if found else b""
 
@@ -55,7 +73,7 @@ class Connection(asyncio.Protocol):
 
     def __init__(self) -> None:
         self.url = ""
-        """The URL of the server."""
+        """The URL of the local rqlited for which it was made."""
         self.sent_at = 0.0
         """The loop time at which the current request was sent."""
         self.done: Callable[[], None] | None = None
@@ -69,11 +87,6 @@ class Connection(asyncio.Protocol):
         self.answer: asyncio.Future[Response] | None = None
         self.max_bytes = 0
         self._loop = asyncio.get_running_loop()
-        self._parser = httptools.HttpResponseParser(self)
-        self._parts: list[bytes] = []
-        self._size = 0
-        self._head = b""
-        self._headed = False  # all headers of the present response have come
         self._keep = True
 
     @property
@@ -84,8 +97,7 @@ class Connection(asyncio.Protocol):
     def send(self, request: bytes, max_bytes: int) -> asyncio.Future[Response]:
         assert self.transport is not None
         assert self.answer is None
-        self._parts, self._size, self.max_bytes = [], 0, max_bytes
-        self._head, self._headed = b"", False
+        self.max_bytes = max_bytes
         answer = self.answer = self._loop.create_future()
         self.sent_at = self._loop.time()
         self.transport.write(request)
@@ -120,17 +132,54 @@ class Connection(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         if self.answer is None:  # data without a request is an error
             self.abort()
-            return
+        else:
+            self._parse(data)
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._keep = False
+        self._fail(Broken(str(exc) if exc else "rqlited closed the connection"))
+
+    def _parse(self, data: bytes) -> None:
+        """Take the next bytes of the response, and call :meth:`_finish` after the last ones."""
+        raise NotImplementedError
+
+    def _finish(self, response: Response) -> None:
+        answer, self.answer = self.answer, None
+        self._notify_done()
+        if answer is not None and not answer.done():
+            answer.set_result(response)
+
+    def _fail(self, error: Exception) -> None:
+        answer, self.answer = self.answer, None
+        self.abort()
+        self._notify_done()
+        if answer is not None and not answer.done():
+            answer.set_exception(error)
+
+    def _notify_done(self) -> None:
+        done, self.done = self.done, None
+        if done is not None:
+            done()
+
+
+class HttpConnection(Connection):
+    """An HTTP/1.1 connection to the local rqlited."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._parser = httptools.HttpResponseParser(self)
+        self._parts: list[bytes] = []
+        self._size = 0
+        self._head = b""
+        self._headed = False  # all headers of the present response have come
+
+    def _parse(self, data: bytes) -> None:
         if not self._headed:
             self._head += data
         try:
             self._parser.feed_data(data)
         except httptools.HttpParserError as error:
             self._fail(Broken(f"the answer of rqlited is not HTTP: {error}"))
-
-    def connection_lost(self, exc: Exception | None) -> None:
-        self._keep = False
-        self._fail(Broken(str(exc) if exc else "rqlited closed the connection"))
 
     # Called by the parser.
 
@@ -148,23 +197,55 @@ class Connection(asyncio.Protocol):
             self._parts.append(data)
 
     def on_message_complete(self) -> None:
-        answer, self.answer = self.answer, None
         self._keep = self._keep and self._parser.should_keep_alive()
-        parts, self._parts = self._parts, []
-        self._notify_done()
-        if answer is not None and not answer.done():
-            status, body = self._parser.get_status_code(), b"".join(parts)
-            answer.set_result(Response(status, body, self._head))
+        response = Response(self._parser.get_status_code(), b"".join(self._parts), self._head)
+        self._parts, self._size = [], 0
+        self._head, self._headed = b"", False
+        self._finish(response)
 
-    def _fail(self, error: Exception) -> None:
-        answer, self.answer = self.answer, None
-        self._parts = []
-        self.abort()
-        self._notify_done()
-        if answer is not None and not answer.done():
-            answer.set_exception(error)
 
-    def _notify_done(self) -> None:
-        done, self.done = self.done, None
-        if done is not None:
-            done()
+class RaftConnection(Connection):
+    """A connection to the service on rqlited's Raft port to which followers forward writes. Each
+    request and each response is a message of Protocol Buffers after its length.
+
+    A ``remote`` connection goes to another machine, which may vanish without closing it. So it
+    carries only one request, and ends as soon as nobody waits for the response. That request does
+    not use the local rqlited, and the fence makes it harmless if it arrives late."""
+
+    def __init__(self, *, remote: bool) -> None:
+        super().__init__()
+        self._remote = remote
+        self._received = bytearray()
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        super().connection_made(transport)
+        cast(asyncio.Transport, transport).write(_FORWARDING)
+
+    def send(self, request: bytes, max_bytes: int) -> asyncio.Future[Response]:
+        if self._remote or len(request) > _KEPT_BYTES:
+            self._keep = False
+        return super().send(len(request).to_bytes(_LENGTH, "little") + request, max_bytes)
+
+    def late(self) -> None:
+        super().late()
+        if self._remote:
+            self.abort()
+
+    def detach(self, because: str) -> None:
+        super().detach(because)
+        if self._remote:
+            self.abort()
+
+    def _parse(self, data: bytes) -> None:
+        self._received += data
+        if len(self._received) < _LENGTH:
+            return
+        size = int.from_bytes(self._received[:_LENGTH], "little")
+        if size > self.max_bytes:
+            self._fail(TooLarge())
+        elif len(self._received) > _LENGTH + size:
+            self._fail(Broken("rqlited has sent more than one response"))
+        elif len(self._received) == _LENGTH + size:
+            body = bytes(self._received[_LENGTH:])
+            self._received.clear()
+            self._finish(Response(200, body))

@@ -7,21 +7,24 @@ from collections import deque
 
 from attrs import define, field
 
-from runtime.sql.upstream.connection import Connection
+from runtime.sql.upstream.connection import Connection, RaftTarget
 
 
 @define(eq=False)
 class Pool:
-    """The connections to one rqlited. A caller needs a slot to use or open a connection. A wait
-    that is cancelled never leaks a slot."""
+    """The connections to one port of an rqlited. A caller needs a slot to use or open a connection.
+    A wait that is cancelled never leaks a slot."""
 
     url: str = field(repr=False)
     host: str
     port: int
-    headers: str = field(repr=False)
-    """The headers of every request, with line ends: the host, and the password if there is one."""
+    common: bytes = field(repr=False)
+    """What every request has, including the password if there is one. For HTTP these are headers
+    with their line ends, and for a Raft port it is a field of the command."""
     limit: int
     """The number of slots."""
+    raft: RaftTarget | None = None
+    """None for the HTTP port."""
     idle: list[Connection] = field(factory=list[Connection], init=False)
     _taken: int = field(default=0, init=False)
     _waiting: deque[asyncio.Future[None]] = field(factory=deque[asyncio.Future[None]], init=False)

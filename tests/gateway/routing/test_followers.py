@@ -1,5 +1,5 @@
-"""A follower's gateway stands in for that of the leader. Its rqlited forwards batches to the
-leader, and these tests break the link between the two."""
+"""A follower's gateway stands in for that of the leader. It sends its batches to the leader's Raft
+port, and these tests break the link between the two."""
 
 from __future__ import annotations
 
@@ -75,7 +75,8 @@ async def test_a_stand_in_that_is_fenced_searches_for_the_leader_before_it_takes
                 await rival.post("/db/request?transaction&noparse", json=takeover(1))
                 proxy.requests.clear()
                 batch.release.set()
-            first = next(target for target, _ in proxy.requests if target.startswith("/db/"))
+            search, first, *_ = (target for target, _ in proxy.requests if "/db/" in target)
+            assert "level=weak" in search, "it shows where the held batch has to go"
             assert "freshness" in first, "only a leader answers that request"
             assert await values(client, follower) == {"value": 1}
 

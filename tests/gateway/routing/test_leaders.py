@@ -14,7 +14,8 @@ import pytest
 import trio
 
 from runtime.channel.frames import NewLeader
-from runtime.sql.batch import takeover
+from runtime.encoding.protobuf import delimited
+from runtime.sql.batch import end_of, takeover
 from runtime.sql.replica import LEASE_S
 from tests.gateway.gateway_world import World, keyed, kind_of, post, rows
 from tests.gateway.proxy import CLOSED, Fault, Response, behind_proxy
@@ -23,16 +24,20 @@ pytestmark = pytest.mark.real
 
 
 def failure(text: str) -> Response:
-    return 200, json.dumps({"results": [], "error": text})
+    return 200, json.dumps({"results": [], "error": text}).encode()
 
 
-_REMOTE = "node failed to process Execute on remote node at 127.0.0.1:7001: "
+def batch_failure(text: str) -> Response:
+    return 200, delimited(1, text.encode())
+
+
+_REMOTE = "node failed to process Query on remote node at 127.0.0.1:7001: "
 REFUSED = failure(f"{_REMOTE}pool get: dial tcp 127.0.0.1:7001: connect: connection refused")
 BROKEN = failure(f"{_REMOTE}write protobuf bytes: write tcp a->b: write: broken pipe")
 RESET = failure(f"{_REMOTE}read protobuf length: read tcp a->b: read: connection reset by peer")
 LOST = failure("leadership lost while committing log")
-NO_LEADER = (503, "leader not found\n")
-GARBLED = (200, '{"results":5}')
+NO_LEADER = (503, b"leader not found\n")
+GARBLED = (200, b"\x12\x05")
 
 TABLE = "CREATE TABLE t (v)"
 INSERT = "INSERT INTO t VALUES (1)"
@@ -50,11 +55,24 @@ async def test_a_read_is_retried_until_there_is_a_leader(tmp_path: Path) -> None
 
 async def test_write_is_retried_if_no_leader_has_received_it(tmp_path: Path) -> None:
     async with behind_proxy(tmp_path, TABLE) as (_, client, proxy):
-        for response in (REFUSED, BROKEN, NO_LEADER):
-            proxy.inject(response, forwarded=False)
+        for text in ("not leader", "store not open", "store not ready"):
+            proxy.inject(batch_failure(text), forwarded=False)
         assert (await post(client, "exec", sql=INSERT)).json()["rows_affected"] == 1
         assert len(proxy.batches()) == 4
         assert await rows(client, COUNT) == [[1]]
+
+
+@pytest.mark.parametrize("response", [NO_LEADER, RESET, CLOSED], ids=["none", "reset", "closed"])
+async def test_batch_that_a_follower_rejects_is_not_in_doubt_if_no_leader_is_found(
+    tmp_path: Path, response: Response
+) -> None:
+    async with behind_proxy(tmp_path, TABLE) as (_, client, proxy):
+        proxy.inject(batch_failure("not leader"), forwarded=False)
+        proxy.inject(response, forwarded=False, target="/db/query?level=weak")
+        assert (await post(client, "exec", sql=INSERT)).json()["last_insert_id"] == 1
+        assert not proxy.faults
+        resolving = end_of(0)[0][0].encode()
+        assert not any(resolving in body for _, body in proxy.requests)
 
 
 async def test_writer_finds_out_whether_a_batch_with_a_lost_response_was_applied(
@@ -62,7 +80,7 @@ async def test_writer_finds_out_whether_a_batch_with_a_lost_response_was_applied
 ) -> None:
     count = 0
     async with behind_proxy(tmp_path, TABLE) as (_, client, proxy):
-        for response in (RESET, LOST, GARBLED, CLOSED):
+        for response in (batch_failure("leadership lost while committing log"), GARBLED, CLOSED):
             for happened in (True, False):
                 proxy.requests.clear()
                 proxy.inject(response, forwarded=happened)

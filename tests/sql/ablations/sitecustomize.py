@@ -10,11 +10,17 @@ import re
 import sys
 
 
-def without_fence(body: bytes, epoch: int, batches: int) -> bytes:
+def without_fence(command: bytes, epoch: int, batches: int) -> bytes:
     """Make a batch pass the fence of a replica at this position, whatever its head is."""
-    body = re.sub(rb"(epoch <?= )\d+", rb"\g<1>%d" % epoch, body)
-    body = re.sub(rb"(batches [>=] |max\(batches, )\d+", rb"\g<1>%d" % batches, body)
-    return re.sub(rb"head <> \d+", b"head <> head", body)
+    from runtime.history import commands
+    from runtime.sql.batch import encoded
+
+    statements = []
+    for text, arguments in map(commands.statement, commands.request(command).statements):
+        sql = re.sub(r"(epoch <?= )\d+", rf"\g<1>{epoch}", text)
+        sql = re.sub(r"(batches [>=] |max\(batches, )\d+", rf"\g<1>{batches}", sql)
+        statements.append([re.sub(r"head <> \d+", "head <> head", sql), *arguments])
+    return encoded(statements)
 
 
 def in_worker() -> None:
@@ -24,28 +30,28 @@ def in_worker() -> None:
     from runtime.sql.upstream.connection import Broken
     from runtime.sql.write_lock import Writer
 
-    post, resolve, outcome = Replica.post, Writer._resolve, Writer._outcome
+    execute, resolve, outcome = Replica.execute, Writer._resolve, Writer._outcome
     compare = LogCheck.compare
     lost, late = set(), set()
 
-    async def faulty_post(self, permit, target, body, deadline):
+    async def faulty_execute(self, permit, body, deadline):
         name = self.gate.name
-        if "without-fence" in name and target.startswith("/db/execute"):
+        if "without-fence" in name:
             epoch, batches, *_ = await self.position(permit, "strong", deadline)
             body = without_fence(body, epoch, batches)
         fault = next(
             (marker for marker in (b"lose the answer", b"delay the batch") if marker in body), None
         )
         if fault is None or name in lost:
-            return await post(self, permit, target, body, deadline)
+            return await execute(self, permit, body, deadline)
         lost.add(name)
         if fault == b"lose the answer":
-            await post(self, permit, target, body, deadline)
+            await execute(self, permit, body, deadline)
         else:
 
             async def deliver(own):
                 await asyncio.sleep(1)
-                await post(self, own, target, body, deadline)
+                await execute(self, own, body, deadline)
                 self._gates.leave(own)
                 print('{"event": "delayed batch delivered"}', file=sys.stderr, flush=True)
 
@@ -66,7 +72,7 @@ def in_worker() -> None:
             return Comparison(row_of(files.database, files.wal, files.wal_index), None)
         return compare(self)
 
-    Replica.post = faulty_post
+    Replica.execute = faulty_execute
     Writer._resolve = maybe_resolve
     Writer._outcome = maybe_confirmed
     LogCheck.compare = maybe_compare

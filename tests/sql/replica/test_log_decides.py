@@ -17,6 +17,7 @@ import httpx
 import pytest
 
 from runtime.channel.frames import NewLeader, ReplicaDamaged
+from runtime.encoding.protobuf import delimited, integer
 from runtime.sql.batch import takeover
 from tests.gateway.gateway_world import NO_TLS, post, rows
 from tests.gateway.proxy import BATCH, Proxy, behind_proxy
@@ -75,9 +76,9 @@ async def test_leader_that_has_missed_a_takeover_acknowledges_no_fenced_batch(pl
 
 
 async def test_new_leader_that_has_missed_the_last_batch_is_not_read(place: Path) -> None:
-    """The worker is not shown rqlited's error, as on a follower."""
+    """The worker is not shown rqlited's error, as on a follower, but one changed row."""
     async with behind_proxy(place, TABLE, wait_timeout_s=0.5) as (world, client, proxy):
-        proxy.inject((200, '{"results": [{"rows_affected": 1}]}'))
+        proxy.inject((200, delimited(2, delimited(2, integer(2, 1)))))
         with failing_wal(proxy):
             await post(client, "exec", sql=INSERT, args=["missed"])
         world.host.send(None, NewLeader("one-users"))

@@ -5,12 +5,18 @@ from __future__ import annotations
 import pytest
 
 from runtime.requests.problems import ApiError
-from runtime.sql.responses import results_of
+from runtime.sql.responses import results_of, results_of_batch
 from runtime.sql.upstream.connection import Response
 
 
 def test_write_rejected_for_its_password_is_reported_as_not_committed() -> None:
-    refused = Response(401, b"remote Execute not authorized\n")
     with pytest.raises(ApiError) as caught:
-        results_of(refused, write=True)
+        results_of(Response(401, b"remote Request not authorized\n"))
     assert (caught.value.type, caught.value.may_have_committed) == ("unavailable", False)
+
+
+@pytest.mark.parametrize("body", [b"", b"\x12\x05", b"\x10\x01", b"\x12\x02\x10\x01", b"\x08\x01"])
+def test_batch_with_a_malformed_response_may_have_committed(body: bytes) -> None:
+    with pytest.raises(ApiError) as caught:
+        results_of_batch(Response(200, body))
+    assert caught.value.may_have_committed

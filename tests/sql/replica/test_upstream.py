@@ -8,8 +8,9 @@ from typing import Any
 
 import pytest
 
+from runtime.channel.frames import RaftPort
 from runtime.sql.upstream.client import Upstream
-from runtime.sql.upstream.connection import Broken, Connection, NotSent
+from runtime.sql.upstream.connection import Broken, HttpConnection, NotSent, RaftTarget
 from runtime.sql.upstream.pool import Pool
 
 ANSWER = b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nsaid"
@@ -21,6 +22,7 @@ class Server:
     def __init__(self) -> None:
         self.asked = asyncio.Event()
         self.connections = 0
+        self.response = ANSWER
         self._go_on = asyncio.Event()
 
     def answer(self) -> None:
@@ -32,7 +34,7 @@ class Server:
             while await reader.readuntil(b"body"):
                 self.asked.set()
                 await self._go_on.wait()
-                writer.write(ANSWER)
+                writer.write(self.response)
         except (asyncio.IncompleteReadError, ConnectionError):
             pass  # the client has ended it
         finally:
@@ -108,6 +110,50 @@ def test_R37_request_that_times_out_waiting_for_a_slot_has_sent_nothing() -> Non
     against(story)
 
 
+def raft_target(url: str, *, remote: bool) -> RaftTarget:
+    address = url.removeprefix("http://")
+    if remote:
+        return RaftTarget(RaftPort(1), address)
+    return RaftTarget(RaftPort(int(address.rpartition(":")[2])))
+
+
+def test_P30_a_late_batch_is_not_done_before_the_local_rqlited_has_responded() -> None:
+    async def story(server: Server, upstream: Upstream, url: str) -> None:
+        server.response = (4).to_bytes(8, "little") + b"said"
+        target, done = raft_target(url, remote=False), asyncio.Event()
+        soon = asyncio.get_running_loop().time() + 0.5
+        with pytest.raises(TimeoutError):
+            await upstream.send(url, target, b"body", 99, until=soon, done=done.set)
+        await asyncio.sleep(0.05)
+        assert not done.is_set()
+        assert upstream.unanswered(0) == {url}, "the stall detector sees it"
+        server.answer()
+        await done.wait()
+        assert (await upstream.send(url, target, b"body", 99)).body == b"said"
+        assert server.connections == 1
+
+    against(story)
+
+
+@pytest.mark.parametrize("end", ["deadline", "election"])
+def test_batch_to_a_leader_that_has_vanished_is_done_once_nobody_waits(end: str) -> None:
+    """Otherwise its permit would keep the local replica awake for ever."""
+
+    async def story(server: Server, upstream: Upstream, url: str) -> None:
+        loop, done = asyncio.get_running_loop(), asyncio.Event()
+        target = raft_target(url, remote=True)
+        until = loop.time() + 0.5 if end == "deadline" else None
+        write = loop.create_task(upstream.send(url, target, b"body", 99, until, done.set))
+        await server.asked.wait()
+        if end == "election":
+            upstream.leader_changed(url)
+        with pytest.raises(TimeoutError if end == "deadline" else Broken):
+            await write
+        await done.wait()
+
+    against(story)
+
+
 class Silent(asyncio.Transport):
     """A transport that discards whatever is written to it."""
 
@@ -119,7 +165,7 @@ class Silent(asyncio.Transport):
 
 def test_served_by_is_parsed_from_the_headers_and_not_from_the_body() -> None:
     async def served_by() -> bytes:
-        connection = Connection()
+        connection = HttpConnection()
         connection.connection_made(Silent())
         answer = connection.send(b"GET / HTTP/1.1\r\n\r\n", 99)
         body = b"\r\nX-Rqlite-Served-By: the body\r\n"
@@ -158,7 +204,7 @@ def test_a_connection_that_breaks_reports_that_it_is_done_once() -> None:
 
 def test_slots_are_granted_in_order_and_cancellation_loses_none() -> None:
     async def story() -> None:
-        pool = Pool("http://x:1", "x", 1, "", 1)
+        pool = Pool("http://x:1", "x", 1, b"", 1)
         await pool.acquire()
         waiting = [asyncio.create_task(pool.acquire()) for _ in range(4)]
         await asyncio.sleep(0)
