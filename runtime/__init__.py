@@ -23,7 +23,8 @@ exception is a feature's ``operations.py``, which any folder may import.
 - ``channel/`` has the messages between a node and its gateway workers.
 - ``observability/`` configures logging, and counts latencies.
 - ``pages/`` stores a tenant's database in the file that rqlited replicates.
-- ``settings/`` declares and loads the settings, and ``machine/`` wraps the operating system.
+- ``settings/`` declares and loads the settings.
+- ``machine/`` wraps the operating system.
 - ``requests/`` says what an operation is, and lists the ways in which a request can fail.
 - ``trust/`` has the keys and hashes by which clients recognise their cluster.
 - ``encoding/`` parses durations, gives peer ids names, and decompresses data.

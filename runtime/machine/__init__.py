@@ -2,7 +2,8 @@
 
 - Disk: ``directories`` (layout), ``reserve`` (free space), ``quota`` (size limits), ``uploads``
   (the files of imports).
-- Files: ``state_files`` (small files beside the store), ``file_stat`` (whether a file has changed).
+- Files: ``state_files`` (small files beside the store), ``file_stat`` (whether a file has changed),
+  ``memory_files`` (files that never reach a disk).
 - Processes: ``processes`` (identify, measure, kill); ``landlock``, ``seccomp`` and
   ``confined_start`` (confinement); ``loading`` (the imports of a new process).
 - CPU, network and time: ``cores``, ``priority``, ``saturation``, ``ports``, ``clock``.

@@ -14,6 +14,7 @@ from typing import Final, NoReturn
 
 from protocol import recording
 from protocol.node import Node
+from runtime.machine import memory_files
 
 _NICE: Final = 5
 
@@ -23,7 +24,7 @@ class ForkedCheckpoint:
     :meth:`cancel`, which reap the child. Raises OSError if no child can be started."""
 
     def __init__(self, engine: Node) -> None:
-        self._file = os.memfd_create("checkpoint")
+        self._file = memory_files.create("checkpoint")
         try:
             with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
                 self._pid = os.fork()

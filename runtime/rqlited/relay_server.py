@@ -30,7 +30,7 @@ import time
 from contextlib import ExitStack, suppress
 from typing import Final, NamedTuple
 
-from runtime.machine import landlock, seccomp
+from runtime.machine import landlock, memory_files, seccomp
 from runtime.machine.ports import LOOPBACK
 from runtime.network.admission import Pending
 
@@ -84,7 +84,7 @@ def _context(*, server: bool, identity: str = "") -> ssl.SSLContext:
         # This side is on loopback. Some systems prefer P-384, which takes four times the CPU time.
         context.set_ecdh_curve("prime256v1")
     if identity:
-        descriptor = os.memfd_create("identity")
+        descriptor = memory_files.create("identity")
         try:
             os.write(descriptor, identity.encode())
             context.load_cert_chain(f"/proc/self/fd/{descriptor}")

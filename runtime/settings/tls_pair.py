@@ -14,6 +14,8 @@ from typing import Final, Literal
 
 from attrs import field, frozen
 
+from runtime.machine import memory_files
+
 LARGEST: Final = 1 << 20
 """The maximum size of either file in bytes. A larger file was probably named by mistake."""
 _BEGIN: Final = b"-----BEGIN CERTIFICATE-----"
@@ -120,7 +122,7 @@ def _content(of: Literal["certificate", "key"], path: Path) -> bytes:
 @contextlib.contextmanager
 def _named(content: bytes) -> Generator[str]:
     """Give bytes in memory a path, which OpenSSL requires, without writing the key to disk."""
-    fd = os.memfd_create("torpor-tls", os.MFD_CLOEXEC)
+    fd = memory_files.create("torpor-tls")
     try:
         with os.fdopen(os.dup(fd), "wb") as file:
             file.write(content)

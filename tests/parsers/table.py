@@ -10,7 +10,6 @@ import base64
 import gzip
 import hmac
 import io
-import os
 import socket
 import time
 import zlib
@@ -34,6 +33,7 @@ from runtime.history.bucket import encryption, prefix
 from runtime.history.bucket.catalog import Catalog
 from runtime.history.bucket.objects import Stored
 from runtime.history.errors import Damaged
+from runtime.machine import memory_files
 from runtime.network.cluster_ca import ClusterCa, ca_key
 from runtime.network.join.server import JoinServer
 from runtime.pages.layout import PAGE, AppliedMigration
@@ -315,7 +315,7 @@ _SEGMENT = segment.Segment("h", 1, 0, 1, "checkpoint", id="0" * 32)
 
 
 def _file(data: bytes) -> None:
-    descriptor = os.memfd_create("segment")
+    descriptor = memory_files.create("segment")
     with io.FileIO(descriptor, "w") as file:
         file.write(data)
         path = Path(f"/proc/self/fd/{descriptor}")
