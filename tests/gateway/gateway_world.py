@@ -10,6 +10,7 @@ import os
 import ssl
 import subprocess
 import tempfile
+import time
 from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, contextmanager
@@ -24,6 +25,7 @@ import psutil
 import trio
 from attrs import define, evolve, field, frozen
 
+from protocol import limits
 from protocol.wire.records import ApiKey
 from protocol.workers import (
     DatabaseRequest,
@@ -32,6 +34,8 @@ from protocol.workers import (
     GateAck,
     Hop,
     Keys,
+    LeaseGranted,
+    LeaseWanted,
     ReadSealed,
     RevokeTokens,
     Route,
@@ -230,6 +234,8 @@ class FakeEngine:
     imported: list[tuple[str, str]] = field(factory=list)
     refuse: Problem | None = None
     silent: bool = False
+    lease_s: float = limits.READ_LEASE / limits.SECOND
+    """The length of each lease for reads. With 0, none is granted."""
     directory: tuple[ApiKey, ...] = ()
     """API keys that a worker receives when it joins."""
     frames: list[FromWorker | WorkerLeft] = field(factory=list)
@@ -259,6 +265,8 @@ class FakeEngine:
         self._changed = trio.Event()
         if isinstance(frame, DatabaseRequest) and not self.silent:
             self.reply(frame)
+        if isinstance(frame, LeaseWanted) and self.lease_s:
+            self.grant(frame.incarnation, self.lease_s)
         if isinstance(frame, WorkerJoined):
             self.host.send(frame.worker, Keys(None, tuple(self.directory), True))
         if isinstance(frame, ReadSealed) and not self.silent:
@@ -332,6 +340,15 @@ class FakeEngine:
         gate = Gate(f"{app}-{name}", app, name, self.generation, is_open, url, file, raft=raft)
         self.host.send(worker, gate)
         return self.generation
+
+    def grant(self, incarnation: str, seconds: float) -> None:
+        assert self.host is not None
+        until = round((time.monotonic() + seconds) * limits.SECOND)
+        self.host.send(None, LeaseGranted(until, (incarnation,)))
+
+    async def end_lease(self, app: str = "one", name: str = "users") -> None:
+        """End the worker's lease, so that the next default read needs rqlited."""
+        await self.acknowledged(self.gate(app, name, is_open=True))
 
     def of(self, kind: type[Any]) -> list[Any]:
         return [frame for frame in self.frames if isinstance(frame, kind)]

@@ -15,6 +15,7 @@ import pytest
 import trio
 import uvloop
 
+from protocol.workers import LeaseGranted
 from runtime.channel.frames import Gate
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.callers.key_ring import new_key
@@ -39,12 +40,13 @@ READS = {
 
 async def calls_of_a_read(url: str, path: str) -> Counter[str]:
     """The functions that a worker calls or resumes for a read that is alone in its group. Of many
-    reads it takes the cheapest, which has not had to renew the lease or to start a sandbox."""
+    reads it takes the cheapest, which has not had to pass a barrier or to start a sandbox."""
     key, digest = new_key()
     config, log, sets = WorkerConfig({digest: "shop"}, lease_s=60), Log("info", 0), KnownSets()
     sets.loaded.set()
     parts = Components(config, lambda _frame: None, log, Storage(), sets)
     parts.gates.update(Gate("incarnation", "shop", "users", 1, True, url, databases[url]))
+    parts.gates.leases.grant(LeaseGranted(1 << 62, ("incarnation",)))
     body = json.dumps(READS[path])
     head = (
         f"Host: x\r\nAccept: */*\r\nAuthorization: Bearer {key}\r\nContent-Type: application/json"

@@ -24,7 +24,7 @@ import structlog
 import trio
 import trio.testing
 
-from protocol.inputs import PeerConnected, Received
+from protocol.inputs import FollowerState, PeerConnected, Received
 from runtime.admin.monitor import Monitor
 from runtime.admin.rotation import Rotation
 from runtime.channel.frames import pack
@@ -54,10 +54,11 @@ from runtime.rqlited.confinement import ConfinementStatus
 from runtime.rqlited.http import Reply, RqliteError, RqliteHttp
 from runtime.rqlited.monitors.logs import LogMonitor
 from runtime.rqlited.raft import Removal
+from runtime.rqlited.running import Run
 from runtime.rqlited.supervisor import Supervisor
 from runtime.settings.load import Settings, load
 from tests.simulation import bucket
-from tests.simulation.rqlited import Group, Rqlited
+from tests.simulation.rqlited import Failed, Group, Rqlited
 from tests.simulation.sandboxes import RehearsalSandbox, SqlSandbox, SqlSandboxes
 from tests.simulation.scheduling import Endpoint, EventLoop, Process, Threads
 
@@ -382,7 +383,7 @@ class Machine:
                 relayed = f"{host}:{port}" == spec.raft_address
                 if (local or relayed) and server_name == tls.server_name(spec.incarnation):
                     ours, theirs = Endpoint.pair()
-                    process.accept_batches(theirs)
+                    process.accept_batches(theirs, relayed=not local)
                     return ours
             if other.host == host and port in other.listeners:
                 ours, theirs = Endpoint.pair(cluster.chance.random() / 1000)
@@ -534,18 +535,32 @@ class _Client(RqliteHttp):
         super().__init__(host, port)
         self._machine = machine
 
-    async def request(self, method: str, target: str, within: float, body: bytes = b"") -> Reply:
-        with trio.move_on_after(within):
-            await trio.lowlevel.checkpoint()
-            if (process := self._machine.rqliteds.get(self._port)) is not None:
-                status, content, _ = await process.respond(target, body)
-                if not process.exited.is_set():
-                    return Reply(status, content)
-        raise RqliteError(f"no answer to {method} {target}")
+    async def _connect(self) -> Rqlited:
+        await trio.lowlevel.checkpoint()
+        if (process := self._machine.rqliteds.get(self._port)) is None:
+            raise ConnectionRefusedError
+        return process
+
+    async def _exchange(
+        self, process: Rqlited, _method: str, target: str, body: bytes, *, kept: bool
+    ) -> Reply:
+        status, content, _ = await process.respond(target, body)
+        if process.exited.is_set():
+            raise ConnectionResetError
+        return Reply(status, content)
+
+
+async def _leads(member: Rqlited | None) -> bool:
+    """Ask a member through its relay whether it leads."""
+    if member is not None:
+        with member.relayed(), suppress(Failed):
+            await member.running()
+            return member.leader is member
+    return False
 
 
 class RaftSupervisor(Supervisor):
-    """The real supervisor, except for the three methods that open connections to Raft's port."""
+    """The real supervisor, except for the methods that open connections to Raft's port."""
 
     def __init__(self, machine: Machine, *arguments: Any, **options: Any) -> None:
         client = partial(_Client, machine)
@@ -565,21 +580,55 @@ class RaftSupervisor(Supervisor):
         running = run is not None and run.process in self._machine.rqliteds.values()
         return run.process if running else None
 
-    async def campaign(self, incarnation: str, run: int, within: float, leader: str) -> bool:
-        await trio.sleep(0.002)
-        if (process := self._process(incarnation)) is None or process.spec.run != run:
-            return False
-        if process.leader is None or process.leader.machine.peer == leader:
-            process.campaign()
-        return True
-
-    async def reaches(self, incarnation: str, address: str) -> bool:
-        process = self._process(incarnation)
-        members = process.group.members.values() if process else ()
-        if process is None or any(member.spec.raft_address == address for member in members):
-            return True
-        await trio.sleep(0.4)
+    async def campaign(self, run: Run, within: float, leader: str) -> bool:
+        with run.usage.request(changes=True), suppress(Failed):
+            await trio.sleep(0.002)
+            await (process := run.process).running()
+            if process.leader is None or process.leader.machine.peer == leader:
+                process.campaign()
+                return True
         return False
+
+    async def step_down(self, run: Run) -> bool:
+        with run.usage.request(changes=True), suppress(Failed):
+            await trio.sleep(0.002)
+            await run.process.running()
+            run.process.step_down()
+            return True
+        return False
+
+    async def check_leader(self, run: Run, address: str, within: float) -> bool:
+        await trio.sleep(0.002)
+        if not await _leads(run.process.group.at(address)):
+            await trio.sleep(within)
+        return await _leads(run.process.group.at(address))
+
+    async def check_followers(
+        self, run: Run, addresses: tuple[str, ...]
+    ) -> tuple[FollowerState, ...]:
+        process = run.process
+        end = process.end
+        await trio.lowlevel.checkpoint()
+
+        def state_of(follower: Rqlited | None) -> FollowerState:
+            if follower is None:
+                return "unreachable"
+            if process.group.leader is not process:
+                return "later term"
+            return "current" if follower.end >= end else "behind"
+
+        return tuple(state_of(process.group.at(address)) for address in addresses)
+
+    async def depose(self, run: Run, addresses: tuple[str, ...], needed: int) -> bool:
+        await trio.sleep(0.002)
+        group = run.process.group
+        members = [member for address in addresses if (member := group.at(address))]
+        if len(members) < needed or group.leader is not None:
+            return False
+        for member in members:
+            with member.relayed():
+                member.step_down()
+        return await self.step_down(run)
 
     async def remove_voters(
         self, incarnation: str, node_ids: tuple[str, ...], within: float

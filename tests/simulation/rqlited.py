@@ -3,6 +3,9 @@
 Raft is reduced to what the runtime can observe. A follower copies its leader's log after a delay,
 an entry commits once a majority of the voters has it, and only a member with the longest log of a
 majority wins an election. There are no partitions, so a group never has two leaders.
+
+No timer starts an election, and the followers do not notice that their leader has gone. A process
+does nothing between SIGSTOP and SIGCONT, so a request that its node does not know of hangs.
 """
 
 from __future__ import annotations
@@ -10,6 +13,8 @@ from __future__ import annotations
 import json
 import os
 import shutil
+import signal
+from contextlib import AbstractContextManager, nullcontext
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 from urllib.parse import parse_qs, urlsplit
@@ -54,11 +59,9 @@ class Group:
         self.changed.set()
         self.changed = trio.Event()
 
-    def depose(self) -> None:
-        self.leader = None
-        for member in self.members.values():
-            member.learn(None)
-        self.notify()
+    def at(self, address: str) -> Rqlited | None:
+        """Return the member with this Raft address, if it has a process."""
+        return next((it for it in self.members.values() if it.spec.raft_address == address), None)
 
 
 class Rqlited(Process):
@@ -73,6 +76,10 @@ class Rqlited(Process):
         self.id = run.spec.node_id
         self.stderr, self._stderr = Endpoint.pair()
         self.leader: Rqlited | None = None
+        self._usage = run.usage
+        self._continued: trio.Event | None = None
+        """While the process is stopped, the event of its next SIGCONT."""
+        self._terminates = False
         self._chance = machine.cluster.chance
         self._connections: dict[Endpoint, None] = {}
         self._matched: dict[str, int] = {}
@@ -103,14 +110,43 @@ class Rqlited(Process):
             self._close(checkpoint=self.returncode == 0)
             for endpoint in (*self._connections, self._stderr):
                 endpoint.close()
-            leader = self.group.leader
-            if leader is self or (leader and not leader._is_majority(self.group.members)):
-                self.group.depose()
+            if self.group.leader is self:
+                self.group.leader = None
             self.group.notify()
             self.exited.set()
+            self.send_signal(signal.SIGCONT)  # This ends the requests that wait for the process.
 
     def _print(self, line: str) -> None:
         self._stderr.write(f"{line}\n".encode())
+
+    # Pauses.
+
+    def send_signal(self, number: signal.Signals) -> None:
+        if number == signal.SIGSTOP:
+            self._continued = self._continued or trio.Event()
+            self.machine.cluster.counts["pause"] += 1
+        elif self._continued is not None:
+            self._continued.set()
+            self._continued = None
+            if self._terminates:
+                self.terminate()
+            self.group.notify()
+
+    def terminate(self) -> None:
+        self._terminates = True
+        if self._continued is None:
+            super().terminate()
+
+    async def running(self) -> None:
+        """Wait while the process is stopped. Raises :class:`Failed` if it has ended."""
+        while self._continued is not None:
+            await self._continued.wait()
+        if self.exited.is_set():
+            raise Failed("connection reset by peer")
+
+    def relayed(self) -> AbstractContextManager[None]:
+        """Within this context, the relay reports that another member waits for this one."""
+        return self._usage.request(changes=True)
 
     # Files.
 
@@ -195,12 +231,24 @@ class Rqlited(Process):
             self.leader = leader
             self._print(f"node {leader.id} is now Leader" if leader else "Leader is now unknown")
 
-    def campaign(self) -> None:
+    def step_down(self) -> None:
+        """Begin a later term. A leader that there is finds that, and steps down too."""
         group = self.group
+        if group.leader is not None:
+            group.leader.learn(None)
+        group.leader = None
+        self.learn(None)
+        group.notify()
+
+    def campaign(self) -> None:
+        """Request votes in a later term, which ends that of any leader even if this member loses."""
+        group = self.group
+        for member in group.members.values():
+            with member.relayed():
+                member.step_down()
         if self._is_majority(
             [key for key, voter in group.members.items() if voter.end <= self.end]
         ):
-            group.depose()
             group.term = max(group.term, self.end[0]) + 1
             group.leader = self
             self._matched = {}
@@ -211,20 +259,20 @@ class Rqlited(Process):
         group = self.group
         while True:
             leader = group.leader
-            if leader is None:
-                with trio.move_on_after(1 + self._chance.random()):
-                    while group.leader is None:
-                        await group.changed.wait()
-                if group.leader is None:
-                    self.campaign()
-            elif any(server["ID"] == self.id for server in leader.servers) and (
-                (self.leader, self.end, self.commit) != (leader, leader.end, leader.commit)
-            ):
+            if leader is not None and leader._has_news_for(self):
                 await trio.sleep(self._chance.random() * (2 if self.machine.lags else 0.002))
-                if group.leader is leader:
-                    self._copy_from(leader)
+                with self.relayed():
+                    await self.running()
+                    if group.leader is leader:
+                        self._copy_from(leader)
             else:
                 await group.changed.wait()
+
+    def _has_news_for(self, member: Rqlited) -> bool:
+        """Return whether this leader sends that member something now."""
+        if self._continued is not None or all(it["ID"] != member.id for it in self.servers):
+            return False
+        return (member.leader, member.end, member.commit) != (self, self.end, self.commit)
 
     def _copy_from(self, leader: Rqlited) -> None:
         self.learn(leader)
@@ -273,6 +321,7 @@ class Rqlited(Process):
         try:
             while self.commit < index:
                 await self.group.changed.wait()
+                await self.running()
                 if self.group.leader is not self or self.group.term != term:
                     raise Failed("leadership lost while committing log")
             return self._results[index]
@@ -292,7 +341,9 @@ class Rqlited(Process):
                 others = [server for server in leader.servers if server["Address"] != address]
                 own = {"Suffrage": int(not self.spec.votes), "ID": self.id, "Address": address}
                 try:
-                    await leader._configure([*others, own])
+                    with leader.relayed():
+                        await leader.running()
+                        await leader._configure([*others, own])
                 except Failed:
                     continue
         self._print("successfully joined cluster")
@@ -326,17 +377,19 @@ class Rqlited(Process):
 
     # The Raft port, as far as workers use it.
 
-    def accept_batches(self, connection: Endpoint) -> None:
+    def accept_batches(self, connection: Endpoint, *, relayed: bool) -> None:
         self._connections[connection] = None
-        self._tasks.start_soon(self._serve_batches, connection)
+        self._tasks.start_soon(self._serve_batches, connection, relayed)
 
-    async def _serve_batches(self, connection: Endpoint) -> None:
+    async def _serve_batches(self, connection: Endpoint, relayed: bool) -> None:
         await connection.receive_some()  # This is the header byte.
         while request := await connection.receive_some():
             await self._maybe_lose_response(connection)
             # The credentials do not enter the log.
             command = dict(fields(request[8:]))
-            response = await self._commit(integer(1, command[1]) + delimited(2, command[2]))
+            with self.relayed() if relayed else nullcontext():
+                await self.running()
+                response = await self._commit(integer(1, command[1]) + delimited(2, command[2]))
             connection.write(len(response).to_bytes(8, "little") + response)
         del self._connections[connection]
 
@@ -382,11 +435,16 @@ class Rqlited(Process):
         url = urlsplit(target)
         options = {name: value for name, (value,) in parse_qs(url.query).items()}
         local = not url.path.startswith(("/db/", "/remove")) or options.get("level") == "none"
-        server = self if local else self.leader
         try:
+            await self.running()
+            server = self if local else self.leader
             if server is None or server.exited.is_set():
                 raise Failed("leader not found")
-            result = await server._handle(url.path, options, body)
+            with nullcontext() if server is self else server.relayed():
+                await server.running()
+                if not local and server.leader is not server:
+                    raise Failed("not leader")
+                result = await server._handle(url.path, options, body)
         except Failed as failure:
             return 503, str(failure).encode(), ""
         return 200, json.dumps(result).encode(), "" if server is self else server.spec.raft_address

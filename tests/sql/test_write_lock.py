@@ -133,8 +133,8 @@ class Leader:
     async def check_role(self, permit: Permit, deadline: float) -> None:
         """This replica always believes that it leads."""
 
-    def drop_lease(self) -> None:
-        """Only reads use the lease."""
+    def distrust(self) -> None:
+        """Only reads depend on that."""
 
 
 async def result_of(write: Awaitable[Outcome | None]) -> str:

@@ -140,8 +140,7 @@ def test_channel_carries_only_the_inputs_that_a_worker_may_give() -> None:
         "GateAck",
         "Used",
         "LeaderSuspected",
-        "ReadPaused",
-        "ResumeNeeded",
+        "LeaseWanted",
     }
 
 
@@ -152,7 +151,7 @@ def test_channel_carries_only_the_inputs_that_a_worker_may_give() -> None:
         workers.WorkerLeft(0, 1),
         workers.GateAck(0, 2, "i", 1, 0),
         workers.DatabaseRequest(0, request_of(2, 1), "app", "name"),
-        workers.ReadPaused(0, 2, "i", 1, strong=True),
+        frames.RqlitedInUse(2, "i", in_use=False),
         workers.RevokeTokens(0, -1, "i"),
         frames.ListNames(1, request_of(2, 1), "app"),
     ],

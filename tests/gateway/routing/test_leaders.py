@@ -16,7 +16,6 @@ import trio
 from runtime.channel.frames import NewLeader
 from runtime.encoding.protobuf import delimited
 from runtime.sql.batch import end_of, takeover
-from runtime.sql.replica import LEASE_S
 from tests.gateway.gateway_world import World, keyed, kind_of, post, rows
 from tests.gateway.proxy import CLOSED, Fault, Response, behind_proxy
 
@@ -45,10 +44,10 @@ COUNT = "SELECT count(*) FROM t"
 
 
 async def test_a_read_is_retried_until_there_is_a_leader(tmp_path: Path) -> None:
-    async with behind_proxy(tmp_path, TABLE) as (_, client, proxy):
+    async with behind_proxy(tmp_path, TABLE) as (world, client, proxy):
         for response in (REFUSED, BROKEN, RESET, LOST, NO_LEADER, CLOSED):
             proxy.inject(response, forwarded=False, target="/db/query")
-        await trio.sleep(LEASE_S)
+        await world.engine.end_lease()
         assert await rows(client, COUNT) == [[0]]
         assert not proxy.faults
 
@@ -164,7 +163,7 @@ async def test_P30_a_read_does_not_wait_for_a_leader_that_was_replaced(tmp_path:
     ):
         check = proxy.inject(hold="request", target="/db/query")
         nursery.start_soon(elect_during, world, check)
-        await trio.sleep(LEASE_S)
+        await world.engine.end_lease()
         with trio.fail_after(10):  # far below the timeout of a query
             assert await rows(client, COUNT) == [[0]]
         generation = world.engine.gate("one", "users", is_open=False)

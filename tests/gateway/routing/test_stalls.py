@@ -16,7 +16,6 @@ from attrs import frozen
 
 from protocol.workers import DatabaseRequest, TrustGateways, Used
 from runtime.gateway.routing.stalls import STALL_S
-from runtime.sql.replica import LEASE_S
 from tests.gateway.gateway_world import (
     ENDLESS,
     Problem,
@@ -97,7 +96,7 @@ async def test_read_goes_to_another_member_when_rqlited_stalls(
 ) -> None:
     async with members(tmp_path) as two, two.own.client() as client:
         with stopped(two.stalled), trio.fail_after(WITHIN):
-            await trio.sleep(LEASE_S)
+            await two.own.engine.end_lease()
             assert await values(client, consistency="none") == ["own"], "it needs no rqlited"
             assert await values(client, consistency=consistency) == ["other"]
             node_requests = two.node_requests()
@@ -196,6 +195,6 @@ async def test_forwarded_query_moves_to_the_next_member_when_rqlited_stalls(tmp_
             third.engine.hops[USERS] = [(two.own.hop, two.other.hop)]
             assert await values(client) == ["own"]
             with stopped(two.stalled), trio.fail_after(WITHIN):
-                await trio.sleep(LEASE_S)
+                await two.own.engine.end_lease()
                 assert await values(client) == ["other"]
                 assert (await insert(client, "keyed", key="once")).status_code == 200

@@ -63,18 +63,6 @@ def test_a_closed_gate_is_acknowledged_at_once_and_again_when_the_last_query_has
     assert s.acks[-1] == (2, 0)
 
 
-def test_pause_is_acknowledged_when_the_last_request_has_left_rqlited() -> None:
-    s = Station()
-    s.update(1, is_open=True)
-    query = s.enter()
-    assert query is not None
-    request = s.gates.again(query, at_rqlited=True)
-    s.gates.update(Gate("i1", "app", "users", 2, True, query.url, paused="leader"))
-    assert s.acks == [(1, 0)]
-    s.gates.leave(request)
-    assert s.acks == [(1, 0), (2, 1)], "the query itself reads only the files"
-
-
 def test_a_reopened_gate_serves_at_its_new_address_and_old_queries_stay_counted() -> None:
     s = Station()
     s.update(1, is_open=True)
