@@ -6,7 +6,6 @@ import shutil
 from itertools import count
 from pathlib import Path
 
-import psutil
 import pytest
 import trio
 
@@ -21,6 +20,7 @@ from tests.cli.command import answer, torpor
 from tests.cluster.actions import die, lose_disk
 from tests.launcher import APP, Node, cluster, event, joining, merged
 from tests.node import features
+from tests.syscalls import frozen
 from tests.waits import (
     inspected,
     members,
@@ -201,12 +201,8 @@ async def test_database_whose_only_member_lost_its_store_is_recovered_or_importe
         await until_advised(other, f"unavailable until: torpor recover {NAME}")
         code, text = await torpor(other, "node", "retire", alone.peer, "--yes", "--force")
         assert (code, "no other member has" in text) == (1, True), text
-        frozen = psutil.Process(alone.pid)
-        frozen.suspend()
-        try:
+        with frozen([alone.pid]):
             code, text = await torpor(other, "node", "retire", alone.peer, "--yes", "--force")
-        finally:
-            frozen.resume()
         assert (code, "does not say which writes" in text) == (1, True), text
         await until_live(nodes)
         await recovered(other)
@@ -330,16 +326,10 @@ async def test_undrop_does_not_use_the_outdated_replica_of_a_stalled_leader(
         await fill(nodes[0], 1)
         old = await until_leader(nodes)
         others = [node for node in nodes if node is not old]
-        frozen = [psutil.Process(old.process.pid), *old.rqliteds("shop_users")]
-        for process in frozen:
-            process.suspend()
-        try:
+        with frozen([old.pid, *(process.pid for process in old.rqliteds("shop_users"))]):
             await until_leader(others)
             await others[0].execute("users", "INSERT INTO t VALUES (2)")
             await answer(others[0], "drop", NAME, "--yes")
-        finally:
-            for process in frozen:
-                process.resume()
         await answer(old, "undrop", NAME, "--into", "back")
         assert await old.rows("back", "SELECT n FROM t") == [{"n": 1}, {"n": 2}]
         await lose(old, *others)

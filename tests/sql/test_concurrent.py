@@ -30,6 +30,7 @@ from tests.sql.database import (
     query,
     rows_of,
 )
+from tests.syscalls import NotAttached, frozen
 from tests.waits import until_leader
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -182,11 +183,10 @@ def test_committed_transactions_replay_in_order_while_leaders_fail(
                     else leader.workers()
                 )
                 for victim in victims:
-                    with suppress(psutil.NoSuchProcess):
+                    with suppress(psutil.NoSuchProcess, NotAttached):
                         if fault % 3 == 1:
-                            victim.suspend()
-                            time.sleep(2)
-                            victim.resume()
+                            with frozen([victim.pid]):
+                                time.sleep(2)
                         else:
                             victim.kill()
             until_progress()

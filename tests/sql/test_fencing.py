@@ -22,6 +22,7 @@ from tests.sql.database import Database, Problem, Session
 from tests.sql.hrana import Stream
 from tests.sql.revocation import revoke_in_queue
 from tests.sql.scripts import COUNTER, INCREMENT, INCREMENT_TWIN, VALUE
+from tests.syscalls import frozen
 from tests.waits import until_leader
 
 pytestmark = pytest.mark.real
@@ -62,14 +63,11 @@ def counter(three: list[Node]) -> Iterator[Counter]:
 def deposed(three: list[Node], leader: Node, name: str) -> Generator[None]:
     """The leader's rqlited is frozen, and the other gateways have found its successor."""
     (process,) = leader.rqliteds(f"{APP}_{name}")
-    process.suspend()
-    try:
+    with frozen([process.pid]):
         for other in (node for node in three if node is not leader):
             with closing(Database([other], name)) as database:
                 database.must("database/query", sql=VALUE, consistency="strong")
         yield
-    finally:
-        process.resume()
 
 
 @pytest.mark.parametrize("name", ["fence", "without-fence"])

@@ -14,6 +14,7 @@ from tests.launcher import Node
 from tests.sql.database import Database
 from tests.sql.hrana import Failed, Socket, execute, stmt
 from tests.sql.revocation import INSERT, Credential, Pending, revoke_in_queue
+from tests.syscalls import frozen
 
 pytestmark = pytest.mark.real
 
@@ -60,11 +61,10 @@ def test_a_read_that_waits_for_a_leader_returns_no_rows(three: list[Node], db: D
     token = Credential(db, "token")
     read = {"database": db.name, "sql": "SELECT * FROM t", "consistency": "strong"}
     with closing(Pending(three[0].gateway, token.bearer, "/v1/database/sql", read)) as pending:
-        with ExitStack() as frozen:
-            for node in three:
-                for process in node.rqliteds(f"{node.app}_{db.name}"):
-                    process.suspend()
-                    frozen.callback(process.resume)
+        processes = [
+            process for node in three for process in node.rqliteds(f"{node.app}_{db.name}")
+        ]
+        with frozen(process.pid for process in processes):
             pending.send_body()
             token.revoke()
         assert pending.response().status == 401
