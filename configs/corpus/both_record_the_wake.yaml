@@ -3,7 +3,7 @@ story: |
   Derived from seed 3019965 of the profile cluster. Two members woke within a millisecond. Both
   requested an epoch to record the wake, each promised itself first, and both retried after the same
   four seconds. While clients kept them busy, no other node learned that the database was awake.
-seed: 16
+seed: 1
 lasts: 62125ms
 nodes: {count: 5, replication_factor: 2, hibernation_timeout: 10s}
 workload:

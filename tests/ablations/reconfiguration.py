@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection
+from types import SimpleNamespace
 from typing import Final
 from unittest.mock import patch
 
@@ -92,7 +93,7 @@ RECONFIGURATION: Final[tuple[Ablation, ...]] = (
     Ablation(
         "H5",
         "a log's end is read while its rqlited runs",
-        replaced(member, "_exited", always),
+        replaced(member, "fence", SimpleNamespace(**vars(fence) | {"has_stopped": always})),
         "restore",
     ),
     Ablation(

@@ -5,9 +5,10 @@ story: |
   sees in the state row that the batch was applied, and acknowledges the write.
 seed: 4
 lasts: 18s
-nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 10s}
+nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 10s, leader: n1}
 workload:
   - {database: myapp/users, node: n1, at: 4s, writes: 1}
+  - {database: myapp/users, node: n1, at: 4900ms, writes: 1}
   - {database: myapp/users, node: n2, at: 11s, writes: 1}
   - {database: myapp/users, node: n2, at: 12s, writes: 1}
   - {database: myapp/users, node: n2, at: 14s, writes: 0}
@@ -16,4 +17,4 @@ faults:
   - {partition: both, node: n2, source: n1, at: 12002ms, for: 300ms}
 expect:
   - {answered: all}
-  - {acknowledged: 3, database: myapp/users}
+  - {acknowledged: 4, database: myapp/users}

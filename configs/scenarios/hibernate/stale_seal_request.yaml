@@ -4,7 +4,7 @@ story: |
   last entry, so it keeps polling, and the others abort that sleep. Back again, n2 votes for the
   next sleep and receives the entry. It must not respond, because there is no request in this epoch.
   Such a response once made n1 commit without the vote of n3, which was live.
-seed: 6
+seed: 9
 lasts: 40s
 nodes: {count: 4, replication_factor: 3, health_interval: 2s, hibernation_timeout: 1s, replace_after: 2s}
 workload:

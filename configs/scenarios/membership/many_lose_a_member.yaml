@@ -3,7 +3,7 @@ story: |
   All databases have three replicas again within seconds. While a new member joins, both others are
   needed for a quorum. To keep that window short, a node joins only as many databases at once as it
   can copy.
-seed: 3
+seed: 1
 lasts: 60s
 nodes: {count: 4, replication_factor: 3, health_interval: 1s, hibernation_timeout: 60s, replace_after: 10s}
 workload:

@@ -12,10 +12,10 @@ workload:
   - {database: shop/orders, at: 11704ms, node: n3}
   - {database: shop/orders, at: {event: "sleep sealed", after: 5ms}, node: n1, cold: true}
   - {database: shop/orders, at: 11645ms, node: n2, writes: 0.0, cold: true}
-  - {database: shop/orders, at: 17189ms, node: n1}
+  - {database: shop/orders, at: 16500ms, node: n1}
 faults:
   - {partition: out, at: 9041ms, node: n3, for: 8289ms}
-  - {partition: in, at: {event: RemoveVoters, after: 2ms}, node: n2, side: [n2]}
+  - {partition: in, at: {event: RemoveVoters, after: 2ms}, node: n2, side: [n2], for: 1400ms}
 expect:
   - {seen: member not admitted, at: 20s}
   - {seen: copy complete, at: 70s}

@@ -2,7 +2,7 @@ title: A paused member finds an expired deadline and an old commit at once (P7)
 story: |
   n2 votes for a sleep and is paused for 15 seconds just before the commit arrives. When it resumes,
   the expired deadline takes precedence over the unread message, so n2 does not stop.
-seed: 69
+seed: 4
 lasts: 60s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 4s}
 workload:

@@ -2,6 +2,7 @@ title: A coordinator's successor arrives after another member has taken over (H4
 story: |
   The messages of n1 are delayed once it has chosen its successor. n2 takes over in a higher epoch.
   The late requests of n1 are rejected, so it publishes nothing.
+seed: 2
 lasts: 30s
 nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 30s}
 workload:
