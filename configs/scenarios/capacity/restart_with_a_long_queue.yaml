@@ -10,7 +10,7 @@ workload:
   - {database: myapp/d, among: 60, node: n3, at: 32s, until: 55s, every: 200ms, writes: 1}
 faults:
   - {stop: node, node: n3, at: 27s, back: 2s}
-  - {slow: start, node: n3, at: 28s, for: 490ms, times: 60}
+  - {slow: start, node: n3, at: 28s, for: 560ms, times: 60}
 expect:
   - answered: all
   - {never: wake failed}
