@@ -198,7 +198,16 @@ RESTORE_PER_TIMEOUT: Final = 1 * SECOND
 """A database stays awake for one hibernation timeout for each such time that its last start needed
 to restore it. With the default timeout, that is 60 times as long as the restore took."""
 MOST_TIMEOUTS: Final = 30
-"""The maximum number of hibernation timeouts for which an unused database stays awake."""
+"""The maximum number of hibernation timeouts for which an unused database stays awake, unless its
+wake is slow."""
+USUAL_COPY: Final = 120
+"""The usual rate at which a wake restores a database, in bytes per µs (MB/s). It predicts the wake
+of a database that has grown since its last one."""
+SLOW_RESTORE: Final = 6 * SECOND
+"""A wake whose restore takes this long leaves too little of its 8 s (R43) for the rest."""
+SLOW_WAKE_TIMEOUT: Final = 7 * 24 * 3600 * SECOND
+"""How long an unused database with such a wake stays awake. It does hibernate in the end, because
+only then are old rows removed from its Raft log."""
 PROBE_RETRY: Final = 1 * SECOND
 STOP_MARGIN: Final = 2 * SECOND
 """This margin is added to the stop timeout. A member that has not reported by then counts as not

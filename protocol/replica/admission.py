@@ -49,11 +49,15 @@ def idle_timeout(turn: Turn, replica: Replica) -> int:
     cost of the database's last wake, unless an operator has set its timeout. On a node that lags,
     a paused database stays as it is, because only its hibernation would take CPU time."""
     timeout = replica.sleeps_after(turn.state.config)
+    if replica.record.preference.sleep_after < 0 and _wakes_slowly(replica):
+        # An eviction to the bucket follows only a hibernation, and must not wait much longer.
+        evict_after = turn.state.config.evict_after or limits.SLOW_WAKE_TIMEOUT
+        return max(timeout * limits.MOST_TIMEOUTS, min(evict_after, limits.SLOW_WAKE_TIMEOUT))
     if overload.lags(turn.state) and replica.process.suspended:
         return timeout * limits.MOST_TIMEOUTS
     if replica.record.preference.sleep_after < 0:
         proportional = timeout * _wake_cost(replica) // limits.RESTORE_PER_TIMEOUT
-        timeout = min(max(timeout, proportional), timeout * limits.MOST_TIMEOUTS)
+        timeout = max(timeout, proportional)
     return timeout
 
 
@@ -69,6 +73,12 @@ def _wake_cost(replica: Replica) -> int:
     """Return the time of the replica's last restore (µs), as far as its size can explain that time.
     So a small database never stays awake for longer, whatever has delayed its start."""
     return min(replica.process.restore_time, replica.process.size // limits.SLOWEST_COPY)
+
+
+def _wakes_slowly(replica: Replica) -> bool:
+    """Return whether the replica's next wake may miss R43, by its last one or by its size."""
+    predicted = replica.process.size // limits.USUAL_COPY
+    return max(_wake_cost(replica), predicted) >= limits.SLOW_RESTORE
 
 
 def start_error(

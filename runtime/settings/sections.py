@@ -113,8 +113,9 @@ class DatabaseSettings:
         duration(0.1, 30 * 86400.0, zero="never"),
         60.0,
         "A database hibernates after it has been idle for this long. A large one whose last wake "
-        "took n seconds to copy it stays awake n times as long, at most 30 times. A paused one "
-        "also stays awake while its node is short of CPU time.",
+        "took n seconds to copy it stays awake n times as long, and one whose wake might take "
+        "more than 8 s stays awake for a week. A paused one also stays awake while its node is "
+        "short of CPU time.",
     )
     create: Literal["write", "explicit"] = setting(
         choice("write", "explicit"),

@@ -21,8 +21,10 @@ from protocol.limits import (
     PROBATION,
     RESTART_BACKOFF_MAX,
     SECOND,
+    SLOW_RESTORE,
     SNAPSHOT_WINDOW,
     UPLOAD_BACKOFF_MAX,
+    USUAL_COPY,
     VOTE_WINDOW,
 )
 from protocol.node import Config
@@ -350,7 +352,10 @@ def _check_liveness(world: World, checks: Checks, scenario: Scenario) -> None:
                 "liveness", f"{whose} answers a strong read of a healed world with: {probe.detail}"
             )
     timeout = scenario.machines.hibernation_timeout
-    if timeout:
+    # A database whose wake would be slow stays awake for a week, which no scenario plays.
+    wakes_slowly = scenario.machines.megabytes * 10**6 // USUAL_COPY >= SLOW_RESTORE
+    hibernates = timeout > 0 and not wakes_slowly
+    if hibernates:
         # A sleep that a late message vetoed is tried again.
         rounds = 3 if scenario.machines.count else 1
         _run(
@@ -398,7 +403,7 @@ def _check_liveness(world: World, checks: Checks, scenario: Scenario) -> None:
                 for process in machine.processes.values()
                 if not data_loss.replicas(world, cluster, process.start.internal)
             ]
-            if timeout and running:
+            if hibernates and running:
                 raise Violation(
                     "R42", f"{machine.name}: everything sleeps, and {len(running)} rqlited run"
                 )

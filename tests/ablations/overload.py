@@ -108,6 +108,12 @@ OVERLOAD: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "wake-cost",
+        "a database hibernates although its wake would take longer than R43 allows",
+        replaced(admission, "_wakes_slowly", nothing),
+        "huge_database_stays_awake",
+    ),
+    Ablation(
+        "wake-cost",
         "a wake that was slow on a strained node keeps its database awake",
         replaced(overload, "strained", nothing),
         UnitTest(

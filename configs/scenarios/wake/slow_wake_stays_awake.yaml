@@ -4,7 +4,7 @@ story: |
   hibernation timeouts, and a client that returns after three finds it awake. The second wake is
   quick, and the database hibernates after one timeout again.
 lasts: 55s
-nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 3s, megabytes: 1000}
+nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 3s, megabytes: 500}
 workload:
   - {database: myapp/users, at: 4s, writes: 1}
   - {database: myapp/users, at: 15s, writes: 1}

@@ -16,6 +16,8 @@ from protocol.wire.messages import CurrentRequest, CurrentResponse
 from tests.protocol.solo import CONFIG, Solo
 
 GIGABYTE = 10**9
+LARGE = GIGABYTE // 2
+"""A database of this size usually wakes within the limit of R43."""
 
 
 def waking() -> tuple[Solo, int, fx.Start]:
@@ -105,9 +107,12 @@ def test_large_database_gets_more_time_for_its_snapshot() -> None:
     assert solo.db.seal
 
 
-def hibernating(size: int) -> Solo:
+def hibernating(size: int, evict_after: int = 0) -> Solo:
     """A hibernating database of this many bytes, whose next start is held."""
-    solo = Solo(evolve(CONFIG, wake_deadline=100 * SECOND), size=size).asleep()
+    config = evolve(CONFIG, wake_deadline=100 * SECOND, evict_after=evict_after)
+    solo = Solo(config, size=size).awake()
+    solo.step(ip.PutToSleep, request=-2)
+    solo.asleep()
     solo.hold.add(fx.Start)
     return solo
 
@@ -132,9 +137,8 @@ def assert_hibernates_after(solo: Solo, timeouts: int) -> None:
 @pytest.mark.parametrize(
     ("size", "seconds", "timeouts"),
     [
-        (GIGABYTE, 0, 1),
-        (GIGABYTE, 5, 5),
-        (GIGABYTE, 40, MOST_TIMEOUTS),
+        (LARGE, 0, 1),
+        (LARGE, 5, 5),
         (GIGABYTE // 10, 40, 5),
         (GIGABYTE // 100, 40, 1),
     ],
@@ -148,6 +152,26 @@ def test_idle_time_grows_with_the_restore_as_far_as_the_size_explains_it(
     assert_hibernates_after(solo, timeouts)
 
 
+@pytest.mark.parametrize(("size", "seconds"), [(GIGABYTE, 0), (LARGE, 7)])
+def test_database_whose_wake_would_take_too_long_hibernates_only_after_a_long_time(
+    size: int, seconds: int
+) -> None:
+    solo = hibernating(size)
+    timeouts = 2 * MOST_TIMEOUTS  # A week of the engine's timers would take too long here.
+    with patch.object(limits, "SLOW_WAKE_TIMEOUT", timeouts * CONFIG.hibernation_timeout):
+        solo.query()
+        restore(solo, seconds)
+        assert_hibernates_after(solo, timeouts)
+
+
+def test_slow_wake_delays_an_eviction_to_the_bucket_only_by_its_own_time() -> None:
+    timeouts = 2 * MOST_TIMEOUTS
+    solo = hibernating(GIGABYTE, evict_after=timeouts * CONFIG.hibernation_timeout)
+    solo.query()
+    restore(solo, 0)
+    assert_hibernates_after(solo, timeouts)
+
+
 def test_idle_time_that_an_operator_has_set_does_not_grow() -> None:
     solo = hibernating(GIGABYTE)
     wanted = {"sleep_after": CONFIG.hibernation_timeout, "replicas": 0}
@@ -158,7 +182,7 @@ def test_idle_time_that_an_operator_has_set_does_not_grow() -> None:
 
 
 def test_waiting_for_a_slot_or_a_quorum_does_not_extend_the_idle_time() -> None:
-    solo = hibernating(GIGABYTE)
+    solo = hibernating(LARGE)
     solo.node.state.starting |= {f"other-{n}" for n in range(CONFIG.starts)}
     solo.query()
     solo.wait(10 * SECOND)
@@ -170,7 +194,7 @@ def test_waiting_for_a_slot_or_a_quorum_does_not_extend_the_idle_time() -> None:
 
 
 def test_restore_on_a_strained_node_does_not_extend_the_idle_time() -> None:
-    solo = hibernating(GIGABYTE)
+    solo = hibernating(LARGE)
     solo.query()
     start, state = solo.release(fx.Start), solo.node.state
     solo.wait(5 * SECOND)
