@@ -23,6 +23,7 @@ from typing import Final, TypeVar
 from protocol.wire.records import Generation, LogEnd, Origin, Position
 from runtime.history import commands, replay
 from runtime.history import segment as segments
+from runtime.history.compaction import CHECKPOINT_ENTRIES
 from runtime.history.errors import Damaged, Gap, HistoryError
 from runtime.history.segment import Pages, Segment, Write
 from runtime.history.timeline import Plan, Step, Timeline
@@ -37,6 +38,8 @@ T = TypeVar("T")
 
 CHAIN: Final = 32
 """The most checkpoints that follow a base in one chain."""
+_FEW_WRITES: Final = 1 / 8
+"""Writes are few while their bytes are at most this share of the checkpoints that they follow."""
 DAMAGED: Final = ".damaged"
 """Ends the name of a segment that has failed its checksums."""
 _ABANDONED_S: Final = 86400.0
@@ -260,21 +263,21 @@ class History:
 
     def checkpoint(self, files: ReplicaFiles, generation: int, cutoff: int = 0) -> Segment | None:
         """Store the replica's newest snapshot. Returns None if no write is new since the last
-        checkpoint, or if rqlited changes the snapshot meanwhile. It never reads the live file
-        (P36). A base older than ``cutoff`` (Unix nanoseconds) gets no more children, so that
-        deleted rows leave with it. A damaged snapshot is not stored, because history is what
-        repairs it. It is marked as suspect, and the result is None."""
+        checkpoint, if the origin still suffices, or if rqlited changes the snapshot meanwhile. It
+        never reads the live file (P36). A base older than ``cutoff`` (Unix nanoseconds) gets no
+        more children, so that deleted rows leave with it. A damaged snapshot is not stored, because
+        history is what repairs it. It is marked as suspect, and the result is None."""
         if (source := snapshot_file(files)) is None:
             return None
         position = Position(generation, int(source.name.split("-")[1]))
         timeline, latest = self.timeline(), clock.now_ns()
         with suppress(Gap):
-            steps = timeline.plan(Origin(self.id, position)).steps
-            own = [step.segment for step in steps if step.segment.history == self.id]
+            plan = timeline.plan(Origin(self.id, position))
+            own = [step.segment for step in plan.steps if step.segment.history == self.id]
             times = [
                 segment.time for segment in own if segment.generation == generation and segment.time
             ]
-            if not times:
+            if not times or self._origin_suffices(plan, cutoff):
                 return None
             latest = max(times)
 
@@ -298,6 +301,23 @@ class History:
             return None
         except ValueError as error:
             raise HistoryError(f"the snapshot of {files.name} cannot be used: {error}") from None
+
+    def _origin_suffices(self, plan: Plan, cutoff: int) -> bool:
+        """Return whether a plan consists of the checkpoints of an import or of a fork's source, and
+        a few writes. A checkpoint's parent is always of its own history, so a new checkpoint would
+        store every page again, whereas those writes are just what differs."""
+        if not plan.chain or plan.chain[-1].history == self.id:
+            return False
+        writes = [step.segment for step in plan.steps if not step.segment.empty]
+        if any(segment.time <= cutoff for segment in writes):
+            return False  # Only a checkpoint lets these writes expire.
+        if sum(step.through - step.after for step in plan.steps) >= CHECKPOINT_ENTRIES:
+            return False
+        try:
+            written, stored = self.sizes(writes), self.sizes(plan.chain)
+        except FileNotFoundError:
+            return False  # A segment was discarded as damaged, and a checkpoint takes its place.
+        return sum(written.values()) <= _FEW_WRITES * sum(stored.values())
 
     def store(
         self,

@@ -5,6 +5,7 @@ Later writes displace both kinds of copies, but an idle database would keep them
 - The Raft log keeps some entries that its snapshot includes, and its free pages have older ones.
   Each member rewrites the log of a hibernating replica, at most once in ``history.keep``. A replica
   that was killed has writes that no snapshot includes, so its database is woken once to take one.
+  A large log is rewritten right after the hibernation, because rqlited never shrinks that file.
 - The outcome of an idempotency key has the rows that its request returned. It is replicated, so one
   member has the writer delete it. That wakes the database once.
 
@@ -47,6 +48,10 @@ _POLL_S: Final = 5.0
 _SWEEP_S: Final = 3600.0
 _WITHOUT_HISTORY_S: Final = 3600.0
 """Takes the place of a ``history.keep`` of 0."""
+_SMALL_LOG: Final = 256 << 10
+_LOG_SHARE: Final = 1 / 4
+"""A sealed replica keeps a Raft log of up to :data:`_SMALL_LOG` bytes, or this share of its
+database file. So a database with a few writes in each wake seldom pays for a rewrite."""
 _EXPIRY_S: Final = 60.0
 _KEYS_READ: Final = 1000
 _OUTCOME_BYTES: Final = 4096
@@ -83,12 +88,14 @@ class Remnants(Service):
         self._keep_s = keep_s or _WITHOUT_HISTORY_S
         self._key_ttl_s = key_ttl_s
         self._postponed: set[str] = set()
-        """The replicas that were awake at the last sweep, or were still being archived. Waiting for
-        the next sweep would not do, because an hourly job may have them awake each time."""
+        """The replicas that have had writes since the last sweep, or were awake or in use at it.
+        Waiting for the next sweep would not do, because an hourly job may have them awake each
+        time."""
         self._woken: dict[str, float] = {}
         """When each database was last woken for a snapshot, by trio's clock."""
         self._oldest: dict[str, tuple[Version, float]] = {}
         """The last result of :func:`_oldest_rows` for each database, with its record's version."""
+        archiver.on_segment.append(lambda history, _: self._postponed.add(history))
 
     async def run(self) -> None:
         state = self._node.state
@@ -100,7 +107,7 @@ class Remnants(Service):
             postponed = self._postponed
             self._postponed = set()
             if trio.current_time() < due:
-                await self._sweep(self._compact_log, postponed)
+                await self._sweep(self._compact_log, sorted(postponed))
                 continue
             await self._sweep(self._compact_log, state.replicas)
             await self._sweep(self._expire_keys, state.replicas)
@@ -130,10 +137,16 @@ class Remnants(Service):
         if self._supervisor.run_of(files.incarnation) is not None or replica.awake:
             self._postponed.add(files.incarnation)
         elif replica.state == "hibernating":
-            compact = partial(self._rewrite, files, replica.record.generation.number)
+            record = replica.record
+            if record.phase == "active":  # The seal is recorded after all members have stopped.
+                self._postponed.add(files.incarnation)
+            compact = partial(
+                self._rewrite, files, record.generation.number, sealed=record.seal is not None
+            )
             try:
                 async with self._archiver.log_lock(files.incarnation):
-                    await self._supervisor.while_stopped(files.incarnation, compact)
+                    if not await self._supervisor.while_stopped(files.incarnation, compact):
+                        self._postponed.add(files.incarnation)
             except _NeedsSnapshot:
                 # While a member is down, a hibernation takes no snapshot, so a wake is of no use.
                 # A wake that has not helped for another reason is not repeated in each sweep.
@@ -143,24 +156,32 @@ class Remnants(Service):
                     self._woken[files.incarnation] = trio.current_time()
                     log.info("woken for a snapshot", incarnation=files.incarnation)
 
-    def _rewrite(self, files: ReplicaFiles, generation: int) -> None:
+    def _rewrite(self, files: ReplicaFiles, generation: int, *, sealed: bool) -> None:
         if self._directories.generation(files) != generation:
             return
         last = (files.compacted if files.compacted.exists() else files.marker).stat().st_mtime
-        if files.raft_log.stat().st_mtime <= last or clock.file_age(last) < self._keep_s:
+        is_old = files.raft_log.stat().st_mtime > last and clock.file_age(last) >= self._keep_s
+        is_large = files.raft_log_bytes > max(_SMALL_LOG, files.file_bytes * _LOG_SHARE)
+        # Without a seal a member may be behind, and would need the whole database in place of the
+        # entries that it lacks.
+        if not (is_old or (is_large and sealed)):
             return
         # The entries may go only if both the snapshot and history have them (H2).
         if snapshot_file(files) is None or files.suspect.exists():
             return
         term, index = snapshot_end(files)
         if any(entry.write() for entry in boltdb.between(files.raft_log, index + 1, 1 << 62)):
-            raise _NeedsSnapshot
+            if is_old:
+                raise _NeedsSnapshot
+            return
         history = self._archiver.history(files.incarnation)
         if history.timeline().archived(generation) < index:
             self._postponed.add(files.incarnation)
             return
         log_check.verify_snapshot(files)  # Afterwards nothing would show that it lacks an entry.
         if (contents := boltdb.compacted(files.raft_log, term, index)) is not None:
+            # A range without writes is not durable by itself, and could not be archived again.
+            history.sync()
             write_atomic(files.raft_log, contents, durable=True, private=True)
             files.compacted.touch()
             log.info("log compacted", incarnation=files.incarnation)

@@ -175,16 +175,17 @@ class Supervisor:
         oldest = trio.current_time() - DAMAGE_KEPT_S
         self._damaged_at = {key: at for key, at in self._damaged_at.items() if at > oldest}
 
-    async def while_stopped(self, incarnation: str, work: Callable[[], None]) -> None:
+    async def while_stopped(self, incarnation: str, work: Callable[[], None]) -> bool:
         """Run ``work`` on a replica's files in a thread, unless they are in use. A start waits
-        until it has ended. Raises what ``work`` raises."""
+        until it has ended. Returns whether it has run, and raises what ``work`` raises."""
         if incarnation in self._runs or incarnation in self._maintained:
-            return
+            return False
         self._maintained[incarnation] = trio.Event()
         try:
             await threads.run(work)
         finally:
             self._maintained.pop(incarnation).set()
+        return True
 
     def terminate(self, incarnation: str, run: int, kill_after: float) -> None:
         """Send SIGTERM now, and SIGKILL ``kill_after`` seconds later. Does nothing if ``run`` is

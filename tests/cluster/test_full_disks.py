@@ -15,7 +15,7 @@ import trio
 from runtime.spawned.cluster import node_rpc
 from tests.cli.command import torpor
 from tests.gateway.gateway_world import kind_of
-from tests.launcher import POLL_INTERVAL, WAIT_TIMEOUT, Node, cluster
+from tests.launcher import POLL_INTERVAL, WAIT_TIMEOUT, Node, cluster, event
 from tests.node import filling
 from tests.waits import until_asleep, until_leader
 
@@ -84,6 +84,8 @@ async def test_P37_all_databases_are_read_and_deleted_from_on_full_disks(disks: 
         await first.execute("awake", SEARCH)
         await first.execute("awake", GROWING_DELETE)
         await hibernate(nodes, "asleep")
+        for node in nodes:  # This frees space, which must not happen after a disk was resized.
+            await node.until(event("log compacted"))
         assert (await torpor(first, "fork", "shop/awake", "shop/fork"))[0] == 0
 
         # A leader that has room does not fill the disks of its followers.

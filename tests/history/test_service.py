@@ -26,6 +26,7 @@ from protocol.wire.records import (
 )
 from runtime.history import segment as segments
 from runtime.history.archiver import Progress
+from runtime.history.compaction import CHECKPOINT_ENTRIES
 from runtime.history.directory import History
 from runtime.history.errors import Expired, Gap, NotYet, Unavailable
 from runtime.history.segment import Segment
@@ -215,6 +216,33 @@ def test_snapshot_with_a_damaged_page_does_not_become_a_checkpoint(tmp_path: Pat
     assert files.suspect.exists()
     file.write_bytes(intact)
     assert [history.checkpoint(files, 1)] == history.segments()
+
+
+@pytest.mark.parametrize(
+    ("after", "through", "ballast", "cutoff", "stored_again"),
+    [
+        pytest.param(1, 5, 100_000, 0, False, id="few writes"),
+        pytest.param(1, 5, 0, 0, True, id="writes that are large for the origin"),
+        pytest.param(1, CHECKPOINT_ENTRIES + 1, 100_000, 0, True, id="many entries"),
+        pytest.param(1, 5, 100_000, START + 5 * HOUR, True, id="expired writes"),
+        pytest.param(3, 5, 100_000, 0, True, id="a gap"),
+    ],
+)
+def test_imported_database_gets_a_checkpoint_unless_its_origin_and_few_writes_give_the_position(
+    tmp_path: Path, after: int, through: int, ballast: int, cutoff: int, stored_again: bool
+) -> None:
+    files, history = Directories(tmp_path).replica("shop_users", ID), History(tmp_path / ID)
+    snapshot = files.rqlite / "rsnapshots" / f"1-{through}-0"
+    snapshot.mkdir(parents=True)
+    (snapshot / "meta.json").touch()
+    file = stored(snapshot.with_suffix(".db"), f"CREATE TABLE t AS SELECT randomblob({ballast})")
+    staged = History(tmp_path / "staged-a")
+    staged.store(file, Position(1, 1), START)
+    history.adopt(staged, staged.segments())
+    history.begin(Generation(origin=Origin(staged.id, Position(1, 1))))
+    segments.write_entries(history.path, ID, 1, after, through, [write(4), write(5)])
+    assert (history.checkpoint(files, 1, cutoff) is not None) == stored_again
+    assert history.timeline().holds(Origin(ID, Position(1, through)))
 
 
 async def test_timestamp_resolves_to_the_last_write_before_it(cluster: Cluster) -> None:
