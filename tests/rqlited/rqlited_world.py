@@ -161,7 +161,9 @@ class Run:
         if response.body == NOT_LEADER:
             async with self.client() as client:
                 status = (await client.request("GET", "/status", WITHIN)).json()
-            response = await self.to_raft_port(statements, leader=status["store"]["leader"]["addr"])
+            if not (leader := status["store"]["leader"]["addr"]):
+                raise RqliteError("leader not found")
+            response = await self.to_raft_port(statements, leader=leader)
         try:
             results = results_of_batch(response)
         except ApiError as error:
