@@ -49,7 +49,7 @@ from tests.history.bucket.conftest import S3
 from tests.history.bucket.seaweed import Seaweed
 from tests.launcher import APP, Node, cluster, event, is_live, joining, merged, single_node
 from tests.ports import free_port
-from tests.waits import inspected, until_all, until_asleep, until_leader, until_paused, until_rows
+from tests.waits import inspected, until_asleep, until_leader, until_paused, until_rows
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
