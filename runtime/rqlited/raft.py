@@ -43,7 +43,8 @@ _WEAK_READ: Final = integer(1, 3) + delimited(
     3, delimited(1, delimited(2, delimited(1, b"SELECT 1"))), integer(3, 1)
 )
 """The command QUERY at the level ``weak``, which only a leader runs."""
-_NOT_LEADER: Final = delimited(1, b"not leader")
+_ERROR: Final = b"\x0a"
+"""A response of the cluster service begins with this tag if it has an error."""
 _APPEND_ENTRIES: Final = b"\x00"
 _REQUEST_VOTE: Final = b"\x01"
 _TIMEOUT_NOW: Final = b"\x03"
@@ -191,7 +192,8 @@ async def _leads(run: Run, address: str) -> bool | None:
     login = delimited(4, delimited(1, USER.encode()), delimited(2, run.http.password.encode()))
     with suppress(*_BROKEN):
         async with _connected(run, address, _CLUSTER_SERVICE) as stream:
-            return await _command(stream, _WEAK_READ + login) != _NOT_LEADER
+            # The error is "not leader", or "store not open" while a start restores its snapshot.
+            return not (await _command(stream, _WEAK_READ + login)).startswith(_ERROR)
     return None
 
 
