@@ -40,6 +40,8 @@ _FORGOTTEN: Final = 0.1
 REPEATED_WITHIN_S: Final = 2.0
 """How long the step of a session goes on after its client has left, because the client may repeat
 it on another connection."""
+_BESIDE_ONE: Final = 1 / 16
+"""The share of a database's memory that its other sandboxes may have beside one that needs all."""
 _REPORTED_S: Final = 1.0
 """A statement that is stopped counts as a use of its share only after it has run for this long."""
 MEASURED_S: Final = 0.002
@@ -149,7 +151,11 @@ class Budgets:
                 account.unmeasured_s = 0.0
         for tenant in {account.tenant for account in accounts}:
             own = [account for account in self.accounts if account.tenant == tenant]
-            self._enforce(own, "memory", self._limits.memory_bytes)
+            # A statement that has nearly all of the memory runs on to its own limit. Its error then
+            # says that it is too large, and not that it may be repeated.
+            memory = [account.memory for account in own]
+            if sum(memory) - max(memory, default=0) > self._limits.memory_bytes * _BESIDE_ONE:
+                self._enforce(own, "memory", self._limits.memory_bytes)
             if self._limits.scratch_bytes:
                 self._enforce(own, "files", self._limits.scratch_bytes)
             # Idle sessions keep their files for minutes. They may have only half of the spare disk,

@@ -58,13 +58,15 @@ async def test_statement_that_exceeds_a_resource_limit_fails_without_affecting_o
         one_database(tmp_path, "CREATE TABLE t (a)", **limits) as world,
         world.client() as client,
     ):
-        async with trio.open_nursery() as nursery:
-            for sql in expected:
-                nursery.start_soon(attack, sql)
-            while len(failures) < len(expected):
-                answer = await post(client, "exec", sql="INSERT INTO t VALUES (1)")
-                assert answer.status_code == 200, answer.text
-                await trio.sleep(0.1)
+        # Beside the other attacks, the huge one could exceed the budget of the database first.
+        for attacks in ({HUGE}, expected.keys() - {HUGE}):
+            async with trio.open_nursery() as nursery:
+                for sql in attacks:
+                    nursery.start_soon(attack, sql)
+                while attacks - failures.keys():
+                    answer = await post(client, "exec", sql="INSERT INTO t VALUES (1)")
+                    assert answer.status_code == 200, answer.text
+                    await trio.sleep(0.1)
         assert [failures[sql] for sql in expected] == [*expected.values()]
         await until(lambda: not running(world))
 
