@@ -85,8 +85,6 @@ TIMER_WORK: Final = 100
 STEP_WORK: Final = 4 * MILLISECOND
 """The CPU time that a node needs for one input, including libp2p and the effects of the step. A
 wake and a sleep cost three nodes 380 ms for 100 inputs."""
-PAUSE_STEP_WORK: Final = 1000
-"""The same for an input of a pause or a lease, which stores nothing and starts no process."""
 QUERY_WORK: Final = 1 * MILLISECOND
 """The CPU time that a gateway worker needs for one query. A real query takes 0.3 ms if there are
 many, and 2 ms if it comes alone."""

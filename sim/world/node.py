@@ -15,7 +15,6 @@ from attrs import evolve
 from protocol import inputs
 from protocol.effects import NOTHING, Effects
 from protocol.node import Node
-from protocol.wire import messages
 from sim import timings
 from sim.streams import between
 from sim.world import paths
@@ -47,13 +46,6 @@ NOTED: Final = frozenset(
 )
 """The inputs that the executor has to know of: requests that it must answer later, and workers that
 join."""
-OF_PAUSES: Final = frozenset(
-    (
-        *(inputs.UsageChanged, inputs.FollowersChecked, inputs.LeaseWanted),
-        *(messages.LeaseRequest, messages.LeaseResponse, messages.Following),
-    )
-)
-"""The inputs and messages that cost ``timings.PAUSE_STEP_WORK``."""
 
 
 class NodeProcess:
@@ -90,9 +82,7 @@ class NodeProcess:
     def feed(self, kind: type, *fields: Any) -> None:
         """Queue an input. Its ``now`` is set when the engine steps it."""
         if self.alive:
-            cheap = (type(fields[1]) if kind is inputs.Received else kind) in OF_PAUSES
-            work = timings.PAUSE_STEP_WORK if cheap else timings.STEP_WORK
-            self.machine.host.run(self, work, self._take, kind, fields)
+            self.machine.host.run(self, timings.STEP_WORK, self._take, kind, fields)
 
     def _take(self, kind: type, fields: tuple[Any, ...]) -> None:
         if not self.alive:

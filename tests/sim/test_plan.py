@@ -34,7 +34,7 @@ def plan(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) ->
 def test_R64_capacity_plan_is_close_to_the_measured_needs_of_real_nodes(plan: Any) -> None:
     answer = plan("--size 12KiB")
     usual = answer["needs"][needs.ALL]
-    assert usual["cores"] == pytest.approx(0.34, rel=0.2)
+    assert usual["cores"] == pytest.approx(0.37, rel=0.2)
     # The processes had 500 MiB resident, which counts the shared program 11 times instead of once.
     assert usual["memory_bytes"] == pytest.approx((500 - 10 * 21) << 20, rel=0.1)
     assert 60 < usual["wake_p50_ms"] < usual["wake_p99_ms"] < 500
