@@ -74,7 +74,11 @@ def failures(name: str, responses: Sequence[Response], objective: Objective | No
 def latencies(responses: Sequence[Response]) -> list[Figure]:
     """Return p50 and p99 of the reads and of the writes that were served, if there are any."""
     return [
-        Figure(f"{kind}_p{percent}", percentile([one.ms for one in served], percent / 100), "ms")
+        Figure(
+            f"{kind}_p{percent}",
+            percentile([response.ms for response in served], percent / 100),
+            "ms",
+        )
         for kind, served in _served(responses).items()
         for percent in (50, 99)
     ]
@@ -202,7 +206,7 @@ async def _pages(run: Run, load: Load) -> list[Figure]:
 def _median_ms(responses: Sequence[Response]) -> float:
     """The generator's timer is up to a millisecond late, which would bring all ratios nearer to 1.
     So these times count from when a request was sent."""
-    served = [one.ms - one.late_ms for one in responses if not one.failure]
+    served = [response.ms - response.late_ms for response in responses if not response.failure]
     if not served:
         raise BenchFailed(f"all requests failed, the first with {responses[0].failure}")
     return statistics.median(served)
@@ -221,7 +225,10 @@ async def _overload(run: Run, load: Load) -> list[Figure]:
         raise BenchFailed("no request was served before the overload: raise --warm-up")
     seconds = traffic.recovery(before, after, ended)
     note = "not recovered when the run ended" if seconds >= load.warm_up else ""
-    served = sum(not one.failure and one.request.at + one.ms / 1e3 < ended for one in during)
+    served = sum(
+        not response.failure and response.request.at + response.ms / 1e3 < ended
+        for response in during
+    )
     return [
         Figure("recovery", seconds, "s", None, RECOVERY, note, {"recovered": not note}),
         Figure("served_in_overload", served / load.seconds, "/s", note=f"of {load.rate}"),

@@ -136,7 +136,7 @@ def test_P30_a_late_batch_is_not_done_before_the_local_rqlited_has_responded() -
 
 
 @pytest.mark.parametrize("end", ["deadline", "election"])
-def test_batch_to_a_leader_that_has_vanished_is_done_once_nobody_waits(end: str) -> None:
+def test_batch_to_an_unreachable_leader_ends_when_its_caller_stops_waiting(end: str) -> None:
     """Otherwise its permit would keep the local replica awake for ever."""
 
     async def story(server: Server, upstream: Upstream, url: str) -> None:
