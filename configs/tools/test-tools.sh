@@ -1,8 +1,8 @@
 #!/bin/sh
 # Provides the programs that only tests need: test-tools.sh VENV. Chromium opens the console, promtool
 # validates metrics, alerts and the dashboard, SeaweedFS (weed) is an S3 server, HAProxy is the guide's
-# load balancer, sqlite3 is the oracle of imports, and strace makes a process's fsync hang. Those on
-# PATH are used as they are.
+# load balancer, sqlite3 is the oracle of imports, strace makes a process's fsync hang, and PostgreSQL
+# is the baseline of a benchmark. Those on PATH are used as they are.
 set -eu
 
 bin=$(cd "${1:?usage: test-tools.sh venv}/bin" && pwd)
@@ -16,6 +16,15 @@ if ! has weed; then
     fi
     micromamba create --quiet --yes --prefix "${bin%/bin}/seaweedfs" --channel conda-forge seaweedfs=4.18
     ln -sf ../seaweedfs/bin/weed "$bin/weed"
+fi
+
+if ! has postgres && ! ls /usr/lib/postgresql/*/bin/postgres >/dev/null 2>&1; then
+    if ! has micromamba; then
+        echo "torpor: the tests need PostgreSQL; install it, or put micromamba on PATH" >&2
+        exit 1
+    fi
+    micromamba create --quiet --yes --prefix "${bin%/bin}/postgresql" --channel conda-forge postgresql=17
+    ln -sf ../postgresql/bin/postgres "$bin/postgres"
 fi
 
 has chromium && has haproxy && has promtool && has sqlite3 && has strace && exit

@@ -82,6 +82,12 @@ same clock. A request reads it many times, so it does not go through :data:`CURR
 for all nodes of a process, and a simulation replaces it for all of them."""
 
 
+def suspended() -> float:
+    """Return for how many seconds this machine has been suspended since its start, or a little
+    less."""
+    return time.clock_gettime(time.CLOCK_BOOTTIME) - time.monotonic()
+
+
 def wall_ns() -> int:
     """Return this machine's wall clock, in Unix nanoseconds. It may be wrong."""
     return CURRENT.get().wall_ns()

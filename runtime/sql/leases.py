@@ -3,6 +3,9 @@
 The node obtains one lease for all databases that it leads (:mod:`protocol.replica.lease`). It does
 so only when a worker asks, and the worker asks again before the lease ends for as long as reads
 come. So a busy node's reads never wait, and an idle node sends nothing.
+
+Leases are measured on the monotonic clock, which stands still while the machine is suspended. The
+other nodes' promises end meanwhile, so a suspension ends all leases.
 """
 
 from __future__ import annotations
@@ -17,6 +20,7 @@ from attrs import define, field
 
 from protocol import limits
 from protocol.workers import LeaseGranted, LeaseWanted
+from runtime.machine.clock import suspended
 
 RENEW_S: Final = limits.READ_LEASE / limits.SECOND / 2
 """A read that finds less of its lease left than this requests the next one."""
@@ -24,6 +28,8 @@ WAIT_S: Final = 0.5
 """A read waits this long for a lease. Then it goes through Raft's log, which needs no node."""
 _REPEAT_S: Final = 0.025
 """The time until a request is first repeated. It doubles with each repetition."""
+_SUSPENSION_S: Final = (limits.LEASE_PROMISE - limits.READ_LEASE) / limits.SECOND / 2
+"""A shorter suspension does no harm, because a promise outlasts its lease."""
 
 
 @define
@@ -44,8 +50,18 @@ class Leases:
         self._send = send
         self._clock = clock
         self._leases: dict[str, _Lease] = {}
+        self._suspended = suspended()
+        self._void_until = -math.inf
+        """A lease that ends by this time was requested before the last suspension."""
+
+    def _after_suspension(self) -> None:
+        self._suspended = suspended()
+        self._void_until = self._clock() + limits.READ_LEASE / limits.SECOND
+        self._leases.clear()
 
     def grant(self, granted: LeaseGranted) -> None:
+        if granted.until / limits.SECOND <= self._void_until:
+            return
         for incarnation in granted.incarnations:
             lease = self._of(incarnation)
             lease.until = max(lease.until, granted.until / limits.SECOND)
@@ -64,6 +80,8 @@ class Leases:
     def covers(self, incarnation: str, arrived: float) -> bool:
         """Return whether no other node can have led the database at the time ``arrived``. This also
         requests the next lease when that is due."""
+        if suspended() > self._suspended + _SUSPENSION_S:
+            self._after_suspension()
         lease = self._leases.get(incarnation) or self._of(incarnation)
         if lease.until - arrived < RENEW_S and arrived >= lease.requested_at + _REPEAT_S:
             lease.requested_at = self._clock()

@@ -12,6 +12,7 @@ import shutil
 import signal
 import struct
 import subprocess
+import sys
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
@@ -89,14 +90,11 @@ async def _exchange(connection: _Connection, kind: bytes, payload: bytes) -> byt
 def programs() -> Path:
     """Return the directory of PostgreSQL's programs. Debian keeps them off the PATH. Raises
     :class:`BenchFailed`."""
-    if on_path := shutil.which("postgres"):
+    if on_path := shutil.which("postgres") or shutil.which("postgres", path=f"{sys.prefix}/bin"):
         return Path(on_path).resolve().parent
     if debian := sorted(Path("/usr/lib/postgresql").glob("*/bin/postgres")):
         return debian[-1].parent
-    raise BenchFailed(
-        "PostgreSQL is not installed: install the package postgresql of Debian, or that of "
-        "conda-forge and put it on the PATH"
-    )
+    raise BenchFailed("PostgreSQL is not installed: run `make test-tools`")
 
 
 @asynccontextmanager

@@ -13,8 +13,7 @@ import pytest
 import trio
 
 from runtime.spawned.node import NodeDidNotStart, port_blocks
-from tests.bench import postgres
-from tests.bench.figures import BenchFailed, Figure, Objective, as_json, broken
+from tests.bench.figures import Figure, Objective, as_json, broken
 from tests.spawned.leftovers import REPOSITORY, leftovers
 
 
@@ -177,10 +176,6 @@ async def test_tenants_benchmark_wakes_its_clones_and_finds_their_writes(tmp_pat
 async def test_tenants_benchmark_sends_the_same_pages_to_torpor_and_postgres(
     tmp_path: Path,
 ) -> None:
-    try:
-        postgres.programs()
-    except BenchFailed as missing:
-        pytest.skip(str(missing))
     options = "--case pages --tenants 3 --seconds 1 --against postgres"
     code, report = await bench(tmp_path, "tenants", *options.split())
     assert code == 0, report

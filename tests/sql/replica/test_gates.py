@@ -3,11 +3,15 @@ use plain objects, without a process or a real clock."""
 
 from __future__ import annotations
 
+import time
+
 import hypothesis.strategies as st
+import pytest
 from hypothesis import given, settings
 from hypothesis.stateful import Bundle, RuleBasedStateMachine, consumes, invariant, rule
 
-from protocol.workers import GateAck, Used
+from protocol.limits import READ_LEASE, SECOND
+from protocol.workers import GateAck, LeaseGranted, Used
 from runtime.channel.frames import Gate, Hold
 from runtime.sql.gates import REPORT_S, Gates, Permit
 
@@ -300,3 +304,25 @@ def test_pause_drains_the_gate_until_its_deadline_or_the_next_run() -> None:
     assert s.enter() is None
     s.gates.update(Gate("i1", "app", "users", 2, True, "http://127.0.0.1:5001", run=1))
     assert (s.enter() is not None, drained) == (True, [1])
+
+
+def test_P80_suspension_of_the_machine_ends_the_leases(monkeypatch: pytest.MonkeyPatch) -> None:
+    """No test can suspend its machine. Its effect is that only the boot clock goes on."""
+    s = Station()
+    leases = s.gates.leases
+
+    def grant(requested_at: float) -> None:
+        leases.grant(LeaseGranted(round(requested_at * SECOND) + READ_LEASE, ("i1",)))
+
+    before = s.now
+    grant(before)
+    assert leases.covers("i1", s.now)
+    read = time.clock_gettime
+    monkeypatch.setattr(time, "clock_gettime", lambda clock: read(clock) + 60)
+    s.now += 0.01
+    assert not leases.covers("i1", s.now)
+    grant(before)  # This one was on its way.
+    assert not leases.covers("i1", s.now)
+    s.now += 0.01
+    grant(s.now)
+    assert leases.covers("i1", s.now)
