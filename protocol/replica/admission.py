@@ -281,7 +281,8 @@ def _leaving(turn: Turn) -> list[Replica]:
 
 
 def _idle(turn: Turn) -> list[Replica]:
-    """Return the databases that could sleep now, least recently used first."""
+    """Return the databases that could sleep now, least recently used first. Those whose wake
+    is slow come last."""
     idle = [
         replica
         for replica in _awake(turn)
@@ -291,6 +292,7 @@ def _idle(turn: Turn) -> list[Replica]:
         idle,
         key=lambda replica: (
             replica.sleep.requested_until,
+            _wakes_slowly(replica),
             replica.sleep.last_used,
             replica.incarnation,
         ),
@@ -362,7 +364,8 @@ def _missing_spares(state: NodeState, app: str) -> list[tuple[str, int]]:
 def on_spare_timer(turn: Turn, app: str) -> None:
     """Evict databases until the spare slots are free again, after a database of ``app`` has
     started. No client waits for these evictions, so they leave alone what was used lately. A node
-    whose databases are all in regular use would otherwise evict and wake them in turn."""
+    whose databases are all in regular use would otherwise evict and wake them in turn. A
+    database whose wake is slow gives up its slot only when a client needs that."""
     missing = _missing_spares(turn.state, app)
     if not missing:
         return
@@ -375,7 +378,9 @@ def on_spare_timer(turn: Turn, app: str) -> None:
         for replica in _of(whose, _idle(turn)):
             if turn.now < replica.sleep.requested_until:
                 leaving.add(replica.incarnation)
-            elif turn.now >= replica.sleep.last_used + limits.SPARE_IDLE:
+            elif turn.now >= replica.sleep.last_used + limits.SPARE_IDLE and not _wakes_slowly(
+                replica
+            ):
                 unused.append(replica)
         _evict(turn, unused, count - len(leaving), limits.SPARE_IDLE)
 

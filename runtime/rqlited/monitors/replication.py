@@ -36,9 +36,9 @@ INTERVAL_S: Final = 5.0
 STUCK_AFTER_S: Final = 15.0
 """A leader waits for at most 10.24 s before it tries a follower again that has failed."""
 REQUEST_TIMEOUT_S: Final = 3.0
-CHECKED_WITHIN_S: Final = 3.0
-"""A leader's node checks a follower that is behind more often than this. The time is shorter than
-the interval, so that this monitor's own requests do not keep a database running."""
+CHECKED_WITHIN_S: Final = 1.75
+"""A leader's node checks a follower that is behind more often than this. The time is well below
+half the interval, so that the requests of two followers do not keep each other going."""
 
 log = structlog.stdlib.get_logger("rqlited")
 
