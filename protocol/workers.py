@@ -47,6 +47,8 @@ class DatabaseRequest:
     disk_short: bool = False
     """The query writes, and this node's disk is below its reserve. So route it to the other
     members, if the healthy ones are a majority (P78)."""
+    passive: bool = False
+    """The query is no use of the database. It neither prevents a sleep nor ends one."""
 
 
 @frozen
@@ -225,3 +227,5 @@ class Described:
     phase: Phase | None
     """The database's phase, or None if the database was dropped."""
     token_generation: int = 0
+    restored: int = 0
+    """The generation that the database's last restore or recovery has begun, or 0."""

@@ -44,6 +44,7 @@ nav:
       - guide/settings-file.md
       - guide/connecting.md
       - guide/libsql-clients.md
+      - guide/local-copies.md
       - guide/console.md
       - guide/mcp.md
       - guide/security.md
@@ -85,6 +86,7 @@ nav:
       - design/hibernation.md
       - design/history.md
       - design/gateway.md
+      - design/local-copies.md
       - design/cluster.md
       - design/membership.md
       - design/backup.md

@@ -62,10 +62,13 @@ def on_request(turn: Turn, query: DatabaseRequest) -> None:
     elsewhere = query.elsewhere or (query.disk_short and health.dispensable(turn, record))
     if replica is not None and replica.starting and _is_bypassed(turn, replica):
         elsewhere = True
-    if replica is None or _lost(replica) or (elsewhere and routing.serves(turn, record)):
+    if query.passive and _is_falling_asleep(record, replica):
+        turn.answer(query.request, "busy", f"{label_of(internal)} is falling asleep: retry")
+    elif replica is None or _lost(replica) or (elsewhere and routing.serves(turn, record)):
         routing.route(turn, record, query.request)
     elif replica.serving and replica.process.ready:
-        voting.used(turn, replica, "a query arrived")
+        if not query.passive:
+            voting.used(turn, replica, "a query arrived")
         turn.answer(query.request)
     elif replica.state not in ("quarantined", "dropped"):
         _wait(turn, replica, query.request)
@@ -75,6 +78,13 @@ def on_request(turn: Turn, query: DatabaseRequest) -> None:
             "instance-failed",
             f"{label_of(internal)} is {replica.state}: {replica.error}",
         )
+
+
+def _is_falling_asleep(record: Record, replica: Replica | None) -> bool:
+    """Return whether a query would veto a sleep of the database, or end one."""
+    if replica is None or _lost(replica):
+        return record.phase == "hibernating"
+    return replica.state == "hibernating" or bool(replica.closing or replica.following)
 
 
 def resume(turn: Turn, internal: str) -> None:

@@ -39,8 +39,11 @@ def on_describe(turn: Turn, query: DescribeDatabase) -> None:
         turn.answer(query.request, "instance-failed", detail)
     else:
         state.described.add(record.incarnation)
+        restored = record.receipts[-1].generation if record.receipts else 0
         turn.act(
-            Described(query.request, record.incarnation, record.phase, record.token_generation)
+            Described(
+                query.request, record.incarnation, record.phase, record.token_generation, restored
+            )
         )
 
 

@@ -1,4 +1,4 @@
-"""The wire format of Protocol Buffers, as far as rqlited's commands need it.
+"""The wire format of Protocol Buffers, as far as rqlited and local copies need it.
 
 Only a handful of fields are used, so there is no generated code. All their numbers are below 16, so
 a tag is one byte.
@@ -16,15 +16,16 @@ _DELIMITED: Final = 2
 
 def integer(number: int, value: int) -> bytes:
     """Encode a field whose value is an unsigned integer, a member of an enum, or a boolean."""
-    return bytes([number << 3 | _VARINT]) + _varint(value)
+    return bytes([number << 3 | _VARINT]) + varint(value)
 
 
 def delimited(number: int, *parts: bytes) -> bytes:
     """Encode a field whose value is bytes, text or a message. The value is ``parts`` joined."""
-    return b"".join((bytes([number << 3 | _DELIMITED]), _varint(sum(map(len, parts))), *parts))
+    return b"".join((bytes([number << 3 | _DELIMITED]), varint(sum(map(len, parts))), *parts))
 
 
-def _varint(value: int) -> bytes:
+def varint(value: int) -> bytes:
+    """Encode an unsigned integer without a tag."""
     encoded = bytearray()
     while value > 127:
         encoded.append(value & 127 | 128)
@@ -45,7 +46,7 @@ def fields(data: bytes) -> Iterator[tuple[int, Any]]:
             value = shift = 0
             while True:
                 if at >= end or shift > 63:
-                    raise ValueError("a command is cut short")
+                    raise ValueError("a message is cut short")
                 byte, at = data[at], at + 1
                 value |= (byte & 127) << shift
                 if byte < 128:
@@ -55,7 +56,7 @@ def fields(data: bytes) -> Iterator[tuple[int, Any]]:
             yield tag >> 3, value
         else:
             if (at := at + value) > end:
-                raise ValueError("a command is cut short")
+                raise ValueError("a message is cut short")
             yield tag >> 3, data[at - value : at]
 
 

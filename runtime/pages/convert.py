@@ -20,7 +20,7 @@ from typing import Any, BinaryIO, Final
 import apsw
 import msgspec
 
-from runtime.pages import layout
+from runtime.pages import layout, trail
 from runtime.pages.layout import PAGE, USABLE, AppliedMigration
 from runtime.pages.outer import FREE, OuterFile
 
@@ -48,8 +48,8 @@ def reserve_bytes(db: Any) -> None:
 
 
 def wrap(inner: Path, into: Path, metadata: Metadata) -> None:
-    """Write a new outer file. ``inner`` must have been created after :func:`reserve_bytes`. Raises
-    apsw.Error and OSError."""
+    """Write a new outer file. ``inner`` must have been created after :func:`reserve_bytes`, and
+    with ``secure_delete``. Raises apsw.Error and OSError."""
     into.write_bytes(layout.empty_file())
     db: Any = apsw.Connection(str(into))
     with closing(db), inner.open("rb") as file:
@@ -59,6 +59,7 @@ def wrap(inner: Path, into: Path, metadata: Metadata) -> None:
         db.executemany("INSERT INTO migrations VALUES (?, ?, ?, ?, ?, ?)", metadata.migrations)
         head = layout.new_head() if inner.stat().st_size else layout.EMPTY_HEAD
         db.execute("UPDATE state SET foreign_keys = ?, head = ?", (metadata.foreign_keys, head))
+        db.execute("INSERT INTO trail VALUES (0, NULL, ?, ?)", (head, trail.packed(())))
         db.execute("COMMIT")
 
 

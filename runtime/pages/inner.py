@@ -80,6 +80,11 @@ class InnerFile(File):
         return self.pages_in_use - layout.pages_in_use(self.outer.page(1))
 
     @property
+    def appended(self) -> range:
+        """The pages that its own writes have added at the end. Those that are free have no edit."""
+        return range(self._stored_count + 1, self._count + 1)
+
+    @property
     def schema_cookie(self) -> int:
         return int.from_bytes(self._page(1)[40:44])
 

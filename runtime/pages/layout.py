@@ -50,7 +50,8 @@ VERSION: Final = 1
 EMPTY_HEAD: Final = 0
 """The head of an inner file without pages."""
 STATE_ROOT, PAGES_ROOT = 3, 4
-"""The root pages of the first two tables. The schema never changes, so they never move."""
+"""The root pages of the first two tables. Tables are only ever added after them, so they never
+move."""
 
 _OFFSET: Final = f"new.at % {PAGE}"
 _BYTES: Final = f"substr(new.bytes, 1, {STORED} - {_OFFSET})"
@@ -82,6 +83,9 @@ INSERT INTO state VALUES (0, 0, 0, 0, 1, {EMPTY_HEAD});
 """
 """``staged`` has the edits of a large transaction until it commits, and ``keys`` has idempotency
 keys. With ``auto_vacuum``, the file gives the space of deleted rows back at each commit."""
+TRAIL: Final = "CREATE TABLE IF NOT EXISTS trail (n INTEGER PRIMARY KEY, base, head, pages)"
+"""The table of :mod:`runtime.pages.trail`, which Torpor 0.4.0 has added. An older file gets it from
+its next writer."""
 
 Edits = dict[int, bytes]
 """Maps a position in the inner file to the bytes to put there. The edits are applied in the order
@@ -148,7 +152,7 @@ def empty_file() -> bytes:
     """Return the outer file of a new database, whose inner file has no pages. It is in WAL mode."""
     connection: Any = apsw.Connection(":memory:")
     with closing(connection):
-        connection.execute(SCHEMA).fetchall()
+        connection.execute(SCHEMA + TRAIL).fetchall()
         file: bytes = connection.serialize("main")
     return file[:18] + b"\2\2" + file[20:]
 

@@ -201,6 +201,9 @@ class Call(msgspec.Struct, frozen=True):
     settling: bool = False
     """Whether the call's session is unreachable, so that the call only resolves the outcome of its
     step."""
+    passive: bool = False
+    """The call is no use of its database, so it neither keeps that awake nor wakes it. It fails
+    with ``busy`` if it finds a database that is falling asleep."""
     schema: int = 0
     """Its statements run only if the database has the migration with this number."""
     schema_digest: str = ""

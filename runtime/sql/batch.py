@@ -38,7 +38,7 @@ import orjson
 from attrs import frozen
 
 from runtime.encoding.protobuf import delimited, integer
-from runtime.pages.layout import Edits, is_valid_edit
+from runtime.pages.layout import TRAIL, Edits, is_valid_edit
 from runtime.sql.messages import STAGE_BYTES, ChangeSet, WriterState
 
 Sql = list[Any]
@@ -72,6 +72,11 @@ _ERASE: Final = "PRAGMA secure_delete = 1"
 _END_ERASE: Final = "PRAGMA secure_delete = 0"
 """An outcome may have a tenant's rows, so SQLite has to overwrite a deleted one. The setting must
 not outlast its entry, or the bytes of a replica would depend on when its rqlited has started."""
+_LAST_OF_TRAIL: Final = "n FROM trail ORDER BY n DESC LIMIT 1"
+_TRAIL_PAGES: Final = 256
+"""The trail keeps at least this many page writes."""
+_TRIM_EVERY: Final = 32
+"""One in so many batches deletes the oldest rows of the trail."""
 _decode_edits: Final = msgspec.msgpack.Decoder(Edits).decode
 
 
@@ -168,7 +173,7 @@ def is_accepted(results: Sequence[dict[str, Any]]) -> bool:
 def takeover(writer: int) -> list[Sql]:
     """Return the statements that issue the next fencing token. After them, no earlier batch can
     take effect any more. The last result is the row of :data:`POSITION`."""
-    return [[f"{_NEXT_TOKEN}?", writer], ["DELETE FROM staged"], [POSITION]]
+    return [[f"{_NEXT_TOKEN}?", writer], ["DELETE FROM staged"], [TRAIL], [POSITION]]
 
 
 def expiry(before: int) -> list[Sql]:
@@ -235,6 +240,7 @@ def _apply(changes: ChangeSet, accepted: str) -> Iterator[Sql]:
         yield [f"INSERT INTO edits SELECT at, bytes {rows} ORDER BY n; DELETE {rows}"]
     if changes.edits:
         yield [f"INSERT INTO edits SELECT {_EDITS} WHERE {accepted}", *_packed(changes.edits)]
+    yield from _extend_trail(changes, accepted)
     if changes.migrations is not None:
         values = ", ".join(f"value ->> {column}" for column in range(6))
         yield [f"DELETE FROM migrations WHERE {accepted}"]
@@ -242,6 +248,17 @@ def _apply(changes: ChangeSet, accepted: str) -> Iterator[Sql]:
             f"INSERT INTO migrations SELECT {values} FROM json_each(?) WHERE {accepted}",
             msgspec.json.encode(changes.migrations).decode(),
         ]
+
+
+def _extend_trail(changes: ChangeSet, accepted: str) -> Iterator[Sql]:
+    """Append a change set to the trail, if there is one or it may begin
+    (:mod:`runtime.pages.trail`)."""
+    row = f"n + {min(max(changes.pages, 1), 1 << 32)}, {changes.base}, {changes.head}, ?"
+    last = "coalesce(max(n), 0) AS n FROM trail" if changes.is_whole else _LAST_OF_TRAIL
+    yield [f"INSERT INTO trail SELECT {row} FROM (SELECT {last}) WHERE {accepted}", changes.touched]
+    if changes.head % _TRIM_EVERY == 0:
+        kept = f"max({_TRAIL_PAGES}, (SELECT max(n) FROM pages))"
+        yield [f"DELETE FROM trail WHERE n < (SELECT max(n) FROM trail) - {kept} AND {accepted}"]
 
 
 def _packed(edits: Edits) -> tuple[bytes, str]:

@@ -7,6 +7,7 @@ A database may hibernate only when no query is in flight (P30). So:
 - When a gate closes, the worker acknowledges it with the number of queries in flight *for that
   incarnation*, including those of earlier generations. The node votes for sleep only at 0. After
   that, nothing enters until the gate opens with a higher generation.
+- A *passive* query counts as in flight for that, but is not reported as a use of the database.
 - Each change of a gate ends the database's lease before it is acknowledged (P80).
 - Releasing a permit twice counts once. Otherwise a database could hibernate under a query.
 - A frame with a lower generation than the known one is ignored, and not acknowledged.
@@ -40,6 +41,7 @@ class Permit:
 
     incarnation: str
     url: str = field(repr=False)
+    passive: bool = False
     released: bool = False
 
 
@@ -48,10 +50,12 @@ class _Counts:
     """The queries of one incarnation, over all generations of its gate."""
 
     in_flight: int = 0
+    passive: int = 0
+    """How many of those are passive."""
     unreported: int = 0
     """Queries that have entered since the last report to the node."""
     reported_in_flight: int = 0
-    """What the last report gave as in flight."""
+    """What the last report or acknowledgement gave as in flight."""
     reported_at: float = float("-inf")
     hold: Hold | None = None
     held_until: float = 0.0
@@ -125,6 +129,7 @@ class Gates:
 
     def _acknowledge(self, gate: Gate, counts: _Counts) -> None:
         self.send(GateAck(0, self.worker, gate.incarnation, gate.generation, counts.in_flight))
+        counts.reported_in_flight = counts.in_flight
 
     def forget(self, incarnation: str) -> None:
         """Remove the gate of a database. Its queries that are still in flight stay counted."""
@@ -134,7 +139,7 @@ class Gates:
             del self._named[gate.app, gate.name]
         self._drop_if_idle(incarnation)
 
-    def enter(self, app: str, name: str) -> Permit | None:
+    def enter(self, app: str, name: str, *, passive: bool = False) -> Permit | None:
         """Return a permit if the gate is open, or None if the query has to wait.
 
         The first query after a quiet second is reported at once, before any later acknowledgement
@@ -151,6 +156,9 @@ class Gates:
         if counts.hold is not None and counts.hold.run == gate.run and now < counts.held_until:
             return None
         counts.in_flight += 1
+        if passive:
+            counts.passive += 1
+            return Permit(incarnation, gate.url, passive=True)
         counts.unreported += 1
         if now - counts.reported_at >= REPORT_S:
             self._report(incarnation, counts, now)
@@ -170,7 +178,8 @@ class Gates:
         assert not permit.released
         counts = self._counts[permit.incarnation]
         counts.in_flight += 1
-        return Permit(permit.incarnation, permit.url)
+        counts.passive += permit.passive
+        return Permit(permit.incarnation, permit.url, permit.passive)
 
     def of(self, permit: Permit) -> Gate | None:
         """Return the current state of the gate that issued this permit, or None if it was
@@ -198,6 +207,7 @@ class Gates:
         permit.released = True
         counts = self._counts[permit.incarnation]
         counts.in_flight -= 1
+        counts.passive -= permit.passive
         if counts.drained is not None and not counts.in_flight:
             drained, counts.drained = counts.drained, None
             drained()
@@ -212,13 +222,15 @@ class Gates:
         frame."""
         now = self.clock()
         for incarnation, counts in self._counts.items():
-            changed = counts.unreported or counts.in_flight != counts.reported_in_flight
+            active = counts.in_flight - counts.passive
+            changed = counts.unreported or active != counts.reported_in_flight
             if changed and now - counts.reported_at >= REPORT_S:
                 self._report(incarnation, counts, now)
 
     def _report(self, incarnation: str, counts: _Counts, now: float) -> None:
-        self.send(Used(0, self.worker, incarnation, counts.unreported, counts.in_flight))
-        counts.unreported, counts.reported_in_flight, counts.reported_at = 0, counts.in_flight, now
+        active = counts.in_flight - counts.passive
+        self.send(Used(0, self.worker, incarnation, counts.unreported, active))
+        counts.unreported, counts.reported_in_flight, counts.reported_at = 0, active, now
 
     def _drop_if_idle(self, incarnation: str) -> None:
         counts = self._counts.get(incarnation)

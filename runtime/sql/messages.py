@@ -17,7 +17,8 @@ from msgspec import Meta, Struct
 from msgspec.structs import force_setattr, replace
 
 from protocol.wire.versions import Since
-from runtime.pages.layout import AppliedMigration, Edits
+from runtime.pages import trail
+from runtime.pages.layout import PAGE, AppliedMigration, Edits
 from runtime.requests.problems import is_known
 from runtime.sql.lexer import WRITES
 
@@ -41,6 +42,8 @@ EFFECT_BYTES: Final = 512 << 10
 EFFECT_TABLES: Final = 256
 EFFECT_NAME: Final = 256
 """An effect has at most so many tables, and so many characters in the name of each."""
+MAX_COPY_PAGES: Final = (1 << 25) - 1
+"""The largest database that can have a local copy, in pages. That is 128 GiB."""
 
 T = TypeVar("T")
 Consistency = Literal["weak", "strong", "none"]
@@ -322,6 +325,35 @@ class ChangeSet(Struct, frozen=True, array_like=True):
     """Whether all statements that have written it are DELETE statements."""
     in_use: int = 0
     """How many pages are in use afterwards."""
+    touched: Annotated[bytes, Meta(max_length=trail.MAX_BYTES)] = b""
+    """The pages that it writes, frees or appends; see :func:`runtime.pages.trail.packed`."""
+    is_whole: bool = False
+    """Whether it writes the whole file anew, so that a trail may begin with it."""
+
+
+_PageNumber = Annotated[int, Meta(ge=1, le=MAX_COPY_PAGES)]
+_Head = Annotated[int, Meta(ge=0, le=2**62)]
+
+
+class Progress(Struct, frozen=True, array_like=True):
+    """How far the pull of a local copy is. The copy has the contents ``base``, if any. Earlier
+    parts have brought its pages up to the number ``through`` to the contents ``head``."""
+
+    base: int | None
+    writes_locally: bool = False
+    """The client runs its writes on the copy, and later sends the rows that they have changed."""
+    head: int | None = None
+    through: int = 0
+
+
+class Part(Struct, frozen=True, array_like=True):
+    """Some pages of the contents ``head``, which have ``count`` pages in all. ``following``
+    requests the next part, and is None in the last one."""
+
+    head: _Head
+    count: _PageNumber
+    pages: dict[_PageNumber, Annotated[bytes, Meta(min_length=PAGE, max_length=PAGE)]]
+    following: Progress | None
 
 
 _Count = Annotated[int, Meta(ge=0, le=2**62)]

@@ -23,6 +23,7 @@ from runtime.rqlited.binary import RqlitedMissing, find_binary
 from runtime.spawned.node import NodeDidNotStart
 from tests.bench import attacks, figures, tenants
 from tests.bench.baseline import BaselineFailed
+from tests.bench.copies import copies
 from tests.bench.failover import failover
 from tests.bench.figures import BenchFailed, Figure
 from tests.bench.fleet import fleet
@@ -152,6 +153,10 @@ def _parsed(arguments: Sequence[str] | None) -> Any:
     command.add_argument("--rows", type=_at_least(2), default=500_000, help="(default: 500000)")
     command.set_defaults(run=_revert, shown=("rows",), beside="their insert")
 
+    command = commands.add_parser("copies", help="local reads, and the memory for a first copy")
+    command.add_argument("--megabytes", type=_at_least(100), default=500, help="(default: 500)")
+    command.set_defaults(run=_copies, shown=("megabytes",), beside="remote; a tenth")
+
     _add_tenants(commands.add_parser("tenants", help="many tenants, of which few are busy"))
     _add_neighbours(commands.add_parser("neighbours", help="a quiet tenant beside attacks"))
 
@@ -278,6 +283,10 @@ async def _followed(directory: Path, given: Any, console: Console) -> list[Figur
 
 async def _revert(directory: Path, given: Any, console: Console) -> list[Figure]:
     return await revert(directory, given.rows, console)
+
+
+async def _copies(directory: Path, given: Any, console: Console) -> list[Figure]:
+    return await copies(directory, given.megabytes, console)
 
 
 async def _neighbours(directory: Path, given: Any, console: Console) -> list[Figure]:

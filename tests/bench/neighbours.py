@@ -8,30 +8,21 @@ The attackers run on the same machine, so their own CPU time is part of the figu
 from __future__ import annotations
 
 import math
-import shutil
 import statistics
-import subprocess
 from collections import Counter
-from collections.abc import AsyncGenerator, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from collections.abc import Sequence
+from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Final
 
-import httpx
-import trio
 from rich.console import Console
 
+from tests import balancer
 from tests.bench.attacks import CASES, OPTIONS, Sample, Work, prepare, quiet_tenant
 from tests.bench.figures import BenchFailed, Figure, Objective
-from tests.bench.measured import until
 from tests.gateway.tls_world import Authority
-from tests.launcher import WAIT_TIMEOUT, Node, cluster
-from tests.ports import free_port
-from tests.spawned.leftovers import REPOSITORY
-from tests.waits import listening
+from tests.launcher import cluster
 
-_HOST: Final = "gateway.test"
-"""The name in the gateways' certificate."""
 _WARM_UP: Final = 3
 """So many requests on each path open the connections before the usual latency is measured."""
 
@@ -42,7 +33,7 @@ async def neighbours(
     """Send ``requests`` on each of ``paths`` during each of ``cases``. Raises
     :class:`BenchFailed`."""
     authority = Authority()
-    certificate, key = authority.pair(host=_HOST).write(directory)
+    certificate, key = authority.pair(host=balancer.HOST).write(directory)
     gateway = {"tls_certificate": str(certificate), "tls_key": str(key)}
     tls = authority.trusting()
     tls.check_hostname = False  # Only HAProxy knows the nodes by name.
@@ -54,7 +45,7 @@ async def neighbours(
         )
         site = await prepare(nodes, tls)
         if "haproxy" in paths:
-            site.balancer = await stack.enter_async_context(_haproxy(directory, nodes, authority))
+            site.balancer = stack.enter_context(balancer.haproxy(directory, nodes, authority))
         for name in cases:
             case = CASES[name]
             kind = case.work, case.one_key
@@ -92,37 +83,3 @@ def _figures(case: str, during: dict[str, Sample], usual: dict[str, Sample]) -> 
     note = "; ".join(f"{count} of {failure}" for failure, count in failures.most_common(2))
     no_failure = Objective(most=0, binding=True)
     return [*figures, Figure(f"{case}_failures", failures.total(), "", None, no_failure, note)]
-
-
-@asynccontextmanager
-async def _haproxy(directory: Path, nodes: list[Node], authority: Authority) -> AsyncGenerator[str]:
-    """Run HAProxy with the shipped file, in which only addresses and names are replaced. Yields its
-    URL. Raises :class:`BenchFailed`."""
-    program = shutil.which("haproxy") or shutil.which("haproxy", path="/usr/sbin")
-    if program is None:
-        raise BenchFailed("haproxy is not installed: install it, or choose other paths with --path")
-    port = free_port()
-    replacements = {"bind 127.0.0.1:8080": f"bind 127.0.0.1:{port}"}
-    for number, node in enumerate(nodes, 1):
-        address = httpx.URL(node.gateway).netloc.decode()
-        replacements[f"10.0.0.{number}:9443 verifyhost db{number}"] = (
-            f"{address} verifyhost {_HOST}"
-        )
-    text = (REPOSITORY / "configs/install/haproxy.cfg").read_text()
-    for shipped, ours in replacements.items():
-        if shipped not in text:
-            raise BenchFailed(f"haproxy.cfg no longer has {shipped!r}")
-        text = text.replace(shipped, ours)
-    (directory / "haproxy.cfg").write_text(text)
-    (directory / "torpor-ca.pem").write_text(authority.certificate())
-    # HAProxy's warnings go to standard error, where they show a node that it has marked down.
-    process = await trio.lowlevel.open_process(
-        [program, "-f", "haproxy.cfg", "-db"], cwd=directory, stdin=subprocess.DEVNULL
-    )
-    try:
-        await until(lambda: listening(port), WAIT_TIMEOUT, "haproxy does not listen")
-        yield f"http://127.0.0.1:{port}"
-    finally:
-        process.kill()
-        with trio.CancelScope(shield=True):
-            await process.wait()

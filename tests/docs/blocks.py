@@ -25,6 +25,11 @@ EXAMPLES: Final = {
         "Python with libsql",
     ),
     "specs/guide/changes.md": ("Mirror your data",),
+    "specs/guide/local-copies.md": (
+        "Work offline with Turso Sync",
+        "Read from an embedded replica",
+        "A copy in Python's memory",
+    ),
 }
 """The sections about the programs in ``specs/examples``, by page."""
 BUCKET_PAGE: Final = "specs/guide/cluster-backup.md"

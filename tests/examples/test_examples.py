@@ -246,17 +246,14 @@ def test_program_written_for_turso_runs_unchanged(
     here.run(f"node {program}.mjs {url_of(three[0], program, 'http')} $TORPOR_KEY")
 
 
-def test_embedded_replica_gets_an_error_that_says_it_is_unsupported(here: Project) -> None:
-    (here.directory / "replica.mjs").write_text(
-        """import { createClient } from "@libsql/client";
-        const { TORPOR_URL, TORPOR_KEY: authToken } = process.env;
-        try {
-          createClient({ url: "file:replica.db", syncUrl: `${TORPOR_URL}/db/synced/`, authToken });
-        } catch (error) {
-          console.log(error.message);
-        }"""
-    )
-    assert "(syncUrl) are not supported" in here.run("node replica.mjs")
+def test_local_copies_share_a_list_although_one_is_offline(here: Project) -> None:
+    (offline,) = of_section("Work offline with Turso Sync")
+    (replica,) = of_section("Read from an embedded replica")
+    (in_memory,) = of_section("A copy in Python's memory")
+    both = "Buy milk\nCall Ada\n"
+    assert here.follow(offline).endswith("Buy milk\n" * 2 + both * 3)
+    assert here.follow(replica) == f"{both}Water the plants\n"
+    assert here.follow(in_memory) == "3\n"
 
 
 def test_R91_tursos_platform_client_manages_databases_and_tokens(

@@ -22,6 +22,7 @@ import zstandard
 
 from protocol.wire import codec
 from protocol.wire.structure import CodecError
+from runtime.encoding.protobuf import delimited
 from runtime.gateway.api import bodies, endpoint, statements
 from runtime.gateway.api.hrana import http, messages, stream
 from runtime.gateway.api.hrana import socket as hrana_socket
@@ -105,6 +106,9 @@ HRANA = Parser(
         "execute": partial(_hrana, "v1/execute"),
         "baton": lambda data: _worker().with_baton(data),
         "socket": partial(messages.decode, hrana_socket._MESSAGE),
+        "message": lambda data: _worker().forward(data),
+        "program": lambda data: _worker().forward(delimited(2, data)),
+        "query": lambda data: _worker().forward(delimited(2, delimited(1, delimited(2, data)))),
     },
     _seeds(
         _batch('«{"stmt":{"sql":"EXPLAIN SELECT ?32766"}},»' + _STEP),
@@ -134,6 +138,9 @@ HRANA = Parser(
             {},
             f"«{_EXECUTE},»{_EXECUTE}",
         ),
+        "message «\x08\x01»",
+        "program «\n\t\x12\x07\n\x05BEGIN\n\x07\x12\x05\n\x03END»",
+        b"query " + delimited(1, b"SELECT ?") + delimited(2, delimited(1, delimited(1, bytes(4)))),
         'socket {"type":"hello","jwt":"«a»"}',
         'socket {"request":{"batch":{"steps":[«%s,»%s]},"stream_id":1,"cursor_id":1,"type":"open_cursor"},"request_id":1,"type":"request"}'
         % (_STEP, _STEP),

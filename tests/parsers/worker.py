@@ -15,6 +15,7 @@ from typing import Any
 
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.api import sessions
+from runtime.gateway.api.copies.proxy import Forwarded
 from runtime.gateway.api.endpoint import Bounds, Endpoint
 from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.api.hrana import baton, http
@@ -80,7 +81,8 @@ class Worker:
             CONFIG, _Executor(), *[_UNUSED] * 3, scheduler, _Past(), Reverts(*[_UNUSED] * 3)
         )
         upload = Endpoint("import", ("POST",), "admin", _UNUSED, Bounds(1, 1))
-        self._hrana = http.Http(Runs(CONFIG, sql.executor, scheduler), _UNUSED, upload, _UNUSED)
+        self._runs = Runs(CONFIG, sql.executor, scheduler)
+        self._hrana = http.Http(self._runs, _UNUSED, upload, _UNUSED, {})
         self._endpoints: dict[str, Callable[[Call], Awaitable[bytes]]] = {
             "sql": sql.sql,
             "transaction": sql.transaction,
@@ -100,6 +102,11 @@ class Worker:
         exchange.caller, exchange.database = Caller("app"), "d"
         exchange.body, exchange.more_body = body, False
         self.loop.run_until_complete(self._hrana._answer(exchange))
+
+    def forward(self, message: bytes) -> None:
+        """Run a program of an embedded replica."""
+        forwarded = Forwarded(self._runs, self._call("", message), "d")
+        self.loop.run_until_complete(forwarded.execute())
 
     def with_baton(self, data: bytes) -> None:
         """A client can sign any baton. ``data``: its contents, a line feed, and the requests."""

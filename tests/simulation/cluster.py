@@ -20,6 +20,7 @@ from typing import Any, NamedTuple
 from urllib.parse import urlencode
 
 import attrs
+import h11
 import structlog
 import trio
 import trio.testing
@@ -418,6 +419,37 @@ class Machine:
         document = json.loads(content)
         failed = head.split()[1] != b"200"
         return Response(document, document["type"].rpartition(":")[2] if failed else "")
+
+    async def pull(self, database: str, body: bytes) -> Response:
+        """Send Turso Sync's ``pull-updates``. The body of a success has the response as ``pages``."""
+        try:
+            connection = self._connect(self.host, _CLIENT_PORT)
+        except ConnectionRefusedError:
+            return Response({}, "unreachable")
+        client = h11.Connection(h11.CLIENT)
+        headers = {"Host": self.host, "Authorization": f"Bearer {_KEY}"}
+        headers["Content-Length"] = str(len(body))
+        target = f"/db/{database}/pull-updates"
+        head = client.send(h11.Request(method="POST", target=target, headers=[*headers.items()]))
+        connection.write(head + body)
+        status = 0
+        content = b""
+        while not isinstance(event := client.next_event(), h11.EndOfMessage):
+            if isinstance(event, h11.Response):
+                status = event.status_code
+            elif isinstance(event, h11.Data):
+                content += event.data
+            elif received := await connection.receive_some():
+                client.receive_data(received)
+            else:
+                connection.close()
+                return Response({}, "disconnected")
+        connection.close()
+        if status == 200:
+            return Response({"pages": content})
+        error = json.loads(content)
+        problem = error["code"].lower().replace("_", "-")
+        return Response(error, "busy" if problem == "overloaded" else problem)
 
 
 class _Leased(WorkerProcess):

@@ -9,12 +9,15 @@ from __future__ import annotations
 
 import itertools
 import shutil
+from collections import defaultdict
 from collections.abc import Awaitable, Callable
+from contextlib import closing
 from typing import Any, Literal
 
 import trio
 from attrs import frozen
 
+from specs.examples.memory_copy import MemoryCopy
 from tests.simulation import checks
 from tests.simulation.bucket import Fault
 from tests.simulation.checks import DAY, KEEP, MARGIN
@@ -82,6 +85,7 @@ class Life:
         self.tenants: list[Tenant] = []
         self.dropped: list[Tenant] = []
         self.created = 0
+        self._copies = defaultdict[str, MemoryCopy](MemoryCopy)
         self._migrations = 1
         self._marks = itertools.count(1001)
         self._crash: Callable[[], Awaitable[None]] | None = None
@@ -120,8 +124,12 @@ class Life:
         machine = next((machine for machine in machines if machine.listeners), machines[0])
         method, path = route.split()
         with trio.fail_after(3600):
-            response = await machine.request(method, path, fields, key)
-        self.cluster.trace("response", machine, route, fields, response)
+            if path == "pull-updates":
+                response = await machine.pull(fields["database"], fields["body"])
+                self.cluster.trace("response", machine, route, fields, response.problem)
+            else:
+                response = await machine.request(method, path, fields, key)
+                self.cluster.trace("response", machine, route, fields, response)
         checks.no_errors(self.cluster)
         return response
 
@@ -305,6 +313,11 @@ class Life:
         await self._pass(1.1)
         await self._pass(0)
 
+    async def vacuum(self, tenant: int, node: int) -> None:
+        chosen = self._tenant(tenant)
+        await self._insist(node, "POST database/exec", database=chosen.name, sql="VACUUM")
+        await self._observe(chosen, node)
+
     async def migrate(self, node: int) -> None:
         """Push a migration to all tenants. Each must have it, once, before its next statement."""
         if self.options.migrates:
@@ -427,8 +440,27 @@ class Life:
             self.cluster.counts["undrop"] += 1
 
     async def follow(self, tenant: int, node: int) -> None:
-        """Bring a tenant's mirror up to date. Only a restore or an expiry may reset its cursor."""
-        chosen = self._tenant(tenant)
+        """Bring a tenant's mirror and its local copy up to date."""
+        await self._mirror(self._tenant(tenant), node)
+        await self._sync(self._tenant(tenant), node)
+
+    async def _sync(self, tenant: Tenant, node: int) -> None:
+        """Sync the copy that belongs to a tenant's name. So it outlives a drop, and then follows
+        the next database of that name."""
+        copy = self._copies[tenant.name]
+        route = "POST pull-updates"
+        response = await self._insist(node, route, database=tenant.name, body=copy.request())
+        copy.apply(response.body["pages"])
+        what = f"the local copy of {tenant.name}"
+        with closing(copy.connect()) as db:
+            assert db.execute("PRAGMA integrity_check").fetchall() == [("ok",)], (
+                f"{what} is corrupt"
+            )
+            checks.same_rows(rows_from(db.execute(EVERYTHING)), tenant.now.rows, what)
+        self.cluster.counts["sync"] += 1
+
+    async def _mirror(self, chosen: Tenant, node: int) -> None:
+        """Follow the change feed. Only a restore or an expiry may reset the cursor."""
         route = "GET database/changes"
         mirror = chosen.mirror
         while mirror is not None:
@@ -614,7 +646,7 @@ class Life:
 
 _OPERATIONS = frozenset(
     {"create", "write", "hibernate", "migrate", "read_past", "fork", "restore", "revert", "drop"}
-    | {"undrop", "follow", "wait"}
+    | {"undrop", "follow", "vacuum", "wait"}
 )
 """The steps during which a prepared crash happens."""
 

@@ -35,6 +35,7 @@ _OPERATIONS: dict[str, dict[str, st.SearchStrategy[Any]]] = {
     "write": _WRITES,
     "hibernate": _ON_TENANT,
     "follow": _ON_TENANT,
+    "vacuum": _ON_TENANT,
     "read_past": _ON_TENANT | {"state": _RECENT},
     "check_backup": {"state": _RECENT},
     "wait": {"days": st.sampled_from([0.05, 1, 3, 6, 8, 25, 400, 1500])},

@@ -9,5 +9,6 @@ Start with ``routes``, which is the table of endpoints.
 - ``transfers`` exports a database, and ``imports`` imports one. ``past`` reads earlier states.
 - ``tokens`` issues and revokes tokens.
 - ``hrana/`` is libSQL's protocol, and ``platform`` is Turso's Platform API.
+- ``copies/`` serves local copies: Turso Sync, and libSQL's embedded replicas.
 - ``openapi`` serves ``/docs``, ``console`` serves the web console, and ``metrics`` counts requests.
 """

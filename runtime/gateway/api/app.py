@@ -26,6 +26,9 @@ from runtime.channel.frames import Audited, Submit, Submitted
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.api import bodies, console, platform
 from runtime.gateway.api.auditing import Auditor
+from runtime.gateway.api.copies.embedded import Embedded
+from runtime.gateway.api.copies.pull import Pulls
+from runtime.gateway.api.copies.turso import TursoSync
 from runtime.gateway.api.endpoint import Bounds, Endpoint, Identify, SendError, error_headers
 from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.api.hrana import http as hrana
@@ -139,7 +142,19 @@ class Gateway:
         dump = evolve(
             by_path["export"], run=sql.exports.dump, file_type="text/plain; charset=utf-8"
         )
-        self._hrana = hrana.Http(runs, callers, upload, dump)
+        downloads = Shares(
+            "large syncs", 4 * config.transfers, metrics.over_share, config.transfers
+        )
+        pulls = Pulls(runs, downloads)
+        embedded = Embedded(pulls, sql.queues)
+        copies = {
+            hrana.PULL: TursoSync(pulls, sql.past.management).pull,
+            hrana.HELLO: embedded.hello,
+            hrana.FRAMES: embedded.frames,
+            hrana.DESCRIBE: embedded.describe,
+            hrana.EXECUTE: embedded.execute,
+        }
+        self._hrana = hrana.Http(runs, callers, upload, dump, copies)
         self.sockets = Sockets(runs, callers, self.serve, self.auditor, admission)
         self._paths = {*self._open, *hrana.PATHS}
         self._paths |= {path for _, path in self._at}

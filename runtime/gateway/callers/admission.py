@@ -102,6 +102,13 @@ class Admission:
             self.enter(ticket)
             self.hold(ticket, size)
 
+    def begin_waiting(self, ticket: Ticket) -> None:
+        """Count a request as a long poll from now on. Raises :class:`ApiError` (``busy``)."""
+        if not ticket.waits:
+            self.leave(ticket)
+            ticket.waits = True
+            self.enter(ticket)
+
     def open_socket(self, tenant: Tenant) -> None:
         """Count a WebSocket until :meth:`close_socket`. Raises :class:`ApiError` (``busy``)."""
         self._sockets.take(tenant)

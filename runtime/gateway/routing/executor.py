@@ -137,6 +137,8 @@ class Executor:
         """Read a hibernating database that has no sealed replica, as after a fork or a repair.
         Return None if the call has to be routed. One that goes on to a member is handled there."""
         reader, app, name = self.sealed_reader, call.caller.app, request.database
+        if call.creates:
+            return None
         if reader.gates.is_open(app, name) or (
             not call.caller.forwarded and reader.routes.get(app, name)
         ):

@@ -95,6 +95,7 @@ class Forwarded(Struct, array_like=True):
     relay: bool
     stand_in: bool
     settling: bool
+    passive: bool
     schema: int
     schema_digest: str
 
@@ -148,6 +149,7 @@ def pack(call: Call, work: Work, now: float) -> bytes:
             call.relay,
             call.stand_in,
             call.settling,
+            call.passive,
             call.schema,
             call.schema_digest,
         )
@@ -183,6 +185,7 @@ def unpack(message: bytes, now: float, ticket: Ticket) -> tuple[Call, Work]:
         relay=sent.relay,
         stand_in=sent.stand_in,
         settling=sent.settling,
+        passive=sent.passive,
         schema=sent.schema,
         schema_digest=sent.schema_digest,
         ticket=ticket,

@@ -1,7 +1,7 @@
 """Queues for queries that wait until their database is available.
 
-However many queries wait for a database, the worker has one request to the node for those that may
-create it, and one for the rest. Waits are bounded in number and time. Each ends with a
+However many queries wait for a database, the worker has one request to the node for each kind of
+them, such as those that may create it. Waits are bounded in number and time. Each ends with a
 permit, with the gateways of other nodes, or with an error. A forwarded query never gets gateways,
 so only a member with a replica can relay it.
 """
@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from itertools import product
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from attrs import define, evolve, field
 
@@ -43,9 +43,16 @@ notices the exit."""
 
 
 _ToNode = DatabaseRequest | ListNames | DescribeDatabase | RevokeTokens | Operate
-_Key = tuple[str, str, bool, bool]
-"""The key of a queue: the application, the database's name, whether the query came from another
-gateway, and whether it may create the database."""
+
+
+class _Key(NamedTuple):
+    """The key of a queue. For its flags, see :meth:`Queues.way`."""
+
+    app: str
+    name: str
+    forwarded: bool
+    creates: bool
+    passive: bool
 
 
 @define(eq=False)
@@ -95,6 +102,7 @@ class Queues:
         *,
         forwarded: bool,
         creates: bool,
+        passive: bool = False,
         failed_tries: int = 0,
     ) -> Permit | tuple[Hop, ...]:
         """Wait for a permit, or for the gateways that serve the database.
@@ -103,12 +111,14 @@ class Queues:
             deadline: In loop time.
             forwarded: The query came from another gateway, so it can only get a permit.
             creates: Create the database if it does not exist.
+            passive: See :attr:`Call.passive`.
             failed_tries: From 1 on, consult the node even if the gate seems open, and back off.
 
         Raises:
             ApiError: The node's cause, or ``wake-timeout``, ``busy`` or ``stopping``.
         """
-        if not failed_tries and (way := self._known_way(app, name, forwarded)):
+        key = _Key(app, name, forwarded, creates, passive)
+        if not failed_tries and (way := self._known_way(key)):
             return way
         until = min(deadline, asyncio.get_running_loop().time() + self._config.wait_timeout_s)
         pause = (
@@ -119,18 +129,18 @@ class Queues:
         while True:
             if pause:
                 await self._pause(pause, until)
-            until = await self._wait_once((app, name, forwarded, creates), until, deadline)
-            if way := self._known_way(app, name, forwarded):
+            until = await self._wait_once(key, until, deadline)
+            if way := self._known_way(key):
                 return way
             # The gate closed again before this query could enter, or the node wrongly takes it for
             # open. Back off, to avoid a tight loop.
             pause = min(2 * pause, _LONGEST_PAUSE_S) or _FIRST_PAUSE_S
 
-    def _known_way(self, app: str, name: str, forwarded: bool) -> Permit | tuple[Hop, ...] | None:
-        permit = self._gates.enter(app, name)
-        if permit is not None or forwarded or not self._gates.serving:
+    def _known_way(self, key: _Key) -> Permit | tuple[Hop, ...] | None:
+        permit = self._gates.enter(key.app, key.name, passive=key.passive)
+        if permit is not None or key.forwarded or not self._gates.serving:
             return permit
-        return self._routes.get(app, name)
+        return self._routes.get(key.app, key.name)
 
     async def _pause(self, seconds: float, deadline: float) -> None:
         left = deadline - asyncio.get_running_loop().time()
@@ -163,9 +173,8 @@ class Queues:
         if queue.pending is None:
             queue.pending = self._next()
             self._pending[queue.pending] = key
-            app, name, forwarded, creates = key
-            elsewhere = self._gates.is_stalled(app, name)
-            self._send(DatabaseRequest(0, queue.pending, app, name, forwarded, elsewhere, creates))
+            elsewhere = self._gates.is_stalled(key.app, key.name)
+            self._send(DatabaseRequest(0, queue.pending, elsewhere=elsewhere, **key._asdict()))
         loop = asyncio.get_running_loop()
         waiter, began = loop.create_future(), loop.time()
         queue.waiters[waiter] = None
@@ -201,9 +210,12 @@ class Queues:
         progress. If ``full`` is not empty, the wake waits for a slot of ``max_databases``, and the
         queries wait until their own deadlines."""
         until = asyncio.get_running_loop().time() + self._config.wait_timeout_s
-        for flags in product((False, True), repeat=2):
-            if queue := self._queues.get((app, name, flags[0], flags[1])):
-                queue.extended, queue.full = until, full
+        for queue in self._queues_of(app, name):
+            queue.extended, queue.full = until, full
+
+    def _queues_of(self, app: str, name: str) -> list[_Queue]:
+        keys = (_Key(app, name, *flags) for flags in product((False, True), repeat=3))
+        return [self._queues[key] for key in keys if key in self._queues]
 
     async def names(self, app: str, prefix: str, cursor: str, deadline: float) -> Names:
         """Fetch a page of the application's databases from the node. Raises :class:`ApiError`."""
@@ -239,10 +251,14 @@ class Queues:
                 self._send(EndPoll(self._config.worker, order.request))
             raise
 
-    async def others(self, app: str, name: str, deadline: float) -> tuple[Hop, ...]:
+    async def others(
+        self, app: str, name: str, deadline: float, *, passive: bool = False
+    ) -> tuple[Hop, ...]:
         """Fetch the gateways of the other members that serve this database. Raises
         :class:`ApiError`."""
-        request = DatabaseRequest(0, self._next(), app, name, elsewhere=True, creates=False)
+        request = DatabaseRequest(
+            0, self._next(), app, name, elsewhere=True, creates=False, passive=passive
+        )
         return await self._answer(request, deadline) or ()
 
     async def elsewhere(self, app: str, name: str, deadline: float) -> bool:
@@ -278,9 +294,8 @@ class Queues:
 
     def opened(self, app: str, name: str) -> None:
         """Resume the queries that wait for this database, because its gate has opened."""
-        for forwarded, creates in product((False, True), repeat=2):
-            queue = self._queues.get((app, name, forwarded, creates))
-            for waiter in queue.waiters if queue else ():
+        for queue in self._queues_of(app, name):
+            for waiter in queue.waiters:
                 if not waiter.done():
                     waiter.set_result(None)
 
@@ -298,7 +313,7 @@ class Queues:
         direct = self._direct.get(routed.request)
         if direct is not None and not direct.done():
             direct.set_result(routed.hops)
-        if key is not None and key[2]:
+        if key is not None and key.forwarded:
             self._finish(
                 key, ApiError("not-a-member", "this node does not serve the database: retry")
             )

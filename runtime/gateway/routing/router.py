@@ -290,7 +290,9 @@ class Router:
                 return await self._here(_addressed(call, "leader"), attempt)
             except Retry as retry:
                 failures.append(retry.problem)
-            hops = await self._queues.others(call.caller.app, name, call.deadline)
+            hops = await self._queues.others(
+                call.caller.app, name, call.deadline, passive=call.passive
+            )
         untried = hops
         if server is not None and server.role == "leader":
             untried = tuple(hop for hop in hops if hop != server.hop) or hops
@@ -394,7 +396,7 @@ class Router:
         database. ``tries`` is the number of attempts that have failed so far. Raises
         :class:`ApiError`."""
         storage = self._storage
-        if not tries and (permit := self._gates.enter(call.caller.app, name)) is not None:
+        if not tries and (permit := self._gates.enter(call.caller.app, name, passive=call.passive)):
             return self._if_reached(call, permit)
         by_write = self._config.writes_create
         wanted = call.writes and by_write if call.creates is None else call.creates
@@ -409,6 +411,7 @@ class Router:
                 # Creation needs the write scope and free quota, because a database permanently
                 # takes space on several nodes.
                 creates=wanted and call.caller.may("write") and room,
+                passive=call.passive,
                 failed_tries=tries,
             )
         except ApiError as problem:

@@ -142,7 +142,7 @@ def _validate(old: Database, findings: Findings, *, admin: bool) -> Kinds:
 def _configure(new: Database, max_bytes: int) -> None:
     convert.reserve_bytes(new)
     new.execute(
-        "PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; "
+        "PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; PRAGMA secure_delete = ON; "
         f"PRAGMA ignore_check_constraints = ON; PRAGMA max_page_count = {-(-max_bytes // PAGE)}"
     ).fetchall()
 

@@ -11,4 +11,5 @@ Start with ``runner``, and go on with ``connection``.
 - ``changed_rows``: what a statement has changed. ``results``: rows as JSON.
 - ``effects``: the rows that a request has changed. ``tables``: how rows are told apart.
 - ``row_limit``: the most rows that a key may change. ``revert``: undoes an earlier request.
+- ``copies``: reads the pages that a client's local copy lacks.
 """

@@ -24,6 +24,7 @@ from attrs import frozen
 from starlette.routing import Route
 
 from runtime.channel.worker_config import WorkerConfig
+from runtime.encoding.protobuf import delimited
 from runtime.gateway.api.hrana import http as hrana_http
 from runtime.gateway.callers.key_ring import new_key
 from runtime.gateway.log import Log
@@ -97,6 +98,15 @@ def sql_cases(sql: str, allowed: set[str]) -> list[Case]:
     ]
 
 
+def grpc(message: bytes) -> bytes:
+    return len(message).to_bytes(5) + message
+
+
+def program(sql: str) -> bytes:
+    """The request with which an embedded replica forwards a statement."""
+    return grpc(delimited(2, delimited(1, delimited(2, delimited(1, sql.encode())))))
+
+
 PLATFORM = "/v1/organizations/{app}/"
 CASES = [
     *cases(ANYBODY, "GET ", "/ /healthz /readyz /openapi.json /docs /docs/* /console /console/*"),
@@ -110,6 +120,12 @@ CASES = [
     *cases(WRITERS, "POST /v1/database/", "exec create create-table drop-table"),
     Case(WRITERS, "POST /db/NAME/v1/upload"),
     Case(READERS, "GET /db/NAME/dump"),
+    Case(READERS, "GET /db/NAME/info"),
+    Case(READERS, "POST /db/NAME/pull-updates", b""),
+    *cases(READERS, "POST /db/NAME/wal_log.ReplicationLog/", "Hello BatchLogEntries", grpc(b"")),
+    Case(READERS, "POST /db/NAME/proxy.Proxy/Describe", grpc(delimited(2, READ.encode()))),
+    Case(READERS, "POST /db/NAME/proxy.Proxy/Execute", program(READ)),
+    Case(WRITERS, "POST /db/NAME/proxy.Proxy/Execute", program(WRITE)),
     Case(CREATORS, "POST /v1/database/fork"),
     # Its past, its settings and its tokens.
     *cases(ADMINS, "GET /v1/database/", "history history-rows resolve bookmarks revert-progress"),
@@ -158,7 +174,7 @@ async def routes() -> set[str]:
         assert isinstance(route, Route)
         found |= {f"{method} {route.path}" for method in route.methods or ()}
     socket = hrana_http.SOCKET
-    methods_of = {socket: "SOCKET", f"{socket}dump": "GET"}
+    methods_of = {socket: "SOCKET", f"{socket}dump": "GET", f"{socket}info": "GET"}
     found |= {f"{methods_of.get(path, 'POST')} {path}" for path in hrana_http.PATHS}
     found |= {f"GET {socket}{probe}" for probe in hrana_http._PROBES}
     return {route for route in found if not route.startswith("HEAD")}
@@ -202,6 +218,8 @@ class Site:
             headers["Authorization"] = f"Bearer {key}"
         if path.endswith(("import", "upload")):
             options |= {"params": body, "content": b"no database"}
+        elif isinstance(body, bytes):
+            options["content"] = body
         else:
             options["json" if method == "POST" else "params"] = body
         name = "default" if "groups" in path else NAME
@@ -241,7 +259,7 @@ def outcome_of(status: int, text: str) -> str:
     request that is allowed may still fail, for example because its database exists."""
     if status == 401 or '"code": "UNAUTHORIZED"' in text:
         return "unauthorized"
-    if status == 403 or re.search('"type":"forbidden"|"code": ?"BLOCKED"', text):
+    if status == 403 or re.search('"type":"forbidden"|"code": ?"BLOCKED"|has the scope read', text):
         return "forbidden"
     return "allowed" if status != 500 else text
 
@@ -326,6 +344,8 @@ def test_R36_each_credential_reaches_only_its_routes(site: Site) -> None:
             status, text = site.send(case, credential, names_application=True)
             received += text
             outcome = outcome_of(status, text)
+            if case.route.endswith("NAME/info") and "another database" in credential:
+                outcome = {"unauthorized": "forbidden"}[outcome]  # libSQL shows only this status.
             if outcome != ("allowed" if credential in case.allowed else rejected):
                 wrong.append(f"{credential}: {case.route} {case.body}: {outcome}: {text[:100]}")
             if credential in FOREIGN:  # without the header, it reaches only its own application

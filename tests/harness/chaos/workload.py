@@ -13,6 +13,7 @@ from attrs import define, field
 
 from tests.harness.chaos.checker import Checker, build
 from tests.harness.chaos.clients import Database, Gateways
+from tests.harness.chaos.copies import Copies
 from tests.harness.chaos.healing import REPLICAS, fully_replicated, heal
 from tests.harness.chaos.history import History
 from tests.harness.chaos.mirrors import Mirrors
@@ -67,6 +68,7 @@ class Run:
         self._history = History(self.directory / "history.jsonl")
         past = Past(self._databases, self._history, self._chance("past"), journal)
         mirrors = Mirrors(self._databases, self._chance("mirrors"), journal)
+        copies = Copies(self._databases, machines, self._chance("copies"), journal)
         async with machines.started(NODES), trio.open_nursery() as counting:
             self._gateways = Gateways(machines, machines.present[0].node.key)
             self._check_round_trip(machines)
@@ -76,7 +78,7 @@ class Run:
             journal.log(f"{NODES} nodes, {len(DATABASES)} databases")
             counting.start_soon(machines.count_sleeps)
             counting.start_soon(machines.count_pauses)
-            await self._inject_faults(machines, past, mirrors)
+            await self._inject_faults(machines, past, mirrors, copies)
             limiter = trio.CapacityLimiter(AT_ONCE)
             async with trio.open_nursery() as clients:
                 for database in self._databases:
@@ -84,6 +86,7 @@ class Run:
             await heal(machines, self._databases, journal)
             self._check_round_trip(machines)
             await mirrors.compare()
+            await copies.compare()
             await past.restore()
             await self._gateways.close()
             self._judge(checker)
@@ -111,7 +114,9 @@ class Run:
         self._databases.append(database)
         return database
 
-    async def _inject_faults(self, machines: Machines, past: Past, mirrors: Mirrors) -> None:
+    async def _inject_faults(
+        self, machines: Machines, past: Past, mirrors: Mirrors, copies: Copies
+    ) -> None:
         over = trio.Event()
         async with trio.open_nursery() as clients:
             for database in self._databases:
@@ -121,6 +126,7 @@ class Run:
             clients.start_soon(self._create_more, over)
             clients.start_soon(past.note_positions, over)
             clients.start_soon(mirrors.follow, over)
+            clients.start_soon(copies.follow, over)
             replicated = partial(fully_replicated, machines, self._databases)
             injector = Injector(machines.by_number, self.journal, machines.join, replicated)
             await injector.play(schedule(self.seed, self.seconds, NODES))

@@ -35,6 +35,7 @@ from tests.protocol.moments import (
     node,
     plus,
 )
+from tests.protocol.solo import Solo
 
 
 def moment(member: str, effect: str = "", on: type = object) -> Moment:
@@ -309,3 +310,17 @@ def test_P33_member_follows_a_recorded_sleep_only_while_its_process_serves() -> 
     idle = moment("p2", "database idle")
     assert idle.when(record_update).emitted == {"Gate"}
     assert not idle.when(record_update, database(process__state="stopping")).emitted
+
+
+def test_passive_requests_neither_prevent_a_sleep_nor_end_it() -> None:
+    solo = Solo().awake()
+    solo.hold = {fx.Gate}  # So the gate stays closing for a while.
+    problems = set()
+    for request in range(100, 200):
+        solo.step(ip.DatabaseRequest, request=request, app="myapp", name="users", passive=True)
+        problems.add((solo.db.state, solo.answers[request].problem))
+        while solo.held:
+            solo.ack(solo.release(fx.Gate))
+        solo.wait(SECOND // 20)
+    assert (solo.db.state, solo.db.process) == ("hibernating", "none")
+    assert {("active", None), ("idle", "busy"), ("hibernating", "busy")} <= problems

@@ -326,3 +326,29 @@ def test_P80_suspension_of_the_machine_ends_the_leases(monkeypatch: pytest.Monke
     s.now += 0.01
     grant(s.now)
     assert leases.covers("i1", s.now)
+
+
+def test_passive_query_is_no_use_but_delays_a_sleep_until_it_ends() -> None:
+    s = Station()
+    s.update(1, is_open=True)
+    permit = s.gates.enter("app", "users", passive=True)
+    assert permit is not None
+    again = s.gates.again(permit)
+    s.gates.report()
+    s.update(2, is_open=False)
+    s.gates.leave(permit)
+    s.gates.leave(again)
+    s.gates.report()
+    assert (s.used, s.acks) == ([], [(1, 0), (2, 2), (2, 0)])
+
+
+def test_node_learns_the_end_of_a_passive_query_that_was_acknowledged() -> None:
+    """The node takes an acknowledgement's count for queries in flight, and would never sleep."""
+    s = Station()
+    s.update(1, is_open=True)
+    permit = s.gates.enter("app", "users", passive=True)
+    assert permit is not None
+    s.update(2, is_open=True)
+    s.gates.leave(permit)
+    s.gates.report()
+    assert (s.acks[-1], s.used) == ((2, 1), [(0, 0)])

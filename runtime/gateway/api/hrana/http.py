@@ -9,9 +9,10 @@ An error of a statement is part of a response with status 200. Any other status 
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from itertools import islice
 from typing import Final
-from urllib.parse import urlencode
+from urllib.parse import quote, urlencode
 
 import msgspec
 import orjson
@@ -34,21 +35,31 @@ _UPLOAD: Final = "v1/upload"
 _DUMP: Final = "dump"
 """The paths of Turso's import into an empty database, and of its export as SQL. They are not a part
 of Hrana, but have the same base URL."""
+PULL: Final = "pull-updates"
+HELLO: Final = "wal_log.ReplicationLog/Hello"
+FRAMES: Final = "wal_log.ReplicationLog/BatchLogEntries"
+DESCRIBE: Final = "proxy.Proxy/Describe"
+EXECUTE: Final = "proxy.Proxy/Execute"
+"""The paths of local copies (:mod:`runtime.gateway.api.copies`), which have that base URL too."""
+GRPC: Final = "application/grpc-web+proto"
+_INFO: Final = "info"
 _OPERATIONS: Final = (
     *("v2/pipeline", "v3/pipeline", "v3/cursor", "v1/execute", "v1/batch"),
-    *(_UPLOAD, _DUMP),
+    *(_UPLOAD, _DUMP, _INFO, PULL, HELLO, FRAMES, DESCRIBE, EXECUTE),
 )
 PATHS: Final = frozenset(SOCKET + operation for operation in ("", *_OPERATIONS))
 """What logs and metrics show in place of the paths."""
 _PROBES: Final = ("v2", "v3", "health")
-_REPLICATION: Final = r"info|pull-updates|(?:sync|export|wal_log\.ReplicationLog|proxy\.Proxy)/.*"
-_KNOWN: Final = "|".join((*_OPERATIONS, *_PROBES))
+_FRAME_LOG: Final = r"(?:sync|export)/.*"
+"""The paths of libSQL's protocol that counts frames, which begins with ``GET info``."""
+_KNOWN: Final = "|".join(map(re.escape, (*_OPERATIONS, *_PROBES)))
 _PATH: Final = re.compile(
-    rf"/(?:(?P<unnamed>db/)?(?P<known>{_KNOWN})|(?P<other>v3-protobuf(?:/.*)?|{_REPLICATION})"
+    rf"/(?:(?P<unnamed>db/)?(?P<known>{_KNOWN})|(?P<other>v3-protobuf(?:/.*)?|{_FRAME_LOG})"
     r"|db/(?P<name>[^/]+)(?:/++(?P<below>.*))?)"
 )
-_NO_REPLICAS: Final = (
-    "embedded replicas (syncUrl) are not supported by Torpor: use its URL as the url"
+_NO_FRAME_LOG: Final = (
+    "Torpor does not support libSQL's offline mode, or sync_url in Python's libsql: use "
+    "@tursodatabase/sync or pyturso"
 )
 _NO_NAME: Final = "name a database in the URL, with the last slash: https://HOST/db/NAME/"
 _OF_TEXTS: Final = (messages.StoreSql, messages.CloseSql)
@@ -109,9 +120,17 @@ def call_of(request: ClientRequest, message: bytes, config: WorkerConfig) -> Cal
 
 
 class Http:
-    """The endpoints of one worker."""
+    """The endpoints of one worker. ``copies`` has the handlers of local copies, by their paths."""
 
-    def __init__(self, runs: Runs, callers: Callers, upload: Endpoint, dump: Endpoint) -> None:
+    def __init__(
+        self,
+        runs: Runs,
+        callers: Callers,
+        upload: Endpoint,
+        dump: Endpoint,
+        copies: Mapping[str, Handler],
+    ) -> None:
+        self._copies = copies
         self._transfers = {_UPLOAD: upload, _DUMP: dump}
         self._runs, self._config, self._callers = runs, runs.config, callers
 
@@ -122,10 +141,10 @@ class Http:
         assert found is not None
         operation = found["known"] or found["other"] or found["below"] or ""
         headers = exchange.headers
-        if operation == "info":
-            return Caller(ANONYMOUS), _replica_info
-        if operation not in _OPERATIONS and re.fullmatch(_REPLICATION, operation):
-            return Caller(ANONYMOUS), _no_replicas
+        if operation not in _OPERATIONS and re.fullmatch(_FRAME_LOG, operation):
+            raise ApiError("not-found", _NO_FRAME_LOG)
+        if operation in self._copies and b"x-authorization" in headers:
+            headers = {**headers, b"authorization": headers[b"x-authorization"]}
         # Clients send these probes without their token.
         if operation in _PROBES:
             return Caller(ANONYMOUS), _supported
@@ -139,9 +158,13 @@ class Http:
         if found["unnamed"]:
             raise ApiError("not-found", _NO_NAME)
         exchange.database = database_of(found["name"], headers, self._config.domain)
-        method = "GET" if operation == _DUMP else "POST"
+        method = "GET" if operation in (_DUMP, _INFO) else "POST"
         if exchange.method != method:
             raise ApiError("method-not-allowed", f"allowed: {method}", headers=(("allow", method),))
+        if operation == _INFO:
+            return caller, _info
+        if operation in self._copies:
+            return caller, self._copies[operation]
         if operation in self._transfers:
             exchange.query = urlencode({"database": exchange.database}).encode()
             return caller, self._transfers[operation].answer
@@ -263,23 +286,21 @@ async def _supported(exchange: Exchange) -> None:
     await exchange.respond(b"Hrana over HTTP is supported\n", "text/plain")
 
 
-async def _replica_info(exchange: Exchange) -> None:
-    """Answer an embedded replica's ``info`` request with a success, so that its user sees a useful
-    error later. After an error here, the client would try gRPC and report any failure as a timeout.
-    After a success it requests ``export``, and shows the error that it gets there."""
-    await exchange.respond(b'{"current_generation":1}')
-
-
-async def _no_replicas(exchange: Exchange) -> None:
-    kind = exchange.headers.get(b"content-type", b"")
-    if not kind.startswith(b"application/grpc"):
-        raise ApiError("not-found", _NO_REPLICAS)
-    unimplemented = (b"grpc-status", b"12"), (b"grpc-message", _NO_REPLICAS.encode())
-    await exchange.respond(b"", "application/grpc-web+proto", 200, unimplemented)
-
-
 async def send_error(exchange: Exchange, problem: ApiError) -> None:
     """Send an error that ends the stream. Some clients show ``message``, others ``error``."""
     error = messages.error_of(problem)
+    if exchange.headers.get(b"content-type", b"").startswith(b"application/grpc"):
+        # The status 2 is UNKNOWN. After some others, the client would hide the message.
+        status = (b"grpc-status", b"2"), (b"grpc-message", quote(error.message, " :,").encode())
+        await exchange.respond(b"", GRPC, 200, status)
+        return
     body = orjson.dumps({"message": error.message, "code": error.code, "error": error.message})
     await exchange.respond(body, JSON, problem.status, error_headers(problem))
+
+
+async def _info(exchange: Exchange) -> None:
+    """Reject the protocol that counts frames, after which an embedded replica goes on with gRPC. It
+    would report any error there as a timeout. Only the status 401 here reaches its program."""
+    if not exchange.caller.opens(exchange.database):
+        raise ApiError("unauthorized", "this key or token is for another database")
+    raise ApiError("not-found", _NO_FRAME_LOG)

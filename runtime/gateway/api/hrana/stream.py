@@ -22,7 +22,7 @@ from attrs import define, evolve
 from msgspec import Raw, Struct
 from msgspec.structs import replace
 
-from runtime.gateway.api.hrana import messages
+from runtime.gateway.api.hrana import messages, push
 from runtime.gateway.api.hrana.messages import Condition, Error, holds, violation
 from runtime.gateway.api.hrana.runs import Runs
 from runtime.gateway.api.routes import ROWS, SQL
@@ -197,13 +197,14 @@ class Stream:
         """Run a batch, and return the answer to each step. Raises the same errors as
         :meth:`answer`."""
         self._count(len(request.batch.steps))
+        requested = request.batch.steps
         steps: list[Step] = []
         split: _Split = {}
-        for n, given in enumerate(request.batch.steps):
+        for n, given in enumerate(push.atomic(requested) if push.is_push(requested) else requested):
             await self._runs.scheduler.yield_if_large(self._call.ticket.tenant, self._call.body)
             steps.append(await self._step(given.stmt, split))
             steps[n].condition = given.condition
-        return await self._steps(steps)
+        return (await self._steps(steps))[: len(requested)]
 
     async def close(self) -> None:
         """Roll back what is open."""

@@ -1,0 +1,106 @@
+"""libSQL's embedded replicas, by the gRPC-Web protocol of sqld.
+
+The messages are those of ``libsql-replication/proto/`` in libSQL's repository. A client stores the
+number of the last frame that it has got, and does not count frames. So that number is a head. The
+client's other protocol does count frames, and is rejected at ``GET info``.
+"""
+
+from __future__ import annotations
+
+import struct
+import uuid
+from collections.abc import Awaitable
+from typing import Final
+
+from attrs import frozen
+
+from runtime.encoding.protobuf import delimited, integer, varint
+from runtime.gateway.api.copies import proxy
+from runtime.gateway.api.copies.pull import Pulls
+from runtime.gateway.api.copies.wire import Message, malformed
+from runtime.gateway.api.endpoint import begin_call
+from runtime.gateway.api.hrana.http import GRPC, call_of
+from runtime.gateway.edge.exchange import Exchange
+from runtime.gateway.routing.queues import Queues
+from runtime.pages.layout import PAGE
+from runtime.requests.calls import checked
+from runtime.requests.problems import ApiError
+from runtime.sql.messages import Progress
+
+_ENVELOPE: Final = struct.Struct(">BI")
+"""The flags and the length that precede a message in gRPC."""
+_TRAILER: Final = _ENVELOPE.pack(128, 15) + b"grpc-status:0\r\n"
+_FRAME: Final = struct.Struct("<Q8xII")
+"""The header of a frame: its number, that of its page, and the database's size if it commits."""
+_FRAME_FIELD: Final = b"\n" + varint(_FRAME.size + PAGE)
+_FRAME_PREFIX: Final = b"\n" + varint(len(_FRAME_FIELD) + _FRAME.size + PAGE) + _FRAME_FIELD
+"""The tags and lengths that precede each frame in the message ``Frames``."""
+_NO_ID: Final = uuid.UUID(int=0)
+
+
+@frozen
+class Embedded:
+    """The endpoints of one worker. Each raises :class:`ApiError`."""
+
+    pulls: Pulls
+    queues: Queues
+
+    async def hello(self, exchange: Exchange) -> None:
+        """Name the database's log. A new name makes the client start over. That is needed after a
+        restore, because its file may be newer than both the head that it names and the restored
+        contents."""
+        await self._message(exchange)
+        call = begin_call(exchange, "", b"", self.pulls.runs.config.query_timeout_s)
+        name = checked(call, exchange.database)
+        log = _NO_ID
+        try:
+            described = await self.queues.describe(call.app, name, call.deadline)
+            log = uuid.uuid5(_NO_ID, f"{described.incarnation} {described.restored}")
+        except ApiError as problem:
+            if problem.type != "no-such-database":
+                raise
+        ids = delimited(1, str(log).encode()) + delimited(3, str(log).encode())
+        session = delimited(4, str(_NO_ID).encode())
+        # The client pulls until it has reached the index in field 5, so 0 makes it pull once.
+        await _respond(exchange, ids + session + integer(5, 0))
+
+    async def frames(self, exchange: Exchange) -> None:
+        """Send the pages that a replica lacks, as one transaction."""
+        next_frame = Message(await self._message(exchange)).integer(1)
+        head = next_frame - 1 if 0 < next_frame < 1 << 63 else None
+        call = begin_call(exchange, "", b"", self.pulls.runs.config.transfer_timeout_s)
+        name = checked(call, exchange.database)
+        async with self.pulls.since(call, name, Progress(head)) as pages:
+            size = len(pages) * (len(_FRAME_PREFIX) + _FRAME.size + PAGE)
+            if size >= 1 << 32:
+                raise ApiError("too-large", "an embedded replica can have 4 GB", limit="result")
+
+            def framing(number: int, is_last: bool) -> bytes:
+                return _FRAME_PREFIX + _FRAME.pack(pages.head, number, is_last * pages.count)
+
+            exchange.begin(200, GRPC)
+            await pages.send(exchange, _ENVELOPE.pack(0, size), framing, _TRAILER)
+
+    async def describe(self, exchange: Exchange) -> None:
+        """Describe a statement that the replica is about to forward."""
+        await _respond(exchange, await (await self._forwarded(exchange)).describe())
+
+    async def execute(self, exchange: Exchange) -> None:
+        """Run the statements that a replica forwards."""
+        await _respond(exchange, await (await self._forwarded(exchange)).execute())
+
+    async def _forwarded(self, exchange: Exchange) -> proxy.Forwarded:
+        runs = self.pulls.runs
+        call = call_of(exchange, await self._message(exchange), runs.config)
+        return proxy.Forwarded(runs, call, checked(call, exchange.database))
+
+    async def _message(self, exchange: Exchange) -> bytes:
+        body = await exchange.read_all(self.pulls.runs.config.body_bytes)
+        message = body[_ENVELOPE.size :]
+        if body[: _ENVELOPE.size] != _ENVELOPE.pack(0, len(message)):
+            raise malformed()
+        return message
+
+
+def _respond(exchange: Exchange, message: bytes) -> Awaitable[None]:
+    return exchange.respond(_ENVELOPE.pack(0, len(message)) + message + _TRAILER, GRPC)

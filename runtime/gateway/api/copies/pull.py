@@ -1,0 +1,165 @@
+"""Collects the pages that a client's copy lacks.
+
+The pages come from ordinary reads. So routing, failover, sealed replicas, tokens, fair shares and
+pending migrations need no code here. The reads are *passive*: they neither wake a database nor keep
+it awake. Nothing is sent before the last page is known, because both protocols begin with the
+outcome. Until then the pages wait in a temporary file.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from array import array
+from collections.abc import AsyncGenerator, Callable, Sequence
+from contextlib import ExitStack, asynccontextmanager
+from typing import Final
+
+import msgspec
+from attrs import frozen
+from msgspec.structs import replace
+
+from runtime.gateway.api.hrana.runs import Runs
+from runtime.gateway.api.statements import error_of
+from runtime.gateway.edge.exchange import Exchange
+from runtime.machine import clock
+from runtime.pages.layout import PAGE
+from runtime.pages.vfs import NoRoom, Scratch, TemporaryFile
+from runtime.requests.calls import Call
+from runtime.requests.problems import ApiError
+from runtime.requests.shares import Shares
+from runtime.sql import lexer
+from runtime.sql.messages import Outcome, Part, Progress, Request, Statement, decode
+
+PASSIVE_S: Final = 5.0
+"""How long a pull waits for a database to finish falling asleep. Then it reads like any query."""
+_RETRY_S: Final = 0.1
+_PIECE_PAGES: Final = 64
+_TEXT: Final = "-- sync of a local copy"
+"""Stands for a pull in the statistics and in the log of slow queries."""
+
+Framing = Callable[[int, bool], bytes]
+"""Returns the bytes that precede a page, given its number and whether it is the last one."""
+
+
+class Pages:
+    """What turns a copy into the contents ``head``, which have ``count`` pages. Its memory grows by
+    only a few bytes for each page."""
+
+    def __init__(self, file: TemporaryFile) -> None:
+        self._file = file
+        self._numbers = array("I")
+        """The number of each page in the file. A later page replaces one with the same number."""
+        self._places: Sequence[int] = ()
+        """The places in the file of the pages to send."""
+        self.head = 0
+        self.count = 0
+
+    def __len__(self) -> int:
+        return len(self._places)
+
+    def add(self, part: Part) -> None:
+        """Append the next part. This blocks unless it is the first. Raises :class:`NoRoom`."""
+        self.head = part.head
+        self.count = part.count
+        self._file.xWrite(b"".join(part.pages.values()), len(self._numbers) * PAGE)
+        self._numbers.extend(part.pages)
+        if part.following is None:
+            self._places = self._newest_places()
+
+    def _newest_places(self) -> Sequence[int]:
+        is_seen = bytearray(self.count + 1)
+        places = array("I")
+        for place in reversed(range(len(self._numbers))):
+            number = self._numbers[place]
+            if number <= self.count and not is_seen[number]:
+                is_seen[number] = True
+                places.append(place)
+        places.reverse()
+        return places
+
+    def _piece(self, start: int, framing: Framing) -> bytes:
+        parts: list[bytes] = []
+        for place in self._places[start : start + _PIECE_PAGES]:
+            parts.append(framing(self._numbers[place], place == self._places[-1]))
+            parts.append(self._file.xRead(PAGE, place * PAGE))
+        return b"".join(parts)
+
+    async def send(
+        self, exchange: Exchange, prefix: bytes, framing: Framing, suffix: bytes
+    ) -> None:
+        """Write the body of a response that has begun. Raises :class:`ApiError` if the credential
+        ends meanwhile.
+
+        The response has to be chunked, because pyturso ignores ``Content-Length``, and would commit
+        a response that is cut between two pages. Each chunk also ends within a page, so that the
+        client notices a cut even behind a proxy that completes the response."""
+        pending = prefix + self._piece(0, framing)
+        for start in range(_PIECE_PAGES, len(self), _PIECE_PAGES):
+            await exchange.write(pending[:-1])
+            if exchange.disconnected:
+                return
+            pending = pending[-1:] + await asyncio.to_thread(self._piece, start, framing)
+        await exchange.write(pending + suffix, last=True)
+
+
+@frozen
+class Pulls:
+    """The pulls of one worker. ``slots`` limits those that have several parts. Clients never retry,
+    so further pulls wait for a slot."""
+
+    runs: Runs
+    slots: Shares
+
+    @asynccontextmanager
+    async def since(self, call: Call, name: str, progress: Progress) -> AsyncGenerator[Pages]:
+        """Collect the pages that the copy at ``progress`` lacks. They are valid within the block.
+        Raises :class:`ApiError`."""
+        limits = self.runs.config.of_sessions
+        scratch = Scratch(limits.scratch, limits.scratch_bytes, limits.keep_free, enabled=True)
+        with ExitStack() as held:
+            file = TemporaryFile(scratch)
+            held.callback(file.xClose)
+            pages = Pages(file)
+            part = await self._part(call, name, progress)
+            pages.add(part)
+            if part.following is not None:
+                await self.slots.wait((call.app, name), call.deadline)
+                held.callback(self.slots.release, (call.app, name))
+            while part.following is not None:
+                part = await self._part(call, name, part.following)
+                try:
+                    await asyncio.to_thread(pages.add, part)
+                except NoRoom as error:
+                    raise ApiError("storage-low", f"the copy cannot be sent: {error}") from None
+            yield pages
+
+    async def _part(self, call: Call, name: str, progress: Progress) -> Part:
+        call.check()
+        if clock.monotonic() >= call.deadline:
+            raise ApiError("query-timeout", call.too_late)
+        timeout_s = self.runs.config.query_timeout_s
+        call = replace(call, timeout_s=timeout_s, deadline=clock.monotonic() + timeout_s)
+        outcome = await self._read(call, name, Statement(_TEXT, lexer.PAGES, [progress], 0))
+        if outcome.error is not None:
+            raise error_of(outcome.error)
+        try:
+            return decode(outcome.results[0].rows, Part)
+        except (msgspec.DecodeError, IndexError):
+            raise ApiError("internal-error", "the sandbox has returned no valid pages") from None
+
+    async def _read(self, call: Call, name: str, statement: Statement) -> Outcome:
+        """Read passively. Wake the database only if it cannot be read otherwise, as when it has to
+        be migrated first."""
+        give_up_at = clock.monotonic() + PASSIVE_S
+        while clock.monotonic() < give_up_at:
+            request = Request([statement], database=name, wake="never")
+            try:
+                return await self.runs.execute(replace(call, passive=True), request, commits=False)
+            except ApiError as problem:
+                if problem.type == "hibernating":
+                    break
+                if problem.type != "busy":
+                    raise
+            await asyncio.sleep(_RETRY_S)
+            call.check()
+        return await self.runs.execute(call, Request([statement], database=name), commits=False)

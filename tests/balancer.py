@@ -1,0 +1,47 @@
+"""Runs HAProxy with the shipped file, in which only addresses and names are replaced."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+from collections.abc import Generator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final
+
+import httpx
+
+from tests.gateway.tls_world import Authority
+from tests.launcher import Node
+from tests.ports import free_port
+from tests.spawned.leftovers import REPOSITORY
+from tests.waits import listening, until
+
+HOST: Final = "gateway.test"
+"""The name that the gateways' certificate must have."""
+
+
+@contextmanager
+def haproxy(directory: Path, nodes: list[Node], authority: Authority) -> Generator[str]:
+    """Balance three nodes with TLS, and yield the URL. The files go into ``directory``."""
+    program = shutil.which("haproxy") or shutil.which("haproxy", path="/usr/sbin")
+    assert program is not None, "haproxy is not installed: run `make test-tools`"
+    port = free_port()
+    replacements = {"bind 127.0.0.1:8080": f"bind 127.0.0.1:{port}"}
+    for number, node in enumerate(nodes, 1):
+        address = httpx.URL(node.gateway).netloc.decode()
+        replacements[f"10.0.0.{number}:9443 verifyhost db{number}"] = f"{address} verifyhost {HOST}"
+    text = (REPOSITORY / "configs/install/haproxy.cfg").read_text()
+    for shipped, ours in replacements.items():
+        assert shipped in text, f"haproxy.cfg no longer has {shipped!r}"
+        text = text.replace(shipped, ours)
+    (directory / "haproxy.cfg").write_text(text)
+    (directory / "torpor-ca.pem").write_text(authority.certificate())
+    # HAProxy's warnings go to standard error, where they show a node that it has marked down.
+    command = [program, "-f", "haproxy.cfg", "-db"]
+    with subprocess.Popen(command, cwd=directory, stdin=subprocess.DEVNULL) as process:
+        try:
+            until(lambda: listening(port))
+            yield f"http://127.0.0.1:{port}"
+        finally:
+            process.kill()
