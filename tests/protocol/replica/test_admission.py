@@ -314,11 +314,12 @@ class WithHugeDatabase(Solo):
 
 def test_database_whose_wake_is_slow_does_not_become_a_spare_slot() -> None:
     solo = WithHugeDatabase(evolve(FEW, max_databases=20))
-    solo.query("huge")
+    for name in ("huge", "old0", "old1"):  # A node keeps spares only with more replicas than slots.
+        solo.query(name)
     solo.wait(150 * SECOND)
     for number in range(19):
         solo.query(f"small{number}")
         solo.wait(SECOND)
     solo.wait(10 * SECOND)
     asleep = [view.name for view in solo.node.view() if view.state == "hibernating"]
-    assert asleep == ["small0"]
+    assert sorted(asleep) == ["old0", "old1", "small0"]
