@@ -30,6 +30,7 @@ _APPENDS: Final = "SELECT count(*) FROM appends"
 class Copies:
     databases: Sequence[Database]
     machines: Machines
+    key: str
     chance: random.Random
     journal: Journal
     _copies: defaultdict[str, MemoryCopy] = Factory(lambda: defaultdict(MemoryCopy))
@@ -67,7 +68,7 @@ class Copies:
         copy = self._copies[name]
         machine = self.chance.choice(self.machines.present)
         url = f"{machine.gateway}/db/{name}/pull-updates"
-        headers = {"Authorization": f"Bearer {machine.node.key}"}
+        headers = {"Authorization": f"Bearer {self.key}"}
         try:
             async with httpx.AsyncClient(timeout=TIMEOUT, verify=False, trust_env=False) as client:
                 response = await client.post(url, content=copy.request(), headers=headers)

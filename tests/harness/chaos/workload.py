@@ -68,9 +68,10 @@ class Run:
         self._history = History(self.directory / "history.jsonl")
         past = Past(self._databases, self._history, self._chance("past"), journal)
         mirrors = Mirrors(self._databases, self._chance("mirrors"), journal)
-        copies = Copies(self._databases, machines, self._chance("copies"), journal)
         async with machines.started(NODES), trio.open_nursery() as counting:
-            self._gateways = Gateways(machines, machines.present[0].node.key)
+            key = machines.present[0].node.key
+            self._gateways = Gateways(machines, key)
+            copies = Copies(self._databases, machines, key, self._chance("copies"), journal)
             self._check_round_trip(machines)
             for name in DATABASES:
                 if database := await self._create(name):
