@@ -15,6 +15,7 @@ See ``specs/design/history.md#compaction-and-retention``.
 from __future__ import annotations
 
 import math
+import os
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from typing import Final
@@ -160,7 +161,9 @@ class Remnants(Service):
         if self._directories.generation(files) != generation:
             return
         last = (files.compacted if files.compacted.exists() else files.marker).stat().st_mtime
-        is_old = files.raft_log.stat().st_mtime > last and clock.file_age(last) >= self._keep_s
+        # The order of two dates would prove nothing, because the clock may have been wrong.
+        changed = files.raft_log.stat().st_mtime
+        is_old = changed != last and clock.file_age(min(last, changed)) >= self._keep_s
         is_large = files.raft_log_bytes > max(_SMALL_LOG, files.file_bytes * _LOG_SHARE)
         # Without a seal a member may be behind, and would need the whole database in place of the
         # entries that it lacks.
@@ -184,6 +187,7 @@ class Remnants(Service):
             history.sync()
             write_atomic(files.raft_log, contents, durable=True, private=True)
             files.compacted.touch()
+            os.utime(files.compacted, ns=(0, files.raft_log.stat().st_mtime_ns))
             log.info("log compacted", incarnation=files.incarnation)
 
     # Idempotency keys.

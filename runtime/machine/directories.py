@@ -78,7 +78,7 @@ class ReplicaFiles:
 
     @property
     def compacted(self) -> Path:
-        """An empty file with the time of the log's last compaction; see
+        """An empty file with the date that the log had after its last compaction; see
         :mod:`runtime.history.remnants`."""
         return self.path / "compacted"
 
