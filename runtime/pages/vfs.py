@@ -72,6 +72,8 @@ class Scratch:
         keep_free: The bytes that must stay free on the disk.
         enabled: Whether files may move to the disk at present.
         used: The bytes that they have taken there.
+        reserve_bytes: How much they may take of the disk reserve. While they need no more than
+            this, a quarter of it must stay free in place of ``keep_free``.
         failure: The exception of a write that has failed, if any has. SQLite may then have been
             unable to roll back, so nothing that the connection has written can be trusted.
     """
@@ -81,6 +83,7 @@ class Scratch:
     keep_free: int = 0
     enabled: bool = False
     used: int = 0
+    reserve_bytes: int = 0
     failure: Exception | None = None
 
     def open(self) -> int | None:
@@ -96,7 +99,9 @@ class Scratch:
         if 0 < self.max_bytes < self.used + size:
             raise NoRoom(f"its temporary files need more than {self.max_bytes} bytes", disk=False)
         disk = os.fstatvfs(descriptor)
-        if disk.f_bavail * disk.f_frsize - size < self.keep_free:
+        in_reserve = self.used + size <= self.reserve_bytes
+        keep_free = self.reserve_bytes // 4 if in_reserve else self.keep_free
+        if disk.f_bavail * disk.f_frsize - size < keep_free:
             raise NoRoom("the disk has no room for its temporary files", disk=True)
         self.used += size
 

@@ -12,6 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from pathlib import Path
 
+import httpx
 import pytest
 
 from tests import balancer
@@ -378,6 +379,47 @@ def test_rejected_push_commits_nothing(tenant: Tenant) -> None:
         copy.push()
     assert tenant.rows(ROWS) == [["a", 2], ["b", 1], ["s", 5]]
     tenant.follow(copies)
+
+
+def test_foreign_keys_are_checked_at_the_end_of_a_push(tenant: Tenant) -> None:
+    tenant.database.execute("CREATE TABLE t (id TEXT PRIMARY KEY, parent REFERENCES t)")
+    copy = tenant.copy("turso")
+    copy.write("INSERT INTO t VALUES ('child', 'parent'), ('parent', NULL)")
+    copy.push()
+    copy.write("INSERT INTO t VALUES ('orphan', 'nobody')")
+    with pytest.raises(ClientError, match="FOREIGN KEY constraint failed"):
+        copy.push()
+    assert tenant.rows(ROWS) == [["child", "parent"], ["parent", None]]
+    copy.write("DELETE FROM t")
+    copy.push()
+    assert tenant.rows(ROWS) == []
+
+
+def test_push_that_arrives_after_a_later_one_is_rejected(tenant: Tenant) -> None:
+    tenant.database.execute(TABLE)
+    copy = tenant.copy("turso")
+    copy.write("UPDATE t SET v = 'first'")
+    copy.push()
+    path, body, headers = tenant.proxy.last_request
+    copy.write("UPDATE t SET v = 'second'")
+    copy.push()
+    response = httpx.post(tenant.proxy.url + path, content=body, headers=headers, verify=False)
+    assert "were pushed already" in response.text
+    assert tenant.rows(ROWS) == [["a", "second"]]
+
+
+def test_push_without_rows_wakes_nothing_and_needs_no_write_scope(tenant: Tenant) -> None:
+    tenant.database.execute(TABLE)
+    reader = tenant.copy("turso", token=tenant.database.create_token(scope="read").text)
+    writers = tenant.copies(TURSO)
+    for copy in writers:
+        copy.write(f"INSERT INTO t VALUES ('{copy.kind}', 2)")
+        copy.push()
+    tenant.hibernate()
+    for copy in [reader, *writers] * 3:
+        copy.push()
+        copy.sync()
+        assert not tenant.is_running()
 
 
 def test_reverted_push_is_not_pushed_again(tenant: Tenant) -> None:

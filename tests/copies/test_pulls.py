@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import select
 import socket
 from collections.abc import Iterator
@@ -111,22 +112,24 @@ def test_revocation_ends_a_long_poll(tenant: Tenant) -> None:
 
 def test_clients_that_never_read_do_not_stop_another_tenants_copy(tenant: Tenant) -> None:
     node = tenant.nodes[0]
-    tenant.database.execute(TABLE + fill(12_000))
+    names = [NAME, *(f"slow{number}" for number in range(6))]
+    for name in names:
+        tenant.client.database(name).execute(TABLE + "INSERT INTO t VALUES ('z', zeroblob(9e6))")
     tenant.client.database("quiet").execute(TABLE + fill(2000))
     head = f"Host: x\r\nAuthorization: Bearer {node.key}\r\nContent-Length: 0\r\n\r\n"
     with ExitStack() as stack:
         connections = [stack.enter_context(socket.socket()) for _ in range(40)]
-        for connection in connections:
+        for connection, name in zip(connections, itertools.cycle(names)):
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
             connection.connect(("127.0.0.1", httpx.URL(node.gateway).port))
-            connection.sendall(f"POST /db/{NAME}/pull-updates HTTP/1.1\r\n{head}".encode())
+            connection.sendall(f"POST /db/{name}/pull-updates HTTP/1.1\r\n{head}".encode())
         assert select.select(connections, [], [], 60)[0]
         copy = MemoryCopy()
         sync(copy, node, "quiet")
         assert rows_in(copy, "SELECT count(*) FROM t") == [[2001]]
     # The slots are free again when their clients have left.
     sync(copy, node)
-    assert rows_in(copy, TOTALS) == tenant.rows(TOTALS)
+    assert rows_in(copy, "SELECT id, length(v) FROM t") == [["a", 1], ["z", 9_000_000]]
 
 
 def test_copies_follow_a_repair_without_history_with_few_pages(tmp_path: Path) -> None:

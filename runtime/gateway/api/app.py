@@ -142,10 +142,11 @@ class Gateway:
         dump = evolve(
             by_path["export"], run=sql.exports.dump, file_type="text/plain; charset=utf-8"
         )
-        downloads = Shares(
-            "large syncs", 4 * config.transfers, metrics.over_share, config.transfers
+        downloads = (
+            Shares(what, 4 * config.transfers, metrics.over_share, config.transfers)
+            for what in ("large syncs", "first copies")
         )
-        pulls = Pulls(runs, downloads)
+        pulls = Pulls(runs, *downloads)
         embedded = Embedded(pulls, sql.queues)
         copies = {
             hrana.PULL: TursoSync(pulls, sql.past.management).pull,

@@ -28,14 +28,13 @@ from runtime.requests.calls import Call
 from runtime.requests.problems import ApiError
 from runtime.requests.shares import Shares
 from runtime.sql import lexer
-from runtime.sql.messages import Outcome, Part, Progress, Request, Statement, decode
+from runtime.sql.messages import Part, Progress, Request, Statement, decode
 
-PASSIVE_S: Final = 5.0
-"""How long a pull waits for a database to finish falling asleep. Then it reads like any query."""
-_RETRY_S: Final = 0.1
 _PIECE_PAGES: Final = 64
 _TEXT: Final = "-- sync of a local copy"
 """Stands for a pull in the statistics and in the log of slow queries."""
+_SMALL_PAGES: Final = 1024
+"""A first copy with more pages than this is large."""
 
 Framing = Callable[[int, bool], bytes]
 """Returns the bytes that precede a page, given its number and whether it is the last one."""
@@ -109,6 +108,8 @@ class Pulls:
 
     runs: Runs
     slots: Shares
+    first_slots: Shares
+    """The slots of large first copies, which a slow client holds for minutes."""
 
     @asynccontextmanager
     async def since(self, call: Call, name: str, progress: Progress) -> AsyncGenerator[Pages]:
@@ -123,8 +124,10 @@ class Pulls:
             part = await self._part(call, name, progress)
             pages.add(part)
             if part.following is not None:
-                await self.slots.wait((call.app, name), call.deadline)
-                held.callback(self.slots.release, (call.app, name))
+                is_large = part.following.base is None and part.count > _SMALL_PAGES
+                slots = self.first_slots if is_large else self.slots
+                await slots.wait((call.app, name), call.deadline)
+                held.callback(slots.release, (call.app, name))
             while part.following is not None:
                 part = await self._part(call, name, part.following)
                 try:
@@ -139,27 +142,11 @@ class Pulls:
             raise ApiError("query-timeout", call.too_late)
         timeout_s = self.runs.config.query_timeout_s
         call = replace(call, timeout_s=timeout_s, deadline=clock.monotonic() + timeout_s)
-        outcome = await self._read(call, name, Statement(_TEXT, lexer.PAGES, [progress], 0))
+        request = Request([Statement(_TEXT, lexer.PAGES, [progress], 0)], database=name)
+        outcome = await self.runs.read_passively(call, request)
         if outcome.error is not None:
             raise error_of(outcome.error)
         try:
             return decode(outcome.results[0].rows, Part)
         except (msgspec.DecodeError, IndexError):
             raise ApiError("internal-error", "the sandbox has returned no valid pages") from None
-
-    async def _read(self, call: Call, name: str, statement: Statement) -> Outcome:
-        """Read passively. Wake the database only if it cannot be read otherwise, as when it has to
-        be migrated first."""
-        give_up_at = clock.monotonic() + PASSIVE_S
-        while clock.monotonic() < give_up_at:
-            request = Request([statement], database=name, wake="never")
-            try:
-                return await self.runs.execute(replace(call, passive=True), request, commits=False)
-            except ApiError as problem:
-                if problem.type == "hibernating":
-                    break
-                if problem.type != "busy":
-                    raise
-            await asyncio.sleep(_RETRY_S)
-            call.check()
-        return await self.runs.execute(call, Request([statement], database=name), commits=False)

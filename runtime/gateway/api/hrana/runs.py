@@ -22,11 +22,15 @@ from msgspec.structs import replace
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.callers.scheduler import Scheduler
 from runtime.gateway.routing.executor import Executor
+from runtime.machine import clock
 from runtime.requests.calls import Call, Doubt
 from runtime.requests.problems import ApiError
 from runtime.sql.messages import Outcome, Request
 
 _BACKOFF_S: Final = 0.5
+PASSIVE_S: Final = 5.0
+"""How long a passive read waits for a database to finish falling asleep. Then it wakes it."""
+_RETRY_S: Final = 0.1
 
 
 class Runs:
@@ -65,6 +69,24 @@ class Runs:
         finally:
             if slot is not None:
                 heapq.heappush(self._free, slot)
+
+    async def read_passively(self, call: Call, request: Request) -> Outcome:
+        """Wake the database only if it cannot be read otherwise, as when it has to be migrated
+        first. Raises :class:`ApiError`."""
+        give_up_at = clock.monotonic() + PASSIVE_S
+        while clock.monotonic() < give_up_at:
+            try:
+                return await self.execute(
+                    replace(call, passive=True), replace(request, wake="never"), commits=False
+                )
+            except ApiError as problem:
+                if problem.type == "hibernating":
+                    break
+                if problem.type != "busy":
+                    raise
+            await asyncio.sleep(_RETRY_S)
+            call.check()
+        return await self.execute(call, request, commits=False)
 
     def _creates(self, call: Call) -> bool:
         """Whether a read or a BEGIN may treat a missing database as a new one. libSQL's clients

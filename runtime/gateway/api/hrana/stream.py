@@ -196,15 +196,23 @@ class Stream:
     async def batch(self, request: messages.Batch) -> list[Answer]:
         """Run a batch, and return the answer to each step. Raises the same errors as
         :meth:`answer`."""
+        if push.is_empty(request.batch.steps) and not self.saved.in_transaction:
+            return [_DONE] * 3
         self._count(len(request.batch.steps))
         requested = request.batch.steps
         steps: list[Step] = []
         split: _Split = {}
-        for n, given in enumerate(push.atomic(requested) if push.is_push(requested) else requested):
+        is_push = push.is_push(requested)
+        for n, given in enumerate(push.atomic(requested) if is_push else requested):
             await self._runs.scheduler.yield_if_large(self._call.ticket.tenant, self._call.body)
             steps.append(await self._step(given.stmt, split))
             steps[n].condition = given.condition
-        return (await self._steps(steps))[: len(requested)]
+        answers = await self._steps(steps)
+        if is_push:
+            # The client has not sent the pragma or the ROLLBACK. It must see the pragma's error.
+            begun, deferred, *rest, _ = answers
+            return [deferred if isinstance(deferred, Error) else begun, *rest]
+        return answers
 
     async def close(self) -> None:
         """Roll back what is open."""
@@ -482,7 +490,10 @@ class Stream:
         try:
             commits = _commits(statements, saved.in_transaction, in_session)
             self.may_have_committed |= commits
-            ran = await self._runs.execute(call, request, commits=commits)
+            if not in_session and len(statements) == 1 and statements[0].sql == push.LAST_PUSH:
+                ran = await self._runs.read_passively(call, request)
+            else:
+                ran = await self._runs.execute(call, request, commits=commits)
             if ran.nonce == nonce:
                 return ran
         except ApiError as problem:
