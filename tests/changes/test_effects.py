@@ -7,6 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from runtime.sql.messages import Counts, SandboxJob
+from runtime.sql.session import runner
 from tests.changes.logged import Logged, logged, numbers, script_request
 from tests.pages.replica import request, rows_of
 from torpor import Change
@@ -162,7 +163,10 @@ def test_dry_run_lists_more_rows_than_a_write_records(db: Logged) -> None:
     assert db.changes() == [Change("reload", "t")]
 
 
-def test_reads_that_follow_a_dry_run_in_its_group_see_nothing_of_it(db: Logged) -> None:
+def test_reads_that_follow_a_dry_run_in_its_group_see_nothing_of_it(
+    db: Logged, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(runner, "GROUP_S", 60)  # On a busy machine the group would end early.
     db.write(SCHEMA)
     dry = script_request("DELETE FROM users; DROP TABLE log; CREATE TABLE log (a, b)")
     dry.dry_run = True
