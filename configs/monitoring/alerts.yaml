@@ -60,6 +60,29 @@ groups:
           summary: >-
             {{ $value }} databases cannot answer, since most of their machines are down. `torpor
             status` names these. Start them.
+      - alert: TorporRequestsFail
+        # A client's own mistakes, such as a violated constraint, have codes below 500. The last
+        # condition keeps a few requests of a quiet cluster from paging anybody.
+        expr: >-
+          sum by (job) (rate(torpor_requests_total{code=~"5.."}[5m]))
+          / sum by (job) (rate(torpor_requests_total[5m])) > 0.05
+          and sum by (job) (increase(torpor_requests_total{code=~"5.."}[5m])) > 4
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            {{ $value | humanizePercentage }} of the requests fail, and not by their clients' fault.
+            `torpor status` says why, and `torpor top --sort errors` for which databases.
+      - alert: TorporRequestsSlow
+        expr: >-
+          histogram_quantile(0.9,
+          sum by (job, le) (rate(torpor_request_duration_seconds_bucket[5m]))) > 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            A tenth of the requests take {{ $value | humanizeDuration }} or longer. `torpor top`
+            shows the slow databases and statements, and `torpor status` a lack of CPU time or slots.
       - alert: TorporCopiesMissing
         expr: >-
           min by (job) (torpor_databases_underreplicated) > 0

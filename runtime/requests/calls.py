@@ -17,7 +17,7 @@ from attrs import evolve
 
 from protocol.ids import DatabaseName, InvalidName
 from protocol.wire.records import SCOPES
-from runtime.requests.problems import ApiError
+from runtime.requests.problems import ApiError, status_and_title
 from runtime.requests.shares import Shares, Tenant
 
 APPLICATION: Final = b"x-torpor-application"
@@ -152,9 +152,17 @@ class Ticket(msgspec.Struct, eq=False):
     """The pool of which it holds a unit, or None if it is not in flight."""
     bytes: int = 0
     """The bytes of its body that count towards its tenant's share."""
+    problem: str = ""
+    """The type of the worst error that the response reports within its body, as Hrana and sessions
+    do with the status 200. See :meth:`report`."""
     cancelled: str = ""
     """Why the request's work should end, or empty. The work ends at its next :meth:`Call.check`, so
     a write that may have been sent always runs to its end."""
+
+    def report(self, problem: str) -> None:
+        """Note an error within the response. The server's failures outweigh the client's."""
+        if not self.problem or status_and_title(problem)[0] >= 500:
+            self.problem = problem
 
 
 class Access(msgspec.Struct, frozen=True):

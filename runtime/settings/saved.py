@@ -20,6 +20,7 @@ _OF_MACHINE: Final = (
 )
 """A new node inherits the keys that begin with a prefix in ``_SHARED``, unless they begin with a
 prefix in ``_OF_MACHINE``."""
+_WILDCARDS: Final = ("0.0.0.0", "::")  # noqa: S104 (nothing is bound here)
 
 
 def inherited(settings: Settings) -> list[str]:
@@ -28,9 +29,14 @@ def inherited(settings: Settings) -> list[str]:
     return [
         f"{section}.{name}={kind.write(value)}"
         for section, name, kind, value in _changed(settings)
-        if f"{section}.{name}".startswith(_SHARED)
-        and not f"{section}.{name}".startswith(_OF_MACHINE)
+        if _is_inherited(f"{section}.{name}", value)
     ]
+
+
+def _is_inherited(key: str, value: object) -> bool:
+    if key == "metrics.listen":  # An address of all interfaces is valid on every machine.
+        return isinstance(value, Address) and value.host in _WILDCARDS
+    return key.startswith(_SHARED) and not key.startswith(_OF_MACHINE)
 
 
 def restored(backed_up: Iterable[str]) -> tuple[list[str], list[str]]:

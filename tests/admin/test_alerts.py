@@ -16,6 +16,10 @@ ENDS = "torpor_certificate_expiry_timestamp_seconds"
 KNOWN, HEARD = "torpor_peers_known", "torpor_peers_live"
 SHORT, REPAIRS = "torpor_databases_underreplicated", "torpor_repairs_in_progress"
 FAILED = 'torpor_wakes_failed_total, reason="not-started"'
+OURS, THEIRS = 'torpor_requests_total, code="503"', 'torpor_requests_total, code="400"'
+WITHIN_1_S, WITHIN_2_S, ALL = (
+    f'torpor_request_duration_seconds_bucket, le="{bound}"' for bound in ("1.0", "2.0", "+Inf")
+)
 STORIES: dict[str, tuple[int, dict[str, Any], dict[str, Any]]] = {
     "NodeDown": (10, {"up": 0}, {"up": 1}),
     "NodeUnheard": (10, {KNOWN: 3, HEARD: 2}, {HEARD: 3}),
@@ -24,6 +28,8 @@ STORIES: dict[str, tuple[int, dict[str, Any], dict[str, Any]]] = {
     "ClockWrong": (2, {"torpor_clock_offset_seconds": 2}, {"torpor_clock_offset_seconds": 0}),
     "ClockUnconfirmed": (5, {"torpor_clock_offset_seconds": "NaN"}, {"torpor_clock_offset_seconds": 0}),
     "DatabasesWithoutQuorum": (1, {"torpor_databases_without_quorum": 1}, {"torpor_databases_without_quorum": 0}),
+    "RequestsFail": (3, {OURS: "0+60", THEIRS: "0+600"}, {OURS: "0+6"}),
+    "RequestsSlow": (11, {WITHIN_1_S: "0+48", WITHIN_2_S: "0+60", ALL: "0+60"}, {WITHIN_1_S: "0+58"}),
     "CopiesMissing": (10, {SHORT: 1, REPAIRS: 0}, {REPAIRS: 1}),
     "Conflict": (1, {"torpor_databases_in_conflict": 1}, {"torpor_databases_in_conflict": 0}),
     "CertificateEndsSoon": (2, {ENDS: 21 * DAY + 90}, {ENDS: 22 * DAY}),

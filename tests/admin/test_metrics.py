@@ -24,6 +24,7 @@ from tests.cli.command import answer, torpor
 from tests.cluster.actions import die
 from tests.console.console_world import CONFIGS, TABLE, promtool, until_metrics
 from tests.launcher import APP, Node, cluster, single_node
+from tests.sql import hrana
 from tests.waits import inspected, members, until_asleep, until_named
 
 EACH = 30
@@ -169,3 +170,39 @@ async def test_cluster_status_shows_the_problems_of_other_nodes(tmp_path: Path) 
         await until_shown(f"node1: {APP}/users holds as much")
         await die(second)
         await until_shown("node1 is unreachable")
+
+
+@pytest.mark.real
+async def test_R62_errors_within_responses_are_counted_and_long_polls_are_no_latency(
+    tmp_path: Path,
+) -> None:
+    def pipeline(sql: str) -> dict[str, object]:
+        return {"requests": [hrana.execute(sql)]}
+
+    async with single_node(tmp_path) as node, node.client() as client:
+        await node.execute("users", "CREATE TABLE t (n UNIQUE); INSERT INTO t VALUES (1)")
+        duplicate = "INSERT INTO t VALUES (1)"
+        for path, body in (
+            ("/db/users/v2/pipeline", pipeline(duplicate)),
+            ("/v1/database/session", {"database": "users", "queries": [duplicate]}),
+            ("/db/users/v2/pipeline", pipeline("SELECT 1; SELECT 2")),
+        ):
+            assert (await client.post(path, json=body)).status_code == 200
+        with hrana.Socket(node.gateway, "users") as socket:
+            socket.send({"type": "hello", "jwt": node.key})
+            socket.receive()
+            socket.request({"type": "open_stream"})
+            socket.post(hrana.execute(duplicate))
+            assert socket.receive()["type"] == "response_error"
+        client.headers["X-Torpor-Schema"] = "7"
+        assert (await client.post("/db/users/v2/pipeline", json=pipeline(duplicate))).is_success
+        del client.headers["X-Torpor-Schema"]
+        await client.get("/v1/database/changes", params={"database": "users"})
+
+        metrics = await until_metrics(
+            node, lambda m: m("requests_total", endpoint="/v1/database/changes") == 1
+        )
+        assert metrics("requests_total", code="400", problem="sql-error") == 3
+        assert metrics("requests_total", code="400", problem="bad-request") == 1
+        assert metrics("requests_total", code="503", problem="schema-behind") == 1
+        assert metrics("request_duration_seconds_count") == metrics("requests_total") - 1

@@ -630,3 +630,13 @@ def test_R13_setting_parsers_raise_only_invalid_value_for_any_input(data: object
         for _, kind, _, _ in settings.fields_of(default):
             with suppress(InvalidValue):
                 kind.read(_value(data))
+
+
+@pytest.mark.parametrize(
+    ("address", "is_inherited"), [("0.0.0.0:8081", True), ("10.0.0.1:8081", False)]
+)
+def test_new_node_inherits_a_metrics_port_of_all_interfaces(
+    address: str, is_inherited: bool
+) -> None:
+    setting = f"metrics.listen={address}"
+    assert (setting in saved.restored(saved.inherited(load(None, [setting])))[0]) == is_inherited

@@ -59,7 +59,7 @@ COUNTERS: Final = {
     "bucket_restore_tests": "Restores from the bucket that this node has tested.",
 }
 HISTOGRAMS: Final = {
-    "request": "From the head of a client's request to the end of its answer.",
+    "request": "From the head of a client's request to the end of its answer, without long polls.",
     "create": "From the first request for a new database until its replica here serves.",
     "wake": "From the request to wake a replica here until it serves.",
     "sleep": "From the decision that a database sleeps until it does, at the node that decided.",
@@ -108,7 +108,8 @@ class _Figures(Collector):
         )
         requests = CounterMetricFamily(
             "torpor_requests",
-            "Requests that clients sent to this node.",
+            "Requests that clients sent to this node. An error within a response has the code of "
+            "its problem.",
             labels=["endpoint", "code", "problem"],
         )
         unhealthy = GaugeMetricFamily(

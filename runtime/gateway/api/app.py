@@ -56,7 +56,7 @@ from runtime.gateway.routing.messages import Export, Migrate, Revert, RevertProg
 from runtime.machine import clock
 from runtime.requests import operations
 from runtime.requests.calls import NO_APP, Call, Caller, checked, public_path
-from runtime.requests.problems import LOST_NODE, PROBLEM, ApiError
+from runtime.requests.problems import LOST_NODE, PROBLEM, ApiError, status_and_title
 from runtime.requests.registry import OPERATIONS
 from runtime.requests.shares import Shares
 from runtime.sql.gates import Gates
@@ -232,7 +232,11 @@ class Gateway:
         took = clock.monotonic() - began
         self._log.access(request.id, request.method, path, caller.app, status, took, problem_type)
         if path not in self._open:
-            self._metrics.count_response(path, status, problem_type, took, request.sent)
+            if ticket.problem and problem is None:
+                problem_type = ticket.problem
+                status = status_and_title(problem_type)[0]
+            latency = None if ticket.waits else took
+            self._metrics.count_response(path, status, problem_type, latency, request.sent)
             if call is not None:
                 self._metrics.count_call(call)
 

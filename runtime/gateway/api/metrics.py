@@ -20,6 +20,7 @@ from runtime.requests.calls import Call
 from runtime.requests.rates import Rates
 from runtime.requests.shares import Tenant
 from runtime.sql.messages import Statement
+from runtime.sql.sets import SYSTEM_APP
 from runtime.statistics.normalization import UNKNOWN, normalized
 
 STATEMENTS_OF_DATABASE: Final = 64
@@ -57,12 +58,14 @@ class RequestMetrics:
         self._since = time.monotonic()
 
     def count_response(
-        self, path: str, status: int, problem: str, seconds: float, sent: int
+        self, path: str, status: int, problem: str, seconds: float | None, sent: int
     ) -> None:
         """Count one response. ``path`` must be one of the gateway's own paths, or empty, so that no
-        client can create new time series."""
+        client can create new time series. ``seconds`` is None for a long poll, whose wait is no
+        latency."""
         self._outcomes[path, status, problem] += 1
-        self._durations.observe(seconds)
+        if seconds is not None:
+            self._durations.observe(seconds)
         self._sent += sent
 
     def count_call(self, call: Call) -> None:
@@ -90,6 +93,8 @@ class RequestMetrics:
                 self._spent_until[app] = began + self._budgets.owed(app, began, took)
         if seconds >= self._slow_s:
             self._log.slow_query(call.request_id, f"{app}/{database}", form, seconds, error)
+        if app == SYSTEM_APP:
+            return
         tallies = self._statements[app, database]
         fits = form.id in tallies or len(tallies) < STATEMENTS_OF_DATABASE
         if (tally := tallies.get(key := form.id if fits else NO_STATEMENT)) is None:

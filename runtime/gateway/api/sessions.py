@@ -30,7 +30,7 @@ async def session(sql: Handlers, call: Call) -> bytes:
     body = bodies.decode(call.body, bodies.SessionStep)
     request = await _request_of(sql, call, body)
     if body.session is None and not request.statements:
-        return _response_of(request, Outcome())
+        return _response_of(call, request, Outcome())
     call = replace(call, writes=_may_commit(request.statements, body.session is not None))
     if body.session is None:
         pages = bool(body.fetch) and request.statements[-1].verb in lexer.READS
@@ -38,10 +38,10 @@ async def session(sql: Handlers, call: Call) -> bytes:
         if not holds and not (pages and call.writes):
             outcome = await sql.executor.execute(call, request)
             if not (pages and outcome.error is not None and outcome.error.limit in RESULT_LIMITS):
-                return _response_of(request, outcome)  # otherwise it needs a cursor
+                return _response_of(call, request, outcome)  # otherwise it needs a cursor
         call = replace(call, creates=sql.config.writes_create and writes(request.statements))
     request.step = Step(body.session or "", body.n, close=body.close)
-    return _response_of(request, await sql.executor.execute(call, request))
+    return _response_of(call, request, await sql.executor.execute(call, request))
 
 
 async def _request_of(sql: Handlers, call: Call, body: bodies.SessionStep) -> Request:
@@ -65,9 +65,11 @@ async def _request_of(sql: Handlers, call: Call, body: bodies.SessionStep) -> Re
     )
 
 
-def _response_of(request: Request, outcome: Outcome) -> bytes:
+def _response_of(call: Call, request: Request, outcome: Outcome) -> bytes:
     if (failure := outcome.error) is not None and failure.type in (GONE, "may-have-committed"):
         raise ApiError(failure.type, failure.detail, failure.type != GONE)
+    if failure is not None:
+        call.ticket.report(failure.type)
     if request.statements:
         results = statements.answers(request.statements, outcome)
     else:  # the next page of a cursor

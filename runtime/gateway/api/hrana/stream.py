@@ -235,6 +235,7 @@ class Stream:
             limit = PER_TEXT * self._config.statements
             detail = f"a message may have {limit} statements: send fewer at a time"
             self._broken = messages.error_of(ApiError("too-large", detail, limit="statements"))
+            self._call.ticket.report("too-large")
             raise self._broken
 
     async def _statements_of(self, text: str, limit: int) -> tuple[tuple[str, str], ...]:
@@ -311,6 +312,8 @@ class Stream:
                 answers.append(None)
             elif (answer := await self._without_database(steps[n])) is not None:
                 answers.append(answer)
+                if isinstance(answer, Error):
+                    self._call.ticket.report(GONE if self.saved.lost else "bad-request")
             elif (failed := await self._run(steps, answers, max(until, n + 1))) is not None:
                 until = failed
         return [
@@ -396,6 +399,8 @@ class Stream:
         closes = has_pragma and ends_request and await self._is_closing()
         ran = await self._send(statements, in_session, closes)
         results, error, kind = self._read(ran)
+        if error is not None:
+            self._call.ticket.report(kind)
 
         began = None  # the step that has begun the open transaction, if it is in this run
         was_open = saved.in_transaction
