@@ -12,15 +12,19 @@ from typing import Any
 def main(address: str) -> None:
     import django
     from django.conf import settings
+    from django.views.debug import SafeExceptionReporterFilter
 
+    key, _, place = address.removeprefix("torpor://:").partition("@")
+    database = {"ENGINE": "torpor.django", "NAME": f"torpor://{place}", "PASSWORD": key}
     settings.configure(
-        DATABASES={"default": {"ENGINE": "torpor.django", "NAME": address}},
+        DATABASES={"default": database},
         INSTALLED_APPS=["django.contrib.contenttypes", "django.contrib.auth"],
         DEFAULT_AUTO_FIELD="django.db.models.BigAutoField",
         USE_TZ=True,
         TIME_ZONE="UTC",
         SECRET_KEY="a test's",
     )
+    assert key not in repr(SafeExceptionReporterFilter().get_safe_settings())
     django.setup()
 
     from django.contrib.auth.models import Group, User

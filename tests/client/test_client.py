@@ -210,7 +210,7 @@ async def test_a_key_of_another_application_is_refused_at_once(tmp_path: Path) -
                 Client("two", [world.address], world.keys["one"]),
             ):
                 pass
-            connection = dbapi.connect(f"torpor://{world.keys['one']}@{host}/two/users")
+            connection = dbapi.connect(f"torpor://:{world.keys['one']}@{host}/two/users")
             with pytest.raises(dbapi.Error, match="this key is of the application one"):
                 connection.cursor().execute("SELECT 1")
             connection.close()

@@ -360,7 +360,7 @@ async def test_R20_dbapi_connection_behaves_as_specified_on_a_real_gateway(
 
     async with users(tmp_path, body_bytes=32 << 20) as world:
         host = world.address.removeprefix("http://")
-        await trio.to_thread.run_sync(run, f"torpor://{world.keys['one']}@{host}/one/users")
+        await trio.to_thread.run_sync(run, f"torpor://:{world.keys['one']}@{host}/one/users")
 
 
 @pytest.mark.parametrize(
@@ -407,7 +407,7 @@ def test_module_defines_the_names_that_pep_249_requires() -> None:
 
 def test_connection_url_is_parsed_with_all_its_options() -> None:
     where = parsed(
-        "torpor://k%2Fey@host:1/app/db?peer=other:2&tls=true&autocommit=false&timeout=5&consistency=strong"
+        "torpor://:k%2Fey@host:1/app/db?peer=other:2&tls=true&autocommit=false&timeout=5&consistency=strong"
         "&transaction_mode=immediate&foreign_keys=false"
     )
     assert where == Where(
@@ -421,7 +421,7 @@ def test_connection_url_is_parsed_with_all_its_options() -> None:
         "IMMEDIATE",
         False,
     )
-    assert parsed("torpor://key@[::1]/app/db").peers == ("http://[::1]:8080",)
+    assert parsed("torpor://:key@[::1]/app/db").peers == ("http://[::1]:8080",)
 
 
 @pytest.mark.parametrize(
@@ -429,11 +429,12 @@ def test_connection_url_is_parsed_with_all_its_options() -> None:
     [
         "sqlite://key@host/app/db",
         "torpor://host/app/db",
-        "torpor://key@host/app",
-        "torpor://key@host/app/db?autocommit=no",
-        "torpor://key@host/app/db?peers=other",
-        "torpor://key@host/app/db?consistency=eventual",
-        "torpor://key@host/app/db?transaction_mode=soon",
+        "torpor://key@host/app/db",
+        "torpor://:key@host/app",
+        "torpor://:key@host/app/db?autocommit=no",
+        "torpor://:key@host/app/db?peers=other",
+        "torpor://:key@host/app/db?consistency=eventual",
+        "torpor://:key@host/app/db?transaction_mode=soon",
     ],
 )
 def test_malformed_connection_url_is_rejected(address: str) -> None:
@@ -444,4 +445,4 @@ def test_malformed_connection_url_is_rejected(address: str) -> None:
 @pytest.mark.parametrize("timeout", ["0", "-1", "nan", "inf"])
 def test_invalid_timeout_in_a_connection_url_is_rejected(timeout: str) -> None:
     with pytest.raises(ValueError, match="timeout"):
-        parsed(f"torpor://key@host:1/app/db?timeout={timeout}")
+        parsed(f"torpor://:key@host:1/app/db?timeout={timeout}")

@@ -58,7 +58,8 @@ async def test_R21_django_test_suite_passes_except_for_the_listed_differences(
         given = {
             "PYTHONPATH": f"{SETTINGS}{os.pathsep}{ROOT}",
             "TMPDIR": str(tmp_path),
-            "TORPOR_SUITE": f"torpor://{node.key}@{host}/{APP}/",
+            "TORPOR_SUITE": f"torpor://{host}/{APP}/",
+            "TORPOR_KEY": node.key,
             "TORPOR_SUITE_REPORT": str(report),
         }
         done = await trio.run_process(

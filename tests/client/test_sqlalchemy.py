@@ -48,7 +48,7 @@ class Pet(Named):
 
 def engine(world: World, options: str = "", **more: Any) -> Engine:
     host = world.address.removeprefix("http://")
-    made = create_engine(f"torpor://{world.keys['one']}@{host}/one/users{options}", **more)
+    made = create_engine(f"torpor://:{world.keys['one']}@{host}/one/users{options}", **more)
     Named.metadata.create_all(made)
     return made
 
@@ -96,7 +96,7 @@ def _asynchronous(world: World) -> None:
     host = world.address.removeprefix("http://")
 
     async def story() -> None:
-        it = create_async_engine(f"torpor+async://{world.keys['one']}@{host}/one/users")
+        it = create_async_engine(f"torpor+async://:{world.keys['one']}@{host}/one/users")
         async with it.begin() as connection:
             await connection.run_sync(Named.metadata.create_all)
 
@@ -204,8 +204,16 @@ def test_package_registers_the_dialects_as_entry_points() -> None:
 
 
 @pytest.mark.parametrize(
-    "address", ["torpor://host/a/b", "torpor://key@host/a", "torpor://key@host/a/b?x=y"]
+    "address", ["torpor://host/a/b", "torpor://:key@host/a", "torpor://:key@host/a/b?x=y"]
 )
 def test_malformed_engine_url_raises_argument_error(address: str) -> None:
     with pytest.raises(exc.ArgumentError):
         create_engine(address).connect()
+
+
+def test_engine_never_shows_its_key() -> None:
+    engine = create_engine("torpor://:top-secret@host/a/b")
+    assert "top-secret" not in f"{engine!r} {engine.url} {engine.url!r}"
+    with pytest.raises(exc.ArgumentError, match="the key is the password") as rejected:
+        create_engine("torpor://top-secret@host/a/b")
+    assert "top-secret" not in str(rejected.value)

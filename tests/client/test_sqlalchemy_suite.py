@@ -67,7 +67,7 @@ async def test_R20_sqlalchemy_dialect_suite_passes_on_three_nodes_with_periodic_
         ]
         command += [
             "--dburi",
-            f"torpor://{nodes[0].key}@{first}/{APP}/suite?{peers}",
+            f"torpor://:{nodes[0].key}@{first}/{APP}/suite?{peers}",
             f"--junit-xml={report}",
         ]
         command += ["-p", "no:cacheprovider"]

@@ -29,7 +29,7 @@ async def output_of(program: str, address: str) -> str:
 
 
 def address_of(world: World) -> str:
-    return f"torpor://{world.keys['one']}@{world.address.removeprefix('http://')}/one/users"
+    return f"torpor://:{world.keys['one']}@{world.address.removeprefix('http://')}/one/users"
 
 
 @pytest.mark.real

@@ -134,7 +134,7 @@ def connect(
     """Open a connection to one database. This sends nothing yet.
 
     Args:
-        dsn: ``torpor://KEY@HOST:PORT/APP/DATABASE?OPTIONS``, see :mod:`torpor.dsn`. What it gives
+        dsn: ``torpor://:KEY@HOST:PORT/APP/DATABASE?OPTIONS``, see :mod:`torpor.dsn`. What it gives
             overrides the arguments below.
         app: The application's name.
         database: The database's name.
@@ -161,7 +161,7 @@ def connect(
     """
     try:
         if dsn is not None:
-            where = parsed(dsn)
+            where = parsed(dsn, key)
             app, database, key, peers = where.app, where.database, where.key, where.peers
             autocommit = autocommit if where.autocommit is None else where.autocommit
             isolation_level = where.transaction_mode or isolation_level

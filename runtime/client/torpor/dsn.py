@@ -1,9 +1,11 @@
 """Reads the address of a database, which is a URL.
 
-It has the form ``torpor://KEY@HOST:PORT/APP/DATABASE``. Options follow after a question mark:
+It has the form ``torpor://:KEY@HOST:PORT/APP/DATABASE``. Options follow after a question mark:
 ``peer=HOST:PORT`` (another gateway, any number of them), ``tls=true``, ``autocommit=true``,
 ``timeout=SECONDS``, ``consistency=strong``, ``transaction_mode=immediate``,
 ``foreign_keys=false``.
+
+The key is the password, because that is what frameworks hide in logs and error reports.
 
 An unknown option is an error. If it were ignored, a misspelt ``tls`` would send the key in clear.
 """
@@ -15,7 +17,7 @@ from math import inf
 from typing import Final
 from urllib.parse import parse_qsl, unquote, urlsplit
 
-from attrs import frozen
+from attrs import field, frozen
 
 from torpor.calls import Consistency
 
@@ -29,7 +31,7 @@ class Where:
 
     app: str
     database: str
-    key: str
+    key: str = field(repr=False)
     peers: tuple[str, ...]
     autocommit: bool | None = None
     timeout: float | None = None
@@ -39,24 +41,33 @@ class Where:
     foreign_keys: bool | None = None
 
 
-def parsed(dsn: str) -> Where:
-    """Parse a database's address. Raises ValueError if it is invalid."""
+def parsed(dsn: str, key: str = "") -> Where:
+    """Parse a database's address. ``key`` is used if it has no password. Raises ValueError if it is
+    invalid."""
     url = urlsplit(dsn)
     if url.scheme != SCHEME:
-        raise ValueError(f"an address is {SCHEME}://KEY@HOST:PORT/APP/DATABASE")
+        raise ValueError(f"an address is {SCHEME}://:KEY@HOST:PORT/APP/DATABASE")
     query = parse_qsl(url.query, keep_blank_values=True, strict_parsing=bool(url.query))
+    path = unquote(url.path.lstrip("/"))
     return where(
-        unquote(url.username or ""), url.hostname, url.port, unquote(url.path.lstrip("/")), query
+        url.username, unquote(url.password or "") or key, url.hostname, url.port, path, query
     )
 
 
 def where(
-    key: str, host: str | None, port: int | None, path: str, query: Sequence[tuple[str, str]]
+    user: str | None,
+    key: str,
+    host: str | None,
+    port: int | None,
+    path: str,
+    query: Sequence[tuple[str, str]],
 ) -> Where:
     """Read an address that is already split into its parts. Raises ValueError."""
+    if user:
+        raise ValueError(f"the key is the password, and follows a colon: {SCHEME}://:KEY@HOST/…")
     app, slash, database = path.partition("/")
     if not (key and host and app and slash and database):
-        raise ValueError(f"an address is {SCHEME}://KEY@HOST:PORT/APP/DATABASE")
+        raise ValueError(f"an address is {SCHEME}://:KEY@HOST:PORT/APP/DATABASE")
     others: list[str] = []
     autocommit: bool | None = None
     timeout: float | None = None

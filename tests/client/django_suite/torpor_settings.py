@@ -10,7 +10,11 @@ from typing import Any
 from django.test.runner import DiscoverRunner
 
 DATABASES = {
-    alias: {"ENGINE": "torpor.django", "NAME": os.environ["TORPOR_SUITE"] + alias}
+    alias: {
+        "ENGINE": "torpor.django",
+        "NAME": os.environ["TORPOR_SUITE"] + alias,
+        "PASSWORD": os.environ["TORPOR_KEY"],
+    }
     for alias in ("default", "other")
 }
 SECRET_KEY = "of the tests"

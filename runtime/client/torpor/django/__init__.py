@@ -1,5 +1,5 @@
 """The database backend for Django.
 
-Use it with ``"ENGINE": "torpor.django"`` and ``"NAME": "torpor://KEY@HOST:PORT/APP/DATABASE"``
-in ``DATABASES``. Start with ``base.py``.
+Use it with ``"ENGINE": "torpor.django"``, ``"NAME": "torpor://HOST:PORT/APP/DATABASE"`` and the key
+as ``"PASSWORD"`` in ``DATABASES``. Start with ``base.py``.
 """

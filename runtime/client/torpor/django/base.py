@@ -95,21 +95,26 @@ class DatabaseWrapper(sqlite.DatabaseWrapper):
     creation_class = DatabaseCreation
 
     def get_connection_params(self) -> dict[str, Any]:
-        if not self.settings_dict["NAME"]:
-            raise ImproperlyConfigured("NAME is the address: torpor://KEY@HOST:PORT/APP/DATABASE")
+        # Django shows NAME in its error reports, and hides only PASSWORD.
+        if not self.settings_dict["PASSWORD"] or "@" in str(self.settings_dict["NAME"] or "@"):
+            raise ImproperlyConfigured(
+                "set NAME to torpor://HOST:PORT/APP/DATABASE, and PASSWORD to the key"
+            )
         # The base class reads transaction_mode and init_command.
         params = super().get_connection_params()
         for only_for_files in ("detect_types", "check_same_thread", "uri"):
             del params[only_for_files]
         dsn = str(params.pop("database"))
         try:
-            self.transaction_mode = parsed(dsn).transaction_mode or self.transaction_mode
+            mode = parsed(dsn, self.settings_dict["PASSWORD"]).transaction_mode
         except ValueError as error:
             raise ImproperlyConfigured(str(error)) from None
+        self.transaction_mode = mode or self.transaction_mode
         return {"dsn": dsn, "autocommit": True, "foreign_keys": True} | params
 
     def get_new_connection(self, conn_params: dict[str, Any]) -> Any:
-        connection = dbapi.connect(**conn_params)
+        # The key is not among the parameters, because error reports show local variables.
+        connection = dbapi.connect(key=self.settings_dict["PASSWORD"], **conn_params)
         for command in filter(str.strip, self.init_commands):
             connection.execute(command)
         return connection

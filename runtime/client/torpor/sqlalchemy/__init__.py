@@ -1,6 +1,6 @@
 """The SQLAlchemy dialect.
 
-Use it with ``create_engine("torpor://KEY@HOST:PORT/APP/DATABASE")``.
+Use it with ``create_engine("torpor://:KEY@HOST:PORT/APP/DATABASE")``.
 """
 
 from torpor.sqlalchemy.dialect import TorporDialect

@@ -1,6 +1,6 @@
 """The dialect for SQLAlchemy's asynchronous engines.
 
-Use it with ``create_async_engine("torpor+async://KEY@HOST:PORT/APP/DATABASE")``.
+Use it with ``create_async_engine("torpor+async://:KEY@HOST:PORT/APP/DATABASE")``.
 
 SQLAlchemy runs its synchronous code in greenlets, which let other tasks run where they wait. So our
 synchronous connection is used as it is, but with a client that waits in this way.

@@ -48,7 +48,9 @@ class TorporDialect(SQLiteDialect):
             (name, value) for name, values in url.normalized_query.items() for value in values
         ]
         try:
-            found = where(url.username or "", url.host, url.port, url.database or "", options)
+            found = where(
+                url.username, url.password or "", url.host, url.port, url.database or "", options
+            )
         except ValueError as error:
             raise exc.ArgumentError(str(error)) from None
         self._default = AUTOCOMMIT if found.autocommit else SERIALIZABLE
