@@ -423,12 +423,15 @@ class Effect(Struct, omit_defaults=True):
         return self.schema and not self.same_tables
 
 
-Status = Literal["done", "files", "past", "stage", "lock", "behind", "damaged", "fenced", "aborted"]
+Status = Literal[
+    "done", "files", "past", "stage", "lock", "behind", "damaged", "fenced", "aborted", "lost"
+]
 """``files``: the sandbox waits for the database's open files, and ``past``: for those of past
 states. ``stage``: a part of a large change set, after which another reply follows. ``lock``: the
 next statement needs the write lock.
 ``behind``: the replica has not reached the position yet. ``damaged``: it must not be read, and the
-only outcome has the error. ``fenced``: it shows a newer writer.
+only outcome has the error. ``fenced``: it shows a newer writer. ``lost``: the session's files were
+replaced, so its transaction is gone.
 ``aborted``: no write of this job counts, because of the request that the last outcome stands for;
 without an error, that request is only too slow or too large to share a batch."""
 

@@ -109,7 +109,7 @@ class Sandbox:
         ``stages``, which gets those of the reply's change set. ``past`` has the paths of the files
         for :attr:`SandboxJob.past`.
 
-        Raises :class:`Crashed`, :class:`Retry` if the files cannot be opened,
+        Raises :class:`Crashed`, :class:`Retry` if the files cannot be opened or were replaced,
         :class:`ApiError` if the job was cancelled or has exceeded its database's budget, and what
         :meth:`Stages.add` raises."""
         account = self.account
@@ -130,6 +130,10 @@ class Sandbox:
                     # A disk that hangs must not stop the worker.
                     async with asyncio.timeout_at(deadline):
                         await loop.run_in_executor(None, self._give, paths)
+                elif reply.status == "lost":
+                    raise Retry(
+                        ApiError("unavailable", "the database's replica has restarted: retry")
+                    )
                 elif reply.status != "stage":
                     if not 0 < len(reply.outcomes) <= len(job.requests):
                         raise Ended

@@ -18,7 +18,6 @@ from runtime.migrations.tasks import Folder, Task
 from runtime.pages.wal_view import FilesReplaced
 from runtime.scans.scanner import ScanSandbox
 from runtime.sql.messages import Reply, SandboxJob, decode, encode
-from runtime.sql.sandbox.child import Ended
 from runtime.sql.sandbox.processes import Processes
 from runtime.sql.session.runner import Runner
 
@@ -72,7 +71,7 @@ class SqlSandbox:
             assert self._job is not None
             if self._runner is None:
                 if self._job.session == "resume":
-                    raise Ended
+                    return encode(Reply("lost"))
                 return encode(Reply("files"))
             if self._job.past and not self._past:
                 return encode(Reply("past"))

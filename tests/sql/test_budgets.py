@@ -6,13 +6,16 @@ import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from pathlib import Path
+
+import pytest
 
 from runtime.channel.worker_config import WorkerConfig
 from runtime.machine import cores
-from runtime.requests.problems import ApiError
+from runtime.requests.problems import ApiError, Retry
 from runtime.sql.messages import SandboxJob
 from runtime.sql.sandboxes import Sandbox, Sandboxes, Source
-from tests.pages.replica import request, rows_of
+from tests.pages.replica import replica_with_sandbox, request, rows_of
 
 
 @asynccontextmanager
@@ -65,3 +68,23 @@ def test_sandbox_that_is_ended_twice_takes_no_other_one_with_it() -> None:
             sandboxes.release(quiet)
 
     asyncio.run(story())
+
+
+def test_session_whose_replica_has_lost_its_files_is_retried_and_has_not_crashed(
+    tmp_path: Path,
+) -> None:
+    async def story(path: Path) -> None:
+        async with pool() as sandboxes:
+            sandbox = await sandboxes.for_session("shop", "users", Source.running(str(path), 1))
+            deadline = asyncio.get_running_loop().time() + 60
+            job = SandboxJob(sandbox.source.name, [request("BEGIN")], session="open")
+            assert (await sandbox.run(job, (), deadline)).in_transaction
+            await asyncio.to_thread(Path(f"{path}-shm").unlink)  # rqlited does this when it stops.
+            job = SandboxJob(sandbox.source.name, [request("SELECT * FROM t")], session="resume")
+            with pytest.raises(Retry):
+                await sandbox.run(job, (), deadline)
+            sandboxes.release(sandbox)
+
+    with replica_with_sandbox(tmp_path / "db") as (_, writer):
+        writer.write(request("CREATE TABLE t (v)"))
+        asyncio.run(story(tmp_path / "db"))

@@ -9,7 +9,6 @@ from __future__ import annotations
 import resource
 import signal
 import socket
-import sys
 import time
 from functools import partial
 from typing import Final, Literal
@@ -77,7 +76,7 @@ class _Sandbox:
         while True:
             if self._runner is None:
                 if job.session == "resume":
-                    sys.exit(1)  # its transaction is lost, which the worker has to notice
+                    return Reply("lost")
                 connection = self._connect(self._request_files("files"), self._limits)
                 self._runner = Runner(connection, self._limits, self._send_stage)
             try:
