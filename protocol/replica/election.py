@@ -396,6 +396,15 @@ def _on_early_request(turn: Turn, replica: Replica, sender: Peer, request: PreVo
     ):
         election.candidate, election.token = sender, request.token
         turn.after("election", replica.incarnation, limits.PRE_VOTE_WINDOW)
+        if _joins_without_a_vote(replica, election):
+            _respond(turn, replica, election, "")
+
+
+def _joins_without_a_vote(replica: Replica, election: Election) -> bool:
+    """Return whether the record's majority needs this member, although Raft's does not yet. That
+    is so while it joins an odd number of voters. Its rqlited is not up before a leader has admitted
+    it, so it has to support a pre-vote at once, or the two would wait for each other."""
+    return election.joins and replica.process.runs and len(replica.record.joined) % 2 == 0
 
 
 def on_checked(turn: Turn, checked: LeaderChecked) -> None:

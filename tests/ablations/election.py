@@ -95,6 +95,12 @@ ELECTION: Final[tuple[Ablation, ...]] = (
         ),
     ),
     Ablation(
+        "election",
+        "a member that waits for a leader to admit it supports no pre-vote",
+        replaced(election, "_joins_without_a_vote", nothing),
+        "second_member_starts_slowly",
+    ),
+    Ablation(
         "failover",
         "a node whose leader has exited does not notify its followers",
         replaced(election, "step_aside", nothing),
