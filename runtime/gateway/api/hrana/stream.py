@@ -264,10 +264,9 @@ class Stream:
         return step
 
     def _checked(self, sql: str, verb: str, stmt: messages.Stmt, describe: bool = False) -> Step:
-        may_write = self._call.caller.may("write")
         read_only = verb == "begin" and "readonly" in lexer.words(sql, 3)
         # Clients begin every transaction for writing, so a key's scope is judged by its statements.
-        if read_only or (verb == "begin immediate" and not may_write):
+        if read_only or (verb == "begin immediate" and not self._call.caller.may("write")):
             sql, verb = "BEGIN", "begin"
         if describe:
             return Step(Statement(sql, lexer.DESCRIBE, None, 0))
