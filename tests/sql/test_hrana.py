@@ -451,8 +451,8 @@ def test_the_path_the_host_or_a_header_names_the_database(db: Database) -> None:
         assert stream.post("/db/other/v2/pipeline", body, **headers).status_code == 400
     assert stream.post(f"/db/{db.name}//v3/pipeline", body).status_code == 200  # as Rust joins it
     grpc = {"content-type": "application/grpc-web"}
-    embedded = stream.post(f"/db/{db.name}//wal_log.ReplicationLog/Hello", b"", **grpc)
-    assert "not supported" in embedded.headers["grpc-message"]
+    embedded = stream.post(f"/db/{db.name}//wal_log.ReplicationLog/Hello", bytes(5), **grpc)
+    assert b"grpc-status:0" in embedded.content
     for name in ("sync", "export", "info", "v2"):  # words of the protocol's own paths
         assert stream.post(f"/db/{name}/v2/pipeline", {"requests": []}).status_code == 200
     for path in ("/v2/pipeline", "/db/v2/pipeline"):
