@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 
 import pytest
+from msgspec.structs import replace
 
 from runtime.history import commands
 from runtime.pages.layout import PAGE
@@ -57,13 +58,15 @@ def run_workload(db: Database) -> None:
 
 def test_rqlited_receives_only_internal_statements_and_no_tenant_sql(db: Database) -> None:
     at, edits = WriterState(), {PAGE: b""}
-    changes, key = ChangeSet(0, 0, 1, edits, 0, []), batch.Key("", "", b"", 0, 0)
+    changes, key = ChangeSet(0, 1, 1, edits, 0, []), batch.Key("", "", b"", 0, 0)
     ours = shapes(
         batch.takeover(0),
         batch.stage(at, 0, encode(edits)),
         batch.Batch((), changes, [key], foreign_keys=True).statements(at),
+        batch.Batch((), replace(changes, is_whole=True)).statements(at),
     )
-    after_a_fault = shapes(batch.end_of(0))
+    # These follow a fault, or trim the trail if a random head says so.
+    occasional = shapes(batch.end_of(0), batch.Batch((), replace(changes, head=0)).statements(at))
 
     run_workload(db)
     db.states()
@@ -84,7 +87,7 @@ def test_rqlited_receives_only_internal_statements_and_no_tenant_sql(db: Databas
                 # Blobs are the bytes of pages.
                 others = [value for value in arguments if n and not isinstance(value, bytes)]
                 assert MARK not in sql + repr(others)
-        assert ours <= {*map(shape, texts)} <= ours | after_a_fault
+        assert ours <= {*map(shape, texts)} <= ours | occasional
 
 
 def test_a_byte_of_data_takes_at_most_1_4_bytes_of_log(db: Database) -> None:
