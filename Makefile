@@ -41,7 +41,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help install dev rqlited test-tools django-tests run test check test-slow test-real long lint types format pages client docs console-libraries screenshot fuzz fuzz-parsers mutants seeds lives chaos storm soak bench lock dist clean distclean
+.PHONY: help install dev rqlited test-tools django-tests run test check test-slow newest-python test-newest test-real long lint types format pages client docs console-libraries screenshot fuzz fuzz-parsers mutants seeds lives chaos storm soak bench lock dist clean distclean
 
 help: ## This list
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1\t/p' $(firstword $(MAKEFILE_LIST)) | expand -t 18
@@ -68,6 +68,15 @@ check: dev lint ## Lint, and the tests of the folders that have changed on this 
 
 test-slow: dev ## The other tests that only compute: scenarios, ablations, the explorer
 	$(COMPUTE) --tier slow $(ARGS)
+
+# conda-forge builds its Python for an old C library, so it lacks some functions of the system's.
+NEWEST := $(VENV)/newest
+newest-python: $(UV)
+	@[ -x $(NEWEST)/conda/bin/python ] || micromamba create --quiet --yes --prefix $(abspath $(NEWEST))/conda --channel conda-forge python=3.13
+	@$(MAKE) --no-print-directory dev VENV=$(NEWEST)/venv PYTHON=$(NEWEST)/conda/bin/python
+
+test-newest: newest-python ## The smoke tests on Python 3.13 from conda-forge (needs micromamba)
+	$(NEWEST)/venv/bin/python -m pytest tests/test_smoke.py
 
 test-real: dev test-tools ## The other tests with real processes: clusters, other projects' clients, the browser
 	$(REAL) --tier real $(ARGS)
@@ -103,8 +112,8 @@ pages: $(VENV)/.run ## Regenerate the generated pages in specs/
 	$(PY) specs/commands.py
 	$(PY) specs/shown.py
 
-client: $(VENV)/.dev ## Regenerate the blocking Python client from the asynchronous one
-	$(PY) configs/tools/blocking_client.py
+client: $(VENV)/.dev ## Regenerate the blocking Python client, and the command's table of operations
+	$(PY) configs/tools/generate_client.py
 
 docs: $(VENV)/.docs ## Build the documentation site into dist/site; a broken link fails (ARGS=serve: serve it instead)
 	$(VENV)/docs/bin/mkdocs $(or $(ARGS),build) --strict --config-file configs/docs/mkdocs.yml

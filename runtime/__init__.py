@@ -4,7 +4,7 @@ Each feature has one folder, whose ``__init__.py`` says where to start reading. 
 listed from the top down. Each imports only those below it, which ``make lint`` checks. The one
 exception is a feature's ``operations.py``, which any folder may import.
 
-- ``demo/`` is ``make run``, and ``cli/`` is the command ``torpor``.
+- ``demo/`` is ``make run``, and ``cli/`` has those commands of ``torpor`` that need the server.
 - ``spawned/`` runs nodes in subprocesses, for ``torpor up`` and the tests.
 - ``node/`` is the node process. It builds all other parts, and steps the engine.
 - ``programs/`` has the entry point of the SQL sandbox, which combines two features.
@@ -27,10 +27,10 @@ exception is a feature's ``operations.py``, which any folder may import.
 - ``machine/`` wraps the operating system.
 - ``requests/`` says what an operation is, and lists the ways in which a request can fail.
 - ``trust/`` has the keys and hashes by which clients recognise their cluster.
-- ``encoding/`` parses durations, gives peer ids names, and decompresses data.
+- ``encoding/`` gives peer ids names, and decompresses data.
 
 ``console/`` has the files of the web console. ``client/`` is a distribution of its own, with the
-package ``torpor``.
+package ``torpor`` and the command of that name. Any folder may import it.
 """
 
 __version__ = "0.4.0"

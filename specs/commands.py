@@ -8,7 +8,7 @@ from typing import Final
 
 import click
 
-from runtime.cli.torpor import main
+from torpor.cli.main import main
 
 PAGE: Final = Path(__file__).parent / "reference" / "cli.md"
 _HEAD: Final = """\

@@ -24,7 +24,7 @@ from attrs import define, field
 
 from runtime.rqlited.binary import RqlitedMissing, find_binary
 
-NODE, COMMAND = "runtime.node.command", "runtime.cli.torpor"
+NODE, COMMAND = "runtime.node.command", "torpor.cli.main"
 """The modules whose ``main`` a fork can run."""
 
 _SERVER = multiprocessing.get_context("forkserver")

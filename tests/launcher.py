@@ -33,6 +33,7 @@ from attrs import define, field, frozen
 from protocol.limits import REPLICA_COUNTS
 from runtime.gateway.callers.key_ring import new_key
 from runtime.history import replay
+from runtime.machine.loading import same_release
 from runtime.network import identity
 from runtime.node.recorder import DIRECTORY as RECORDINGS
 from runtime.spawned.cluster import formed, node_rpc
@@ -181,6 +182,15 @@ class Node(SpawnedNode):
             )
         self.process, self.gateway = started.process, started.gateway
         self.peer = self.status().get("node_id", self.peer)  # A fault may have ended it already.
+
+    async def run_to_its_end(self) -> int:
+        """Start a node that is going to exit by itself, and return its exit code. It may learn that
+        it has to before or after it begins to serve."""
+        await self.close()
+        with self.log.open("ab") as log:
+            self.process = await fork(["--config", str(self.config)], same_release(), log.fileno())
+        with trio.fail_after(WAIT_TIMEOUT):
+            return await self.process.wait()
 
     async def close(self) -> None:
         if self.gateway:

@@ -15,11 +15,11 @@ from typing import Any, TypeAlias, TypeVar
 import psutil
 import trio
 
-from runtime.admin.rpc import Rejected
 from runtime.machine.directories import Directories
 from runtime.rqlited import raft_log
 from runtime.spawned.cluster import node_rpc
 from tests.launcher import POLL_INTERVAL, WAIT_TIMEOUT, Node
+from torpor.cli.rpc import Rejected
 
 T = TypeVar("T")
 View: TypeAlias = dict[str, Any]

@@ -44,6 +44,8 @@ nav:
       - guide/settings-file.md
       - guide/connecting.md
       - guide/libsql-clients.md
+      - guide/django.md
+      - guide/develop.md
       - guide/local-copies.md
       - guide/console.md
       - guide/mcp.md
@@ -78,6 +80,7 @@ nav:
       - Messages: reference/messages.md
       - reference/file-format.md
       - reference/limitations.md
+      - reference/tested.md
       - reference/glossary.md
   - Design:
       - design/README.md

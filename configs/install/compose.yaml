@@ -1,21 +1,22 @@
-# Three nodes on one machine, to try a cluster. After `make dist`, in this folder, once:
+# Three nodes on one machine, to try a cluster. After `make dist`, in this folder:
 #
-#   docker compose run --rm db1 init --no-start
-#   TORPOR_JOIN_TOKEN=torpor_join_… docker compose up --detach --wait
-#
-# The first command prints the token for the second. Later, `docker compose up` needs none. Then:
-#
+#   echo "TORPOR_JOIN_TOKEN=$(openssl rand -hex 32)" > .env
+#   docker compose up --detach --wait
 #   docker compose exec db1 torpor key create --scope operator
+#   docker compose exec db1 torpor profile --ca-hash
 #   torpor login https://localhost:9443 --ca-hash sha256:…
 #
-# No container founds a cluster by itself: after the loss of its volume, it would found a second one.
-# If db1 loses its volume, give it the command of the others, with their address and a new token.
+# All nodes run the same command at every start. db1 founds the cluster, and the others join it. If
+# db1 loses its volume while another node runs, it joins too, and founds no second cluster.
 
 name: torpor
 
 x-node: &node
   image: localhost/torpor
   pull_policy: never
+  entrypoint: [torpor, init, "--peer=https://db1:9345", "--peer=https://db2:9345", "--peer=https://db3:9345"]
+  environment:
+    TORPOR_JOIN_TOKEN: ${TORPOR_JOIN_TOKEN:?see the top of compose.yaml}
   init: true
   restart: unless-stopped
   stop_grace_period: 30s
@@ -26,43 +27,32 @@ x-node: &node
     interval: 5s
     start_period: 60s
 
-x-joins: &joins
-  <<: *node
-  command: [join, "https://172.28.94.11:9345"]
-  environment:
-    TORPOR_JOIN_TOKEN: ${TORPOR_JOIN_TOKEN:-}
-  depends_on:
-    db1: {condition: service_healthy}
-
 services:
   db1:
     <<: *node
     build:
       context: ../../dist
       dockerfile: ../configs/install/Containerfile
-    command: [start]
+    command: [--address=db1]
     hostname: db1
-    networks: {cluster: {ipv4_address: 172.28.94.11}}
     ports: ["127.0.0.1:9443:9443"]
     volumes: ["db1:/var/lib/torpor"]
   db2:
-    <<: *joins
+    <<: *node
+    depends_on:
+      db1: {condition: service_healthy}
+    command: [--address=db2]
     hostname: db2
-    networks: {cluster: {ipv4_address: 172.28.94.12}}
     ports: ["127.0.0.1:9444:9443"]
     volumes: ["db2:/var/lib/torpor"]
   db3:
-    <<: *joins
+    <<: *node
+    depends_on:
+      db1: {condition: service_healthy}
+    command: [--address=db3]
     hostname: db3
-    networks: {cluster: {ipv4_address: 172.28.94.13}}
     ports: ["127.0.0.1:9445:9443"]
     volumes: ["db3:/var/lib/torpor"]
-
-# Fixed addresses: otherwise all three could change at once, and no node would find another.
-networks:
-  cluster:
-    ipam:
-      config: [{subnet: 172.28.94.0/24}]
 
 volumes:
   db1:

@@ -3,7 +3,7 @@
 ``make dist`` runs it: ``python configs/install/wheels.py DIRECTORY``. It writes:
 
     torpor            the server; on Linux x86-64 with the pinned rqlited and its licence
-    torpor_client     the package ``torpor``, built from runtime/client
+    torpor_client     the command and the package ``torpor``, built from runtime/client
     libp2p            the locked code, unchanged, but requiring a fastecdsa that has wheels
     python_baseconv, varint     the locked code, of which there are only source distributions
     constraints.txt   the locked versions of all other packages, for ``pip install -c``
@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import base64
 import hashlib
+import os
 import re
 import subprocess
 import sys
@@ -50,7 +51,8 @@ def main(into: Path) -> None:
 def _build(project: Path, into: Path) -> None:
     build = [sys.executable, "-m", "uv", "build", "--quiet", "--wheel", "--no-create-gitignore"]
     tools = ["--require-hashes", "--build-constraints", LOCK / "build.txt"]
-    subprocess.run([*build, *tools, "--python", sys.executable, "-o", into, project], check=True)
+    command = [*build, *tools, "--python", sys.executable, "-o", into, project]
+    subprocess.run(command, check=True, env=os.environ | {"TORPOR_MAKE_DIST": "1"})
 
 
 def _server(into: Path) -> None:

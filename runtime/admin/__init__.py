@@ -3,8 +3,8 @@
 Start with ``operations``, which declares what they can do. ``feature`` adds the handlers to a node.
 
 - ``control`` receives the operations of all features, from the control socket and from the
-  gateway, and notes each change in :mod:`runtime.services.audit`. ``rpc`` is the client of that
-  socket.
+  gateway, and notes each change in :mod:`runtime.services.audit`. :mod:`torpor.cli.rpc` is
+  the client of that socket.
 - ``databases``, ``applications`` and ``nodes`` have the handlers for those subjects.
 - ``redundancy`` checks whether a node can be stopped.
 - ``rotation`` replaces the cluster secret while the cluster serves.

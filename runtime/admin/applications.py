@@ -17,6 +17,7 @@ from runtime.requests.operations import Changed, Identity, OfApp, Rejected
 from runtime.requests.rates import Rates
 from runtime.services.local_node import LocalNode
 from runtime.services.service import Page, Request, Service, handles
+from runtime.sql.sets import SYSTEM_APP
 
 KEYS: Final = 10_000
 """How many valid API keys a cluster may have. Revoked and expired ones do not count. Concurrent
@@ -49,7 +50,7 @@ class Applications(Service):
                 for kind in _LIMITS
             }
             for app in sorted(limited.union(state.catalog.per_app))
-            if given.app in ("", app)
+            if given.app == app or (not given.app and app != SYSTEM_APP)
         ]
 
     @handles(operations.SET_LIMITS)

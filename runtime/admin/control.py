@@ -27,15 +27,15 @@ import msgspec
 import structlog
 import trio
 
-from runtime.admin.rpc import SOCKET, short
 from runtime.channel import frames
-from runtime.encoding.node_names import with_names
 from runtime.requests import operations
 from runtime.requests.operations import OPERATOR, A, Identity, Operation, Rejected, Target
 from runtime.requests.registry import OPERATIONS
 from runtime.services.audit import AuditLog
 from runtime.services.local_node import LocalNode
 from runtime.services.service import Page, Request
+from torpor.cli.rpc import SOCKET, short
+from torpor.node_names import with_names
 
 LINE: Final = max(operation.body_bytes for operation in OPERATIONS.values())
 """The most bytes that a request may have."""

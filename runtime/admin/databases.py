@@ -15,6 +15,7 @@ from runtime.admin.monitor import Monitor
 from runtime.requests.operations import PAGE, Changed, OneDatabase, Rejected
 from runtime.services.local_node import LocalNode
 from runtime.services.service import Page, Request, Service, handles
+from runtime.sql.sets import SYSTEM_APP
 
 _COUNTED: Final = ("size", "queries", "wakes", "last_used", "replicas", "health")
 _IDLE: Final = {"never": 0, "default": -1}
@@ -52,8 +53,11 @@ class Databases(Service):
 
     @handles(operations.LIST_DATABASES)
     async def listed(self, given: operations.Paged) -> Page:
-        """Return a page of databases, with the counts of all nodes."""
+        """Return a page of databases, with the counts of all nodes. Torpor's own databases are
+        listed only if the request names their application."""
         known, names = self.known(given), self._node.names.shown()
+        if SYSTEM_APP not in (given.app, given.prefix.partition("/")[0]):
+            known.rows[:] = [row for row in known.rows if row["app"] != SYSTEM_APP]
         records, _ = self._page(given)
         rows = await self._monitor.uses(records, first=not given.cursor)
         uses = {row["incarnation"]: row for row in rows}

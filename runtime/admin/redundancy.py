@@ -29,7 +29,6 @@ from protocol.state.replica import Replica
 from protocol.turn import Turn
 from protocol.wire.records import Record
 from runtime.admin import health, operations
-from runtime.encoding.node_names import with_names
 from runtime.machine import threads
 from runtime.machine.directories import Directories
 from runtime.network.peer_query import PeerQuery
@@ -37,6 +36,7 @@ from runtime.requests.operations import Arguments
 from runtime.rqlited import raft_log
 from runtime.services.local_node import LocalNode
 from runtime.services.service import Service, handles
+from torpor.node_names import with_names
 
 _NOT_REDUNDANT: Final = (
     *("node-down", "node-unhealthy", "raft-port-blocked", "no-majority", "overloaded"),

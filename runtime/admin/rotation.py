@@ -30,7 +30,6 @@ from protocol.cluster.known_nodes import majority
 from protocol.report.advice import Finding
 from protocol.workers import TrustGateways
 from runtime.admin import operations
-from runtime.encoding.node_names import with_names
 from runtime.gateway.callers.tokens import signing_key
 from runtime.gateway.node_side.workers import GatewayHost
 from runtime.machine import clock, state_files, threads
@@ -45,6 +44,7 @@ from runtime.rqlited.supervisor import Supervisor
 from runtime.services.local_node import LocalNode
 from runtime.services.service import Service, handles
 from runtime.trust.credentials import Credentials, TokenKey
+from torpor.node_names import with_names
 
 FILE: Final = "rotation.json"
 DRAIN_S: Final = 1.5

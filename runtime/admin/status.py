@@ -18,11 +18,11 @@ from protocol.report import views
 from protocol.report.advice import Finding, worst_first
 from runtime.admin import operations
 from runtime.admin.monitor import Monitor
-from runtime.encoding.node_names import with_names
 from runtime.machine import clock
 from runtime.requests.operations import Arguments
 from runtime.services.local_node import LocalNode
 from runtime.services.service import Request, Service, handles
+from torpor.node_names import with_names
 
 
 class Status(Service):

@@ -50,6 +50,8 @@ Request = int
 """Identifies one request of a worker, within the node's process. The upper bits are the worker."""
 
 _WORKER_BITS: Final = 32
+PROBE: Final = "probe"
+"""The endpoint of a :class:`Submit` that checks whether a worker can run SQL."""
 SNAPSHOT_WAIT_S: Final = 2.0
 """How long a :class:`SnapshotPending` waits for its response."""
 

@@ -13,8 +13,8 @@ from typing import NoReturn
 
 import click
 
-from runtime.cli.admin import Admin, pass_admin
-from runtime.cli.errors import Failed
+from torpor.cli.admin import Admin, pass_admin
+from torpor.cli.errors import Failed
 
 
 def _hand_over(*arguments: str) -> NoReturn:

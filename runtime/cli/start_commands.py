@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -11,10 +12,12 @@ from typing import Any, NoReturn
 
 import click
 
-from runtime.cli.output import echo
-from runtime.cli.progress import progress
-from runtime.cli.resolver import HOME, Options
 from runtime.machine.system import require_linux
+from torpor.cli.admin import Admin, pass_admin
+from torpor.cli.errors import Unusable
+from torpor.cli.output import echo
+from torpor.cli.progress import progress
+from torpor.cli.resolver import HOME, Options
 
 
 @click.command()
@@ -30,8 +33,19 @@ from runtime.machine.system import require_linux
     help=f"Where the data stays. Default: {HOME}",
 )
 @click.option("--fresh", is_flag=True, help="Begin without data, and delete it at the end.")
-def up(nodes: int | None, directory: Path | None, *, fresh: bool) -> None:
-    """Run Torpor on this machine until Ctrl-C. The data stays for the next time."""
+@click.option(
+    "--listen",
+    metavar="HOST:PORT",
+    help="The gateway's address for this run, such as 0.0.0.0:8080 in a container. It has no TLS.",
+)
+@pass_admin
+def up(
+    admin: Admin, nodes: int | None, directory: Path | None, listen: str | None, *, fresh: bool
+) -> None:
+    """Run Torpor on this machine until Ctrl-C. The data stays for the next time.
+
+    It makes a key and prints it. To choose the key of this run yourself, set TORPOR_KEY. With
+    --json it prints one line when it serves, which has the url, the key and the app."""
     require_linux()
     # This import is late, because the event loop takes time to load and the other commands do not
     # need it.
@@ -40,8 +54,12 @@ def up(nodes: int | None, directory: Path | None, *, fresh: bool) -> None:
 
     if fresh and directory is not None:
         raise click.UsageError("--fresh makes a directory of its own: leave out --dir")
+    key = admin.options.given_key() or os.environ.pop("TORPOR_KEY", "")
+    if not re.fullmatch(r"[A-Za-z0-9_+/=-]*", key):
+        raise click.UsageError("the key may have only letters, digits, and any of _-+/=")
+    wanted = up.Options(nodes, listen, key, as_json=admin.as_json)
     try:
-        up.run(None if fresh else (directory or HOME).absolute(), nodes, echo)
+        up.run(None if fresh else (directory or HOME).absolute(), wanted, echo)
     except NodeDidNotStart as error:
         raise click.ClickException(str(error)) from None
 
@@ -99,9 +117,25 @@ def _of_new_node(command: Any) -> Any:
     is_flag=True,
     help="Restore what the bucket has, even if some of the data is missing.",
 )
-def init(**options: Any) -> None:
+@click.option(
+    "--token",
+    default="",
+    envvar="TORPOR_JOIN_TOKEN",
+    help="A join token of your own choice, with at least 32 random characters. Or set "
+    "TORPOR_JOIN_TOKEN.",
+)
+@click.option(
+    "--peer",
+    "peers",
+    multiple=True,
+    metavar="URL",
+    help="https://HOST:9345 of each machine that runs this same command, with --token and its own "
+    "--address. The first founds the cluster if no other responds. The others join.",
+)
+def init(token: str, peers: Sequence[str], **options: Any) -> None:
     """Found a new cluster, print the command with which other machines join it, and run its first
-    node. Do this once, on one machine. Later, `torpor start` starts the node again.
+    node. Do this on one machine. Later, `torpor start` starts the node again, and so does this
+    command.
 
     With --from, the cluster goes on backing up to the same bucket with the same secret, unless you
     give --bucket or --no-backup. With your own settings in --config FILE, the node is not
@@ -122,9 +156,11 @@ def init(**options: Any) -> None:
     def do(config: Path | None, changes: Sequence[str]) -> str:
         starts = not (config or options["no_start"])
         with progress("Restoring" if backup.source else "Founding", unit="items") as advance:
-            return setup.init(config, changes, backup, advance, starts=starts)
+            return setup.init(
+                config, changes, backup, advance, starts=starts, preshared=token, peers=peers
+            )
 
-    _set_up(do, ["--invite"], **options)
+    _set_up(do, [] if token else ["--invite"], **options)
 
 
 @click.command()
@@ -133,7 +169,8 @@ def init(**options: Any) -> None:
     "--token",
     default="",
     envvar="TORPOR_JOIN_TOKEN",
-    help="The join token from `torpor init` or `torpor node token`. Or set TORPOR_JOIN_TOKEN.",
+    help="The join token from `torpor init` or `torpor node token`, or the one that you gave to "
+    "`torpor init`. Or set TORPOR_JOIN_TOKEN.",
 )
 @_of_new_node
 def join(node_url: str, token: str, **options: Any) -> None:
@@ -144,8 +181,6 @@ def join(node_url: str, token: str, **options: Any) -> None:
     require_linux()
     from runtime.node import setup
 
-    # The node's processes have no use for the token, so they should not inherit it.
-    os.environ.pop("TORPOR_JOIN_TOKEN", None)
     _set_up(lambda config, changes: setup.join(config, changes, node_url, token), [], **options)
 
 
@@ -195,6 +230,8 @@ def start(changes: Sequence[str], *, check: bool) -> None:
 def _become_node(config: Path | None, changes: Sequence[str], *arguments: str) -> NoReturn:
     """Replace this process with the node, so that the node gets the signals of whoever has started
     the command."""
+    # The node's processes have no use for the token, so they should not inherit it.
+    os.environ.pop("TORPOR_JOIN_TOKEN", None)
     # With -P, Python loads no code from the working directory.
     command = [sys.executable, "-P", "-m", "runtime.node", *arguments]
     if config:
@@ -210,3 +247,13 @@ def _chosen(changes: Sequence[str]) -> tuple[Path | None, list[str]]:
     data_dir = options.data_dir or os.environ.get("TORPOR_DATA_DIR")
     in_directory = [f"node.data_dir={data_dir}"] if data_dir else []
     return options.config, [*in_directory, *changes]
+
+
+def configured_data_dir(config: Path) -> Path:
+    """Return the data directory that a file of settings names. Raises :class:`Unusable`."""
+    from runtime.settings.load import SettingsError, load
+
+    try:
+        return load(config).node.data_dir
+    except SettingsError as error:
+        raise Unusable(str(error)) from None

@@ -9,6 +9,7 @@ again. So addresses and the key stay, and the settings can be changed there:
 
 from __future__ import annotations
 
+import json
 import shlex
 import shutil
 import tempfile
@@ -19,15 +20,16 @@ from pathlib import Path
 from typing import Any, Final
 
 import trio
+from attrs import field, frozen
 
 from protocol.limits import REPLICA_COUNTS
-from runtime.admin.rpc import Rejected, Unreachable
 from runtime.gateway.callers.key_ring import digest_of, new_key
 from runtime.machine import cores
 from runtime.machine.directories import write_atomic
 from runtime.machine.ports import can_bind
 from runtime.network.identity import DIRECTORY, SECRET
 from runtime.settings.load import SettingsError, load
+from runtime.settings.security import API_KEYS, ApiKey
 from runtime.spawned.cluster import formed, join, node_rpc
 from runtime.spawned.node import (
     NodeDidNotStart,
@@ -40,6 +42,7 @@ from runtime.spawned.node import (
     until_interrupted,
     write_settings,
 )
+from torpor.cli.rpc import Rejected, Unreachable
 
 APP: Final = "app"
 """The application of the key. ``torpor key create`` makes keys for others."""
@@ -51,16 +54,28 @@ _PORTS: Final = 130
 """The size of both port ranges of each node. The node itself takes up to three from each."""
 
 
-def run(directory: Path | None, nodes: int | None, say: Callable[[str], None]) -> None:
+@frozen
+class Options:
+    """What the user has chosen for one run. Only the number of nodes is stored."""
+
+    nodes: int | None = None
+    """With None, the directory keeps the number that it has, and a new one gets one node."""
+    listen: str | None = None
+    """``host:port`` of the first node's gateway, in place of that in its settings."""
+    key: str = field(default="", repr=False)
+    """A key that the nodes accept besides the directory's own."""
+    as_json: bool = False
+
+
+def run(directory: Path | None, options: Options, say: Callable[[str], None]) -> None:
     """Run the nodes until Ctrl-C. If ``directory`` is None, a temporary one is used and deleted at
-    the end. If ``nodes`` is None, the directory keeps the number of nodes that it has, and a new
-    one gets one node. Raises :class:`~runtime.spawned.node.NodeDidNotStart`."""
+    the end. Raises :class:`~runtime.spawned.node.NodeDidNotStart`."""
     place = directory or Path(tempfile.mkdtemp(prefix="torpor-"))
     failed: list[NodeDidNotStart] = []
 
     async def serve() -> None:
         try:
-            await _serve(place, _count(place, nodes), say, stays=directory is not None)
+            await _serve(place, options, say, stays=directory is not None)
         except NodeDidNotStart as error:
             failed.append(error)
         except (OSError, SettingsError, Rejected, Unreachable) as error:
@@ -82,7 +97,10 @@ def _count(directory: Path, wanted: int | None) -> int:
     return there or wanted or 1
 
 
-async def _serve(directory: Path, count: int, say: Callable[[str], None], *, stays: bool) -> None:
+async def _serve(
+    directory: Path, options: Options, say: Callable[[str], None], *, stays: bool
+) -> None:
+    count = _count(directory, options.nodes)
     for number in range(1, count + 1):
         (directory / f"node{number}").mkdir(mode=0o700, parents=True, exist_ok=True)
     key = _key(directory)
@@ -94,11 +112,31 @@ async def _serve(directory: Path, count: int, say: Callable[[str], None], *, sta
                 _write(place, block, key, nodes, count)
             _check_place(place)
             founds = not nodes and not (place / "data" / DIRECTORY / SECRET).exists()
-            start = partial(spawned, place / "node.yaml", *(["--found"] if founds else []))
+            arguments = [f"--set={change}" for change in _changes(place, options, first=not nodes)]
+            arguments += ["--found"] if founds else []
+            start = partial(spawned, place / "node.yaml", *arguments)
             nodes.append(await stack.enter_async_context(start(data=place / "data", stderr=None)))
         await formed(nodes)
-        await _greet(directory, nodes, key, say, stays=stays)
+        access = await node_rpc(nodes[0], "gateway")
+        key = options.key or key
+        if options.as_json:
+            facts = {"url": access["url"], "key": key, "app": APP, "directory": str(directory)}
+            say(json.dumps(facts))
+        else:
+            _greet(directory, len(nodes), access, key, say, stays=stays)
         await _until_all_ended(nodes, say)
+
+
+def _changes(place: Path, options: Options, *, first: bool) -> list[str]:
+    """Return the settings that the options change for this run, in the syntax of ``--set``."""
+    changes: list[str] = []
+    if options.listen and first:
+        # Without the second setting, a gateway that other machines can reach would use TLS.
+        changes += [f"gateway.listen={options.listen}", "gateway.tls_by_proxy=true"]
+    keys = load(place / "node.yaml").security.api_keys
+    if options.key and (digest := digest_of(options.key)) not in (key.sha256 for key in keys):
+        changes.append(f"security.api_keys={API_KEYS.write((*keys, ApiKey(APP, digest)))}")
+    return changes
 
 
 async def _until_all_ended(nodes: list[SpawnedNode], say: Callable[[str], None]) -> None:
@@ -173,22 +211,23 @@ def _awake(nodes: int) -> int:
     return min(100, max(8, _COPIES_PER_CORE * cores.usable() // nodes))
 
 
-async def _greet(
+def _greet(
     directory: Path,
-    nodes: Sequence[SpawnedNode],
+    count: int,
+    access: dict[str, str],
     key: str,
     say: Callable[[str], None],
     *,
     stays: bool,
 ) -> None:
-    many = "One node runs" if len(nodes) == 1 else f"{len(nodes)} nodes run"
+    """``access`` is the first node's response to the operation ``gateway``."""
+    many = "One node runs" if count == 1 else f"{count} nodes run"
     say(f"{many}. The data is in {directory}{'' if stays else ', until this ends'}.")
-    url = nodes[0].gateway
+    url = access["url"]
     say("\nFor programs, and for `torpor sql` in another terminal:")
     say(f"  export TORPOR_URL={url} TORPOR_KEY={key or '(make one: torpor key create)'}")
     say(f"  torpor sql {APP}/first")
     say(f"\nTry each request in a browser: {url}/docs")
-    local = await node_rpc(nodes[0], "gateway")
-    say(f"Browse your databases:         {local['url']}/console/#key={local['key']}")
+    say(f"Browse your databases:         {url}/console/#key={access['key']}")
     afterwards = " The next `torpor up` goes on with the same data." if stays else ""
     say(f"Ctrl-C ends it.{afterwards}")

@@ -57,7 +57,7 @@ def _write_cluster(directory: Path, nodes: Sequence[SpawnedNode], key: str) -> P
 
 
 def _invite(console: Console, nodes: Sequence[SpawnedNode], key: str, cluster: Path) -> None:
-    """Print commands to try in another terminal. The README's examples rely on the variables that
+    """Print commands to try in another terminal. The guide's examples rely on the variables that
     the first command exports."""
 
     def say(line: str) -> None:

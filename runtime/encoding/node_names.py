@@ -7,15 +7,12 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable
 from typing import Final
 
 NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,39}")
 """A valid node name. It is too short to be a peer id, and cannot contain ``@``, which separates a
 name from the end of an id."""
-_PEER: Final = re.compile(r"(?<![/\w])12D3KooW\w{44}(?![\w-])")
-"""Matches a peer id that stands alone. One inside an address is not replaced, since somebody may
-copy the address."""
 _END: Final = 8
 
 
@@ -40,11 +37,6 @@ class Names:
         """The peers that an operator may mean by this name."""
         shown = self.shown()
         return [peer for peer in shown if text in (shown[peer], self.given.get(peer))]
-
-
-def with_names(text: str, names: Mapping[str, str]) -> str:
-    """The text, with names in place of peer ids."""
-    return _PEER.sub(lambda found: names.get(found[0], found[0]), text)
 
 
 def name_of(text: str) -> str:

@@ -315,6 +315,9 @@ class Migrations(Service):
                 current += 1
             elif error := _error(migration_set, database):
                 failures.append(DatabaseError(database.database, error))
+        summary = f"{current} of {len(found)} databases have schema {last}"
+        if last and (differing := numbers[last] - current):
+            summary += f", and {differing} more have its migrations but differ from the folder"
         return operations.MigrationStatus(
             app=app,
             match=migration_set.match,
@@ -329,8 +332,7 @@ class Migrations(Service):
             schemas=[operations.SchemaCount(*pair) for pair in sorted(numbers.items())],
             unknown=len(found) - numbers.total(),
             failures=failures[:LISTED],
-            detail=f"{current} of {len(found)} databases have schema {last}; "
-            f"{_doing(migration_set)}",
+            detail=f"{summary}; {_doing(migration_set)}",
         )
 
 

@@ -27,7 +27,7 @@ from runtime.machine import clock
 from runtime.network import certificates
 from runtime.settings.kinds import HOST
 from runtime.settings.tls_pair import Pair
-from runtime.trust.pins import hash_of
+from torpor.pins import hash_of
 
 POLL_S: Final = 10.0
 RENEW_AFTER: Final = dt.timedelta(days=30)

@@ -67,6 +67,7 @@ from runtime.network.addresses import PeerAddress, advertised, advertised_host
 from runtime.network.book import FILE, AddressBook
 from runtime.network.cluster_ca import ClusterCa, IssuedTls
 from runtime.network.identity import DIRECTORY, Identity
+from runtime.network.join import tokens
 from runtime.network.join.server import JoinServer, Welcome
 from runtime.network.network import Network
 from runtime.node.driver import Driver, monotonic
@@ -543,5 +544,10 @@ async def _join_server(
     def admitted(host: str) -> None:
         audit.record(Caller("token", "", "operator"), "join", {"machine": host}, "ok")
 
+    def preshared() -> tokens.Token | None:
+        return tokens.kept(means.directories.data_dir, keyring.current.key)
+
     listener = await bound(str(settings.node.join_listen), "node.join_listen")
-    return JoinServer(listener, config.host, ca, lambda: keyring.current.key, welcome, admitted)
+    return JoinServer(
+        listener, config.host, ca, lambda: keyring.current.key, welcome, admitted, preshared
+    )

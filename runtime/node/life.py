@@ -149,15 +149,11 @@ async def _serve(means: Prerequisites, parts: Parts, stop: Stop) -> None:
         await control.start(parts.control.run)
         for service in parts.node.services:
             control.start_soon(service.run)
-        _publish(means, parts)
-        # Print this line on standard output, because the program that started the node waits for
-        # it, and the logs may go anywhere.
-        _print(
-            f"serving {parts.gateway.url} (pid {os.getpid()}, data {means.directories.data_dir})"
-        )
-        serving.set()
+        announcing = trio.CancelScope()
+        control.start_soon(_announce, means, parts, serving, announcing)
         stop.hung_up = lambda: control.start_soon(_restart, parts)
         await stop.requested.wait()
+        announcing.cancel()
         stop.hung_up = lambda: None
         with trio.CancelScope() as scope:
             control.start_soon(_hurry, stop, scope)
@@ -170,6 +166,22 @@ async def _serve(means: Prerequisites, parts: Parts, stop: Stop) -> None:
                     await service.flush()
         control.cancel_scope.cancel()
     status.unlink(missing_ok=True)
+
+
+async def _announce(
+    means: Prerequisites, parts: Parts, serving: trio.Event, scope: trio.CancelScope
+) -> None:
+    """Report that the node serves, once that is proven. Raises ``GatewayFailed``, which ends the
+    node."""
+    with scope:
+        await parts.gateway.check()
+        _publish(means, parts)
+        # Print this line on standard output, because the program that started the node waits for
+        # it, and the logs may go anywhere.
+        _print(
+            f"serving {parts.gateway.url} (pid {os.getpid()}, data {means.directories.data_dir})"
+        )
+        serving.set()
 
 
 async def _drive(parts: Parts, stop: Stop) -> None:

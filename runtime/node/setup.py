@@ -2,7 +2,8 @@
 arguments.
 
 Both check all that they can before they write. The settings are saved first, and the store's
-founding is the last step (P60), so after a crash the same command can be repeated.
+founding is the last step (P60), so after a crash the same command can be repeated. It can also be
+repeated after it has succeeded, even beside the running node, and then sets up nothing.
 
 See ``specs/design/security.md#joining-a-cluster``.
 """
@@ -11,6 +12,7 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -32,14 +34,15 @@ from runtime.machine.directories import write_atomic
 from runtime.network import identity
 from runtime.network.addresses import advertised_host, parse
 from runtime.network.cluster_ca import ClusterCa
-from runtime.network.join import client
-from runtime.network.join.client import NotJoined
+from runtime.network.join import client, tokens
+from runtime.network.join.client import NoResponse, NotJoined
 from runtime.network.join.server import NEW_TOKEN, instructions, invitation
 from runtime.network.join.tokens import Token
 from runtime.network.keyring import Keyring
 from runtime.node import command
 from runtime.node.command import NotFounded
-from runtime.node.store import FILE
+from runtime.node.life import STATUS
+from runtime.node.store import FILE, InUse
 from runtime.requests.operations import Rejected
 from runtime.settings import saved
 from runtime.settings.kinds import Address, InvalidValue, bucket_url
@@ -70,8 +73,10 @@ def init(
     advance: Callable[[int], object],
     *,
     starts: bool,
+    preshared: str = "",
+    peers: Sequence[str] = (),
 ) -> str:
-    """Found a cluster.
+    """Found a cluster, unless this machine has one already.
 
     Args:
         config: The operator's settings. Without them, the node listens on :data:`PORTS`, and its
@@ -80,6 +85,9 @@ def init(
         options: Where the cluster backs itself up, and which backup it restores.
         advance: Is called with 1 for each step of a restore.
         starts: The node runs next, and prints how to join it once that works.
+        preshared: The text of a join token that the operator has chosen, or empty.
+        peers: The URLs for joining of all machines that get this command. If one has a cluster,
+            this machine joins it. Only the first of them may found one.
 
     Returns:
         What to print.
@@ -89,24 +97,85 @@ def init(
     """
     settings = _settings(config, changes)
     host, data_dir = _host(settings), settings.node.data_dir
-    guessed = config is None and not settings.node.advertise_host
-    if guessed and Address(host, 0).local and not _has_cluster(data_dir):
-        raise NotFounded(
-            "this machine has no default route, so its address is not known; name it with "
-            "--address, or use `torpor up` for a cluster on this machine alone"
-        )
-
-    founder = _Founder(config, changes, options, advance, settings)
-    command.found(settings, founder.prepare)
-    settings, lines = founder.settings, [*founder.report, f"founded a cluster in {data_dir}"]
-    text = "".join(f"torpor: {line}\n" for line in lines)
-    if starts:
+    token = Token.parse(preshared)
+    if (preshared or peers) and not (token and token.is_preshared):
+        raise NotFounded(f"init needs a --token that you have chosen: {tokens.PRESHARED_FORM}")
+    if _has_cluster(data_dir):
+        settings = _check_repetition(config, changes, options)
+        text = f"torpor: {data_dir} has its cluster already\n"
+    elif token and peers and (joined := _join_any(config, changes, peers, token, host)):
+        settings, text = load(config, changes, saved=True), joined
+    else:
+        if config is None and not settings.node.advertise_host and Address(host, 0).local:
+            raise NotFounded(
+                "this machine has no default route, so its address is not known; name it with "
+                "--address, or use `torpor up` for a cluster on this machine alone"
+            )
+        founder = _Founder(config, changes, options, advance, settings)
+        command.found(settings, founder.prepare)
+        settings, lines = founder.settings, [*founder.report, f"founded a cluster in {data_dir}"]
+        text = "".join(f"torpor: {line}\n" for line in lines)
+    _keep(data_dir, token)
+    if starts and token is None:
         return text
     who, at = identity.load(data_dir), settings.node.join_listen
     ca, made = _ca(who), None
-    if at is not None and at.port:
+    if at is not None and at.port and token is None:
         made = invitation(ca, who.keyring.current.key, Address(host, at.port))
     return text + instructions(settings, ca, made, Address(host, settings.gateway.listen.port))
+
+
+def _check_repetition(
+    config: Path | None, changes: Sequence[str], options: BackupOptions
+) -> Settings:
+    """Return the settings of a node that is set up already. Raises :class:`NotFounded` if the
+    options demand something that its cluster does not have, because they would be ignored."""
+    settings = load(config, changes, saved=True)
+    data_dir, url = settings.node.data_dir, settings.history.url
+    if options.source is not None:
+        raise NotFounded(
+            f"a cluster was founded in {data_dir} already, and nothing was restored; use `torpor "
+            "start`, or give the restored cluster an empty node.data_dir"
+        )
+    try:
+        has_other_bucket = options.bucket is not None and bucket_url(options.bucket) != url
+    except InvalidValue as error:
+        raise NotFounded(str(error)) from None
+    if has_other_bucket or (options.no_backup and url):
+        raise NotFounded(
+            f"a cluster was founded in {data_dir} already, with {url or 'no bucket'}; init cannot "
+            "change that, so set history.url on all nodes"
+        )
+    return settings
+
+
+def _join_any(
+    config: Path | None, changes: Sequence[str], urls: Sequence[str], token: Token, host: str
+) -> str:
+    """Join through the first machine that responds, and return what to print. Return an empty
+    string if none does and this machine, at ``host``, is the first of ``urls``.
+
+    The first machine tries the others too, because after the loss of its disk it must not found a
+    second cluster. Raises :class:`NotJoined`."""
+    hosts = [client.address(url)[0] for url in urls]
+    if host not in hosts:
+        raise NotJoined(f"no --peer has this machine's address, {host}; name it with --address")
+    for url, other in zip(urls, hosts, strict=True):
+        if other != host:
+            with suppress(NoResponse):
+                return _join(config, changes, url, token)
+    if host != hosts[0]:
+        raise NotJoined(f"no other machine responds yet; start {hosts[0]}, and then this one again")
+    return ""
+
+
+def _keep(data_dir: Path, token: Token | None) -> None:
+    """Let other machines join through this one with its preshared token."""
+    if token is not None and token.is_preshared:
+        try:
+            tokens.keep(data_dir, token, identity.load(data_dir).keyring.current.key)
+        except OSError as error:
+            raise NotJoined(f"the token cannot be stored in {data_dir}: {error}") from None
 
 
 @define
@@ -220,13 +289,21 @@ def join(config: Path | None, changes: Sequence[str], url: str, text: str) -> st
     settings, token = _settings(config, changes), Token.parse(text)
     data_dir = settings.node.data_dir
     if (token or not text) and _has_cluster(data_dir):
-        if token and _ca(identity.load(data_dir)).hash != token.ca_hash:
+        if token and not token.is_preshared and _ca(identity.load(data_dir)).hash != token.ca_hash:
             raise _of_another_cluster(data_dir)
-        return f"torpor: {data_dir} has joined its cluster already\n" + _catch_up(
-            data_dir, url, token
-        )
-    if token is None:
+        report = f"torpor: {data_dir} has joined its cluster already\n"
+        report += _catch_up(data_dir, url, token)
+    elif token is None:
         raise NotJoined(f"--token is missing, incomplete or no join token; {NEW_TOKEN}")
+    else:
+        report = _join(config, changes, url, token)
+    _keep(data_dir, token)
+    return report
+
+
+def _join(config: Path | None, changes: Sequence[str], url: str, token: Token) -> str:
+    settings = _settings(config, changes)
+    data_dir = settings.node.data_dir
     command.check_machine(settings)
     welcome, own = client.request(url, token)
 
@@ -234,7 +311,7 @@ def join(config: Path | None, changes: Sequence[str], url: str, text: str) -> st
     keys = data_dir / identity.DIRECTORY
     if welcome.history_secret:
         learned.append(f"history.secret_file={keys / HISTORY_SECRET}")
-    if config is None and own != _host(settings):
+    if config is None and not settings.node.advertise_host and own != _host(settings):
         # The cluster is not where the default route leads, as with a second, private network.
         learned.append(f"node.advertise_host={own}")
     settings = _settings(None, [*learned, *changes]) if config is None else load(None, learned)
@@ -263,12 +340,14 @@ def _catch_up(data_dir: Path, url: str, token: Token | None) -> str:
         theirs = Keyring.parse(client.request(url, token)[0].secret)
     except NotJoined as error:
         return f"torpor: it keeps its cluster secret, because {error}\n"
-    with command.locked(data_dir):
-        ours = identity.load(data_dir).keyring
-        # The CA alone does not identify a cluster: a restored one has the CA of the old one.
-        if ours.founding != theirs.founding:
-            raise _of_another_cluster(data_dir)
-        identity.store(data_dir, ours.merged(theirs.rotations))
+    ours = identity.load(data_dir).keyring
+    # The CA alone does not identify a cluster: a restored one has the CA of the old one.
+    if ours.founding != theirs.founding:
+        raise _of_another_cluster(data_dir)
+    # The node may be running, so take its lock only if there is something to store.
+    if ours.current.key != theirs.current.key:
+        with command.locked(data_dir):
+            identity.store(data_dir, identity.load(data_dir).keyring.merged(theirs.rotations))
     return ""
 
 
@@ -281,9 +360,14 @@ def _of_another_cluster(data_dir: Path) -> NotJoined:
 def _has_cluster(data_dir: Path) -> bool:
     if not data_dir.joinpath(FILE).exists():
         return False
-    # If a node runs in this directory, taking the lock raises an error that says so.
-    with command.locked(data_dir):
-        return command.has_cluster(data_dir)
+    try:
+        with command.locked(data_dir):
+            return command.has_cluster(data_dir)
+    except InUse:
+        # The lock may also be that of another command, which has not finished setting up.
+        if not data_dir.joinpath(STATUS).exists():
+            raise
+        return True
 
 
 def _settings(config: Path | None, changes: Sequence[str]) -> Settings:

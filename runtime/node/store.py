@@ -46,6 +46,10 @@ class StoreUnusable(Exception):
     """The data directory cannot be used. The text is one line: the cause and what to do."""
 
 
+class InUse(StoreUnusable):
+    """Another process holds the lock of the data directory."""
+
+
 class DirectoryLock:
     """The exclusive claim of one process on a data directory. Raises :class:`StoreUnusable`
     if the directory cannot be made or written, or if another living process has it; the text names
@@ -66,7 +70,7 @@ class DirectoryLock:
         except OSError:
             owner = os.pread(self._fd, 32, 0).decode(errors="replace").strip() or "unknown"
             os.close(self._fd)
-            raise StoreUnusable(
+            raise InUse(
                 f"data directory {directory} is in use by another node (pid {owner}); "
                 "stop that one first, or give this one its own node.data_dir"
             ) from None

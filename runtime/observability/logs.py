@@ -16,10 +16,10 @@ import structlog
 from structlog.typing import EventDict, WrappedLogger
 
 from protocol.ids import label_of
-from runtime.encoding.node_names import with_names
 from runtime.settings.file import Location
 from runtime.settings.load import SettingsError
 from runtime.settings.sections import LoggingSettings
+from torpor.node_names import with_names
 
 _LEVELS: Final = {
     "debug": logging.DEBUG,

@@ -6,7 +6,7 @@ collects them. The HTTP endpoint, its OpenAPI description, the request on the co
 entry in the audit log all derive from that one :class:`Operation`. The method that runs it is
 marked with :func:`runtime.services.service.handles`.
 
-Gateway workers and the ``torpor`` command load all declarations, so those import only this module.
+Gateway workers load all declarations, so those import only this module.
 The docstrings of arguments and results appear in the OpenAPI document.
 """
 

@@ -15,10 +15,11 @@ from protocol.inputs import DatabaseRequest, Input
 from protocol.state.node import NodeState
 from protocol.turn import Turn
 from protocol.wire.records import Record
-from runtime.encoding.node_names import Names, with_names
+from runtime.encoding.node_names import Names
 from runtime.network.network import Network
 from runtime.requests.operations import A, Operation, Rejected
 from runtime.services.service import Handler, Request, Service, handlers_of
+from torpor.node_names import with_names
 
 
 class LocalNode:

@@ -14,14 +14,13 @@ from typing import Any, Final, Generic, NamedTuple, TypeVar
 from attrs import field, frozen
 
 from protocol import limits
-from runtime.encoding import durations
 from runtime.encoding.node_names import NAME
 from runtime.settings.file import Location, Value
+from torpor import units
+from torpor.units import format_duration, format_size
 
 T = TypeVar("T")
 
-_SIZES: Final = {"B": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30}
-_SIZE: Final = re.compile(r"(\d+) ?(B|KiB|MiB|GiB)")
 _LABEL: Final = r"[A-Za-z0-9](?:[A-Za-z0-9-]{0,61}[A-Za-z0-9])?"
 HOST: Final = re.compile(rf"(?=.{{1,253}}\Z){_LABEL}(?:\.{_LABEL})*")
 _ADDRESS: Final = re.compile(r"(?:\[([0-9A-Fa-f:.]+)\]|([^:\[\]]+)):(\d{1,5})")
@@ -123,7 +122,7 @@ def duration(minimum: float, maximum: float, *, zero: str = "") -> Kind[float]:
             raise InvalidValue(f"0 is not possible here; the least is {format_duration(minimum)}")
         if isinstance(value.data, int | float) and not isinstance(value.data, bool):
             raise InvalidValue(f"{value.written} lacks its unit ({advice})")
-        seconds = durations.seconds(value.data) if isinstance(value.data, str) else None
+        seconds = units.seconds(value.data) if isinstance(value.data, str) else None
         if seconds is None:
             raise InvalidValue(f"{quoted(value)} is not a duration ({advice})")
         if not minimum <= seconds <= maximum:
@@ -137,27 +136,13 @@ def duration(minimum: float, maximum: float, *, zero: str = "") -> Kind[float]:
     return Kind(f"{name}; 0 = {zero}" if zero else name, read, format_duration)
 
 
-def format_duration(seconds: float) -> str:
-    """Format seconds in the shortest exact form: 60 is ``60s``, 0.25 is ``250ms``, and 7200 is
-    ``2h``."""
-    if seconds == 0:
-        return "0"
-    for unit, size in (("d", 86400), ("h", 3600), ("m", 60)):
-        # One minute is written as 60s, as in the guide.
-        if seconds % size == 0 and seconds >= size + (unit == "m"):
-            return f"{int(seconds // size)}{unit}"
-    number, unit = (seconds, "s") if seconds >= 1 else (seconds * 1000, "ms")
-    return f"{number:.3f}".rstrip("0").rstrip(".") + unit
-
-
 def size(minimum: int, maximum: int) -> Kind[int]:
     """Return the type of a size, which is read as bytes."""
 
     def read(value: Value) -> int:
-        match = _SIZE.fullmatch(value.data) if isinstance(value.data, str) else None
-        if match is None:
+        number = units.size(value.data) if isinstance(value.data, str) else None
+        if number is None:
             raise InvalidValue(f"{quoted(value)} is not a size (write 64KiB, 1MiB or 4096B)")
-        number = int(match[1]) * _SIZES[match[2]]
         if not minimum <= number <= maximum:
             raise InvalidValue(
                 f'"{value.data}" is not between {format_size(minimum)} and {format_size(maximum)}'
@@ -165,16 +150,6 @@ def size(minimum: int, maximum: int) -> Kind[int]:
         return number
 
     return Kind(f"size, {format_size(minimum)} to {format_size(maximum)}", read, format_size)
-
-
-def format_size(number: int) -> str:
-    """Format bytes in the shortest exact form: 1048576 is ``1MiB``."""
-    unit = next(
-        unit
-        for unit in ("GiB", "MiB", "KiB", "B")
-        if number % _SIZES[unit] == 0 and (number or unit == "B")
-    )
-    return f"{number // _SIZES[unit]}{unit}"
 
 
 def switch() -> Kind[bool]:

@@ -10,7 +10,6 @@ from typing import Any, Final
 
 import trio
 
-from runtime.admin.rpc import request
 from runtime.machine import threads
 from runtime.network.identity import DIRECTORY, SECRET
 from runtime.spawned.node import (
@@ -22,6 +21,7 @@ from runtime.spawned.node import (
     spawned,
     write_settings,
 )
+from torpor.cli.rpc import request
 
 FORMED_WITHIN: Final = 60.0
 _POLL_INTERVAL: Final = 0.05

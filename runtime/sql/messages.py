@@ -167,6 +167,8 @@ class Request(Struct, array_like=True, tag=True):
     dry_run: bool = False
     """The statements may write without the write lock. Their changes are described in
     :attr:`Outcome.preview`, and then discarded."""
+    migration: Statement | None = None
+    """In a dry run, this :meth:`runtime.sql.plans.Plan.statement` runs first, and has no result."""
 
     # The remaining fields decide where the request runs. A sandbox ignores them.
     database: str = ""

@@ -9,11 +9,11 @@ import trio
 
 from runtime.admin import operations
 from runtime.admin.control import Control
-from runtime.admin.rpc import Rejected, request
 from runtime.requests.operations import Arguments
 from runtime.services.audit import AuditLog
 from runtime.services.service import Service, handles
 from tests.services.local_node import lone_node
+from torpor.cli.rpc import Rejected, request
 
 
 class _OddStatus(Service):

@@ -15,12 +15,12 @@ from protocol.inputs import Input
 from protocol.wire.records import ApiKey
 from runtime.admin.applications import KEYS, KEYS_A_DAY, Applications
 from runtime.admin.operations import CreateKey, ListKeys, RevokeKey
-from runtime.admin.rpc import all_pages
 from runtime.network.rpc import Rpc
 from runtime.requests.operations import OPERATOR, Identity, Rejected
 from runtime.services.local_node import LocalNode
 from runtime.services.service import Request
 from tests.protocol.solo import Solo
+from torpor.cli.rpc import all_pages
 
 ADMIN = Identity("ffffffff", "shop", "admin")
 NEW = CreateKey(app="shop")

@@ -25,7 +25,6 @@ from schemathesis.specs.openapi import checks
 
 from runtime.admin import operations
 from runtime.admin.applications import KEYS_OF_APP
-from runtime.cli.torpor import main
 from runtime.requests.registry import OPERATIONS
 from runtime.spawned.cluster import node_rpc
 from tests.cluster.actions import die
@@ -42,6 +41,7 @@ from torpor import (
     Unauthorized,
     managed,
 )
+from torpor.cli.main import main
 
 pytestmark = pytest.mark.real
 
@@ -120,7 +120,7 @@ def torpor(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[..., Res
     """The command, on a machine without a node, a profile or any variable."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
-    monkeypatch.setattr("runtime.cli.resolver.FIRST_NODE", tmp_path / "none")
+    monkeypatch.setattr("torpor.cli.resolver.FIRST_NODE", tmp_path / "none")
     for name in ("URL", "KEY", "DATA_DIR", "PROFILE"):
         monkeypatch.delenv(f"TORPOR_{name}", raising=False)
 

@@ -13,7 +13,6 @@ import pytest
 import trio
 
 from runtime.admin.rotation import FORCE_AFTER_S, RETRY_S
-from runtime.admin.rpc import Rejected
 from runtime.gateway import tls
 from runtime.gateway.callers.tokens import signing_key
 from runtime.network import certificates, identity
@@ -27,6 +26,7 @@ from tests.gateway.transaction import Transaction, failure_of
 from tests.launcher import APP, DEBUG, POLL_INTERVAL, Node, action, cluster, event, is_live, merged
 from tests.waits import until_all, until_asleep
 from torpor import AsyncAdmin, AsyncClient
+from torpor.cli.rpc import Rejected
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
@@ -65,9 +65,8 @@ async def stop(*nodes: Node) -> None:
 async def halts(node: Node) -> str:
     """Start a node that is not admitted. Returns its last line."""
     since = len(node.lines)
-    await node.start()
+    assert await node.run_to_its_end() == 1
     last = await node.until(lambda line: line.get("text", "").startswith("torpor: "), since=since)
-    assert await node.process.wait() == 1
     return last["text"]
 
 

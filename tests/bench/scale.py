@@ -39,7 +39,7 @@ STEP: Final = Objective(most=100)
 JOIN: Final = Objective(most=10)
 LEFT_OUT: Final = Objective(most=0, binding=True)
 _POLL_S: Final = 0.02
-_TORPOR: Final = "runtime.cli.torpor"
+_TORPOR: Final = "torpor"
 
 
 async def scale(directory: Path, databases: int, window: float, console: Console) -> list[Figure]:

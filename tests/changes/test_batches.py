@@ -6,11 +6,11 @@ import pytest
 
 from protocol.wire.records import Position
 from runtime.changes import log
-from runtime.cli.webhooks import signature
 from runtime.history import commands
 from runtime.history.commands import LoggedBatch
 from runtime.history.errors import Gap
 from runtime.history.segment import Write
+from torpor.cli.webhooks import signature
 
 START = log.Cursor("db", 1, 0, 0)
 

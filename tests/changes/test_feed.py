@@ -18,7 +18,6 @@ from typing import Any
 import httpx
 import pytest
 
-from runtime.cli.webhooks import SECRET, signature
 from runtime.spawned.cluster import node_rpc
 from tests.changes.logged import numbers
 from tests.changes.mirror import Mirror
@@ -38,6 +37,7 @@ from torpor import (
     Refused,
     Unauthorized,
 )
+from torpor.cli.webhooks import SECRET, signature
 
 pytestmark = [pytest.mark.real]
 

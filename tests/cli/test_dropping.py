@@ -10,11 +10,11 @@ import pytest
 import trio
 
 from protocol import limits
-from runtime.admin import rpc
 from tests.cli.command import answer, torpor
 from tests.launcher import APP, event, single_node
 from tests.node import features
 from tests.waits import until_asleep
+from torpor.cli import rpc
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 

@@ -17,16 +17,16 @@ import pytest
 import trio
 from attrs import evolve
 
-from runtime.admin import rpc
-from runtime.cli.remote import Gateways
-from runtime.cli.target import Target
-from runtime.cli.transfers import export
 from runtime.machine import uploads
 from runtime.machine.directories import matching
 from tests.fork_server import run_command
 from tests.gateway.odd_file import contents, the_file
 from tests.launcher import APP, Node, cluster
 from torpor import TorporError, dbapi
+from torpor.cli import rpc
+from torpor.cli.remote import Gateways
+from torpor.cli.target import Target
+from torpor.cli.transfers import export
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
@@ -313,7 +313,7 @@ def test_piped_script_that_begins_with_pragmas_creates_its_database(three: list[
             database="new",
             key=where.gateways.key,
             peers=peers,
-            create=False,
+            must_exist=True,
             autocommit=True,
         )
     ) as connection:

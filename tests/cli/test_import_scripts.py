@@ -18,7 +18,6 @@ import apsw.shell
 import libsql
 import pytest
 
-from runtime.cli.errors import Failed
 from runtime.cli.importing.download import Remote
 from runtime.cli.importing.folders import tenants
 from runtime.cli.importing.report import report
@@ -26,6 +25,7 @@ from runtime.cli.importing.sources import digest, opened
 from runtime.sql.sandbox.import_build import copy
 from runtime.sql.sandbox.sqlite_file import connected
 from tests.sql.movies import MOVIES
+from torpor.cli.errors import Failed
 
 TABLE = b"CREATE TABLE t (a);\nINSERT INTO t VALUES('one');\n"
 DUMP = b"PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\n" + TABLE + b"COMMIT;\n"

@@ -12,10 +12,10 @@ from pathlib import Path
 import httpx
 import pytest
 
-from runtime.cli.errors import Failed
 from runtime.cli.importing.sources import Trust, opened
 from runtime.sql.sandbox.import_check import definitions
 from tests.gateway.gateway_world import Rqlited
+from torpor.cli.errors import Failed
 
 
 def rows(path: Path, trust: Trust | None = None) -> list[object]:

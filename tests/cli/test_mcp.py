@@ -7,7 +7,7 @@ import sys
 import pytest
 from click.testing import CliRunner
 
-from runtime.cli.torpor import main
+from torpor.cli.main import main
 
 
 def test_mcp_command_without_its_package_names_the_extra_to_install(

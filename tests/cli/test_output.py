@@ -9,12 +9,12 @@ import json
 import pytest
 from click.testing import CliRunner
 
-from runtime.cli import results
-from runtime.cli.admin import Admin, new_table
-from runtime.cli.errors import Failed
-from runtime.cli.output import echo
-from runtime.cli.screen import Screen
-from runtime.cli.torpor import main
+from torpor.cli import results
+from torpor.cli.admin import Admin, new_table
+from torpor.cli.errors import Failed
+from torpor.cli.main import main
+from torpor.cli.output import echo
+from torpor.cli.screen import Screen
 
 MARKUP = "[/x][link=y]:smile:"
 HOSTILE = f"\x1b[2J\x1b]52;c;eA==\x07\x9b2J\r\x08\x7f\u202e{MARKUP}"

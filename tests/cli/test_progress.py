@@ -6,7 +6,7 @@ import io
 
 import pytest
 
-from runtime.cli.progress import progress
+from torpor.cli.progress import progress
 
 
 @pytest.mark.parametrize("terminal", [False, True])

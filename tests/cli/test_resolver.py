@@ -12,16 +12,15 @@ from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
-import msgspec
+import attrs
 import pytest
 from click.testing import CliRunner, Result
 
-from runtime.admin import rpc
-from runtime.cli import profiles, resolver
-from runtime.cli.profiles import Profile, Profiles
-from runtime.cli.torpor import main
 from runtime.spawned.cluster import node_rpc
 from tests.launcher import Node, blocking
+from torpor.cli import profiles, resolver, rpc
+from torpor.cli.main import main
+from torpor.cli.profiles import Profile, Profiles
 
 DEAD = "http://127.0.0.1:1"
 
@@ -223,7 +222,7 @@ def test_a_profile_learns_all_gateways_and_survives_a_dead_one(
     assert set(profile.urls) == gateways
 
     def put_first(url: str) -> None:
-        changed = msgspec.structs.replace(profile, url=url, more_urls=(node.gateway,))
+        changed = attrs.evolve(profile, url=url, more_urls=(node.gateway,))
         profiles.save(Profiles("new", {"new": changed}))
 
     put_first(DEAD)

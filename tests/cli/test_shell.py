@@ -20,15 +20,15 @@ from prompt_toolkit.document import Document
 from prompt_toolkit.input import create_pipe_input
 from prompt_toolkit.output import DummyOutput
 
-from runtime.cli import results, terminal
-from runtime.cli.remote import Gateways
-from runtime.cli.screen import Screen
-from runtime.cli.session import Session
-from runtime.cli.statements import joined, statements
-from runtime.cli.target import Target
 from tests.fork_server import run_command
 from tests.launcher import APP, ELSE, Node, single_node
 from torpor import Client, dbapi
+from torpor.cli import results, terminal
+from torpor.cli.remote import Gateways
+from torpor.cli.screen import Screen
+from torpor.cli.session import Session
+from torpor.cli.statements import joined, statements
+from torpor.cli.target import Target
 
 TRIGGER = "CREATE TRIGGER t AFTER INSERT ON a BEGIN DELETE FROM b; DELETE FROM c; END;"
 

@@ -14,12 +14,12 @@ import trio
 from click.testing import CliRunner
 
 from runtime.admin.control import LINE
-from runtime.admin.rpc import SOCKET, short
-from runtime.cli.torpor import main
 from runtime.spawned.cluster import node_rpc
 from tests.cli.command import answer, torpor
 from tests.launcher import APP, Node, cluster, event, single_node
 from tests.waits import until_named
+from torpor.cli.main import main
+from torpor.cli.rpc import SOCKET, short
 
 
 @pytest.mark.parametrize(
@@ -185,8 +185,7 @@ async def test_P64_dead_node_can_be_retired_and_exits_if_it_starts_again(
         problems = (await answer(first, "status"))["problems"]
         assert [problem["kind"] for problem in problems] == ["secret-exposed"]
 
-        await second.start()
-        assert await second.process.wait() == 1
+        assert await second.run_to_its_end() == 1
         await second.until(event("node halts"))
         await second.until(
             lambda line: line.get("text", "").startswith("torpor: an operator retired this node")

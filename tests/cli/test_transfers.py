@@ -7,10 +7,10 @@ from typing import BinaryIO
 
 import pytest
 
-from runtime.cli import transfers
-from runtime.cli.errors import Failed
-from runtime.cli.remote import Gateways
-from runtime.cli.target import Target
+from torpor.cli import transfers
+from torpor.cli.errors import Failed
+from torpor.cli.remote import Gateways
+from torpor.cli.target import Target
 
 TARGET = Target("app", "db", Gateways(("http://127.0.0.1:1",), "key"))
 

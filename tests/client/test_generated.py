@@ -6,7 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-GENERATOR = Path(__file__).parents[2] / "configs" / "tools" / "blocking_client.py"
+GENERATOR = Path(__file__).parents[2] / "configs" / "tools" / "generate_client.py"
 
 
 def test_the_generated_blocking_client_is_current() -> None:

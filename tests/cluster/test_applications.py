@@ -11,7 +11,6 @@ import pytest
 import trio
 from click.testing import CliRunner
 
-from runtime.cli.torpor import main
 from runtime.spawned.cluster import node_rpc
 from tests.cli.command import answer, torpor
 from tests.cluster.actions import die, lose_disk
@@ -19,6 +18,7 @@ from tests.gateway.gateway_world import kind_of
 from tests.launcher import APP, ELSE, POLL_INTERVAL, Node, cluster, single_node
 from tests.node.filling import INSERT, TABLE, until
 from tests.waits import until_asleep, until_down
+from torpor.cli.main import main
 
 pytestmark = pytest.mark.real
 

@@ -95,7 +95,7 @@ async def test_a_command_counts_durations_from_the_time_of_the_cluster(
     node = three[0]
     program = (
         f"import os, tests.clocks; tests.clocks.shift(os.getpid(), {-MONTH}); "
-        "from runtime.cli.torpor import main; main()"
+        "from torpor.cli.main import main; main()"
     )
     command = [sys.executable, "-c", program, "--data-dir", node.data]
     await node.execute("users", f"{TABLE}; INSERT INTO t VALUES (1)")

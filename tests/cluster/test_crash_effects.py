@@ -14,12 +14,12 @@ import httpx
 import pytest
 import trio
 
-from runtime.admin.rpc import Rejected, Unreachable
 from runtime.spawned.cluster import node_rpc
 from runtime.spawned.node import NodeDidNotStart
 from tests.cluster.actions import die
 from tests.launcher import APP, DEBUG, POLL_INTERVAL, Node, action, cluster, merged
 from tests.waits import inspected
+from torpor.cli.rpc import Rejected, Unreachable
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 

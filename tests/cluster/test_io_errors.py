@@ -22,7 +22,6 @@ import pytest
 import trio
 from attrs import Factory, define
 
-from runtime.admin.rpc import Rejected, Unreachable
 from runtime.machine.directories import ReplicaFiles
 from runtime.rqlited import credentials
 from runtime.rqlited.http import RqliteHttp
@@ -41,6 +40,7 @@ from tests.launcher import (
 )
 from tests.syscalls import Program, below, failing
 from tests.waits import inspected, until, until_leader
+from torpor.cli.rpc import Rejected, Unreachable
 
 pytestmark = [pytest.mark.real, pytest.mark.tools]
 

@@ -134,7 +134,7 @@ async def test_P61_syncing_node_is_healthy_but_not_ready(tmp_path: Path) -> None
 async def torpor(node: Node, command: str) -> str:
     """Run a ``torpor`` command on this node, and return its output."""
     done = await trio.run_process(
-        [sys.executable, "-m", "runtime.cli.torpor", "--data-dir", str(node.data), command],
+        [sys.executable, "-m", "torpor", "--data-dir", str(node.data), command],
         capture_stdout=True,
     )
     return done.stdout.decode()

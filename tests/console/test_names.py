@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from runtime.admin.rpc import Rejected
-from runtime.encoding.node_names import with_names
 from runtime.spawned.cluster import node_rpc
 from tests.launcher import cluster
 from tests.waits import until_down, until_named
+from torpor.cli.rpc import Rejected
+from torpor.node_names import with_names
 
 PEER = "12D3KooWBtg3aaRMjxwedh83aGiUkwSxDwUZkzuJcfaqUmo7R3pq"
 

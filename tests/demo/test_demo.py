@@ -79,7 +79,7 @@ async def test_demo_keeps_serving_until_ctrl_c(tmp_path: Path) -> None:
     cluster = json.loads(path.read_text())
     assert all(psutil.pid_exists(pid) for pid in cluster["pids"])
     exported = f"export TORPOR_URL={cluster['gateways'][1]} TORPOR_KEY={cluster['key']}\n"
-    assert exported in text, "the examples of the README need it"
+    assert exported in text, "the examples of the guide need it"
     with_default_directory = text.replace(str(tmp_path / "run"), "/tmp/torpor-12345678")
     assert max(map(len, with_default_directory.splitlines())) <= COLUMNS, text
     async with httpx.AsyncClient(

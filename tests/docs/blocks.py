@@ -24,6 +24,14 @@ EXAMPLES: Final = {
         "Go",
         "Python with libsql",
     ),
+    "specs/guide/django.md": (
+        "Set up the project",
+        "Sign up and serve",
+        "Migrate all tenants",
+        "Work on one tenant",
+        "Run your tests",
+    ),
+    "specs/guide/develop.md": ("Give each test a database",),
     "specs/guide/changes.md": ("Mirror your data",),
     "specs/guide/local-copies.md": (
         "Work offline with Turso Sync",

@@ -54,7 +54,7 @@ TORPOR: Final = f"""#!/bin/sh
 case "$1" in
   init | join | start) set -- "$@" $SETTINGS
 esac
-exec {sys.executable} -m runtime.cli.torpor "$@"
+exec {sys.executable} -m torpor "$@"
 """
 
 

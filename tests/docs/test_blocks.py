@@ -44,8 +44,9 @@ def test_every_kind_of_code_block_is_run_by_some_test() -> None:
 @pytest.mark.parametrize("block", blocks("excerpt"), ids=str)
 def test_an_excerpt_is_part_of_an_example(block: Block) -> None:
     suffix = {"python": "py"}.get(block.language, block.language)
+    patterns = ("*", "*/*", "saas/*/*")
     programs = [
-        path for depth in ("*", "*/*") for path in ROOT.glob(f"specs/examples/{depth}.{suffix}")
+        path for depth in patterns for path in ROOT.glob(f"specs/examples/{depth}.{suffix}")
     ]
     excerpt = " ".join(block.text.split())
     assert any(excerpt in " ".join(path.read_text("utf-8").split()) for path in programs)

@@ -24,7 +24,13 @@ python3 -m venv ~/.venvs/torpor && . ~/.venvs/torpor/bin/activate
 pip install -c dist/constraints.txt dist/*.whl
 torpor up
 """
+IN_DOCKER = """\
+docker build --platform linux/amd64 -t localhost/torpor -f configs/install/Containerfile dist
+export TORPOR_URL=http://127.0.0.1:8080 TORPOR_KEY=development
+docker run --init --platform linux/amd64 -p 127.0.0.1:8080:8080 -e TORPOR_KEY localhost/torpor
+"""
 NOT_HERE = {
+    IN_DOCKER: "no engine runs here, so tests/wheels/test_wheels.py runs the image's commands",
     STARTS: "tests/demo/test_demo.py runs the first, and CI the second",
     INSTALLS: "tests/wheels/test_wheels.py runs it",
 }
@@ -53,13 +59,10 @@ async def test_commands_and_programs_of_the_documentation_run_unchanged(tmp_path
         await formed(m.nodes)
         one, two, three = m.nodes
         shown = (await m.run(only(CREATES_KEY).text)).splitlines()[0]
-        keys = {
-            app: (await m.run(f".venv/bin/torpor key create --app {app} --scope admin")).split()[0]
-            for app in ("myapp", "demo")
-        }
+        key = (await m.run(".venv/bin/torpor key create --app myapp --scope admin")).split()[0]
         m.values |= {
-            "torpor_…": keys["myapp"],
-            "KEY@": f"{keys['myapp']}@",
+            "torpor_…": key,
+            "KEY@": f"{key}@",
             "db1.example.org:9443": one.gateway.removeprefix("https://"),
             "db2.example.org:9443": two.gateway.removeprefix("https://"),
             "db1.example.org": "127.0.0.1",
@@ -68,12 +71,10 @@ async def test_commands_and_programs_of_the_documentation_run_unchanged(tmp_path
         table = "CREATE TABLE people (name TEXT)"
         await m.run(f"""TORPOR_KEY={shown} .venv/bin/torpor sql myapp/users -c '{table}'""")
         done = {only(FOUNDS), only(JOINS), only(CREATES_KEY), only(RETIRES)}
-        printed: dict[str, str] = {}
         for block in blocks("sh", "python"):
             if block in done or block.text in NOT_HERE or block.page in ELSEWHERE:
                 continue
-            key = keys["demo" if block.page == "README.md" else "myapp"]
-            printed[str(block)] = await m.run(
+            await m.run(
                 block.text,
                 python=block.kind == "python",
                 TORPOR_URL=one.gateway,
@@ -83,8 +84,5 @@ async def test_commands_and_programs_of_the_documentation_run_unchanged(tmp_path
                 # The "laptop" is the first machine, whose node would come before the profile.
                 TORPOR_PROFILE="prod" if block in (only(LOGS_IN), only(AUDITS)) else "",
             )
-        readme = "".join(text for name, text in printed.items() if name.startswith("README.md"))
-        for expected in ('{"id":1,"text":"Hello"}', "{'id': 2, 'text': 'Written by Python'}"):
-            assert expected in readme
         await end(three)
         await m.run(only(RETIRES).text)

@@ -10,10 +10,10 @@ from typing import Any
 import click
 import pytest
 
-from runtime.cli.resolver import DATA_DIR
-from runtime.cli.torpor import main
 from runtime.settings.load import load
 from tests.spawned.leftovers import REPOSITORY
+from torpor.cli.main import main
+from torpor.cli.resolver import DATA_DIR
 
 LEAN = """
 import gc
@@ -57,15 +57,15 @@ def test_serving_processes_import_no_unused_modules(module: str, unused: set[str
 @pytest.mark.parametrize(
     ("command", "unused"),
     [
-        ("--help", {"rich", "attrs", "yaml", "httpx", "protocol"}),
-        ("status --help", {"attrs", "yaml", "httpx", "protocol"}),
-        ("sql --help", {"yaml", "prompt_toolkit"}),
+        ("--help", {"rich", "yaml", "httpx", "protocol"}),
+        ("status --help", {"yaml", "httpx", "protocol"}),
+        ("sql --help", {"yaml", "prompt_toolkit", "runtime", "torpor.awaiting", "torpor.managed"}),
     ],
 )
 def test_cli_imports_only_the_requested_command(command: str, unused: set[str]) -> None:
     modules, code = loaded(
         "import contextlib, io\n"
-        "from runtime.cli.torpor import main\n"
+        "from torpor.cli.main import main\n"
         "with contextlib.redirect_stdout(io.StringIO()):\n"
         f"    said = main({command.split()}, standalone_mode=False)\n"
     )

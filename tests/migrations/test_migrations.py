@@ -21,7 +21,6 @@ import pytest
 from attrs import frozen
 from click.testing import CliRunner
 
-from runtime.cli.torpor import main
 from runtime.spawned.cluster import node_rpc
 from tests.cluster.actions import die
 from tests.gateway.gateway_world import NO_TLS, kind_of
@@ -39,6 +38,7 @@ from torpor import (
     Transaction,
     Unavailable,
 )
+from torpor.cli.main import main
 from torpor.managed import MigrationStatus
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -230,9 +230,9 @@ def test_P72_every_way_to_send_sql_finds_the_newest_schema(fleet: Fleet) -> None
     pipeline = {"requests": [{"type": "execute", "stmt": {"sql": PLAN}}, {"type": "close"}]}
     assert "free" in fleet.post("/v2/pipeline", pipeline, **{"x-namespace": "t-hrana"}).text
 
-    # These clients read before they write, so the read has to create the database.
+    # These clients read before they write, so a missing database has to have its tables too.
     assert "free" in fleet.post("/v2/pipeline", pipeline, **{"x-namespace": "t-new"}).text
-    assert fleet.schemas() == {2: 4}
+    assert fleet.schemas() == {2: 3}
 
 
 def test_P72_client_that_requires_a_schema_version_is_never_served_an_older_one(

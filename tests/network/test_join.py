@@ -22,11 +22,9 @@ from click.testing import CliRunner
 from cryptography import x509
 
 from protocol.wire.versions import NEWEST, UNKNOWN, Versions
-from runtime.cli import profiles
-from runtime.cli.torpor import main
 from runtime.network import cluster_ca, identity
 from runtime.network.cluster_ca import ClusterCa, IssuedTls, ca_key, der
-from runtime.network.join import client
+from runtime.network.join import client, tokens
 from runtime.network.join.client import NotJoined
 from runtime.network.join.server import PROOF, JoinServer, Welcome
 from runtime.network.join.tokens import Token
@@ -37,6 +35,8 @@ from runtime.settings.load import SAVED, load
 from runtime.settings.tls_pair import Pair
 from tests.docs.blocks import ROOT
 from tests.ports import free_port
+from torpor.cli import profiles
+from torpor.cli.main import main
 
 PEER = "12D3KooWBtg3aaRMjxwedh83aGiUkwSxDwUZkzuJcfaqUmo7R3pq"
 FREE_PORTS = [f"{key}=0.0.0.0:0" for key in setup.PORTS]
@@ -77,6 +77,7 @@ async def cluster(place: Path, *settings: str) -> AsyncGenerator[Cluster]:
             lambda: made.secret,
             lambda: None if made.syncing else made.welcome,
             made.admitted.append,
+            lambda: tokens.kept(place, made.secret),
         )
         made.url = server.invitation()["url"]
         async with trio.open_nursery() as nursery:
@@ -121,6 +122,21 @@ async def rejected(place: Path, url: str, token: str) -> str:
     assert not (place / "data").exists()
     assert not token or token[-32:] not in str(caught.value)
     return str(caught.value)
+
+
+@pytest.mark.slow
+async def test_preshared_token_admits_only_its_holder_and_only_to_a_cluster_that_has_it(
+    tmp_path: Path,
+) -> None:
+    chosen = "0123456789abcdef" * 2
+    async with cluster(tmp_path) as its:
+        assert "the token is wrong" in await rejected(tmp_path, its.url, chosen)
+        tokens.keep(tmp_path / "first", Token.parse(chosen), its.secret)
+        assert "the token is wrong" in await rejected(tmp_path, its.url, chosen[::-1])
+        assert "no join token" in await rejected(tmp_path, its.url, chosen[:-1])
+        async with impostor(its.ca.issue(["127.0.0.1"]), ok(b"{}", f"{PROOF}: 0\r\n")) as (url, _):
+            assert "does not have the cluster's" in await rejected(tmp_path, url, chosen)
+        assert "joined the cluster" in await join(tmp_path / "data", its.url, chosen)
 
 
 @pytest.mark.slow

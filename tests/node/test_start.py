@@ -8,6 +8,8 @@ import os
 import socket
 import sqlite3
 import subprocess
+import sys
+import sysconfig
 from collections.abc import Iterator
 from contextlib import redirect_stderr, redirect_stdout
 from functools import partial
@@ -26,7 +28,7 @@ from runtime.network.identity import DIRECTORY, KEY, SECRET
 from runtime.node import version_file
 from runtime.node.command import main
 from runtime.node.store import FILE, Store
-from runtime.rqlited.binary import VARIABLE
+from runtime.rqlited.binary import VARIABLE, find_binary
 from runtime.spawned.node import sections, spawned, write_settings
 from tests import formats
 from tests.formats import directory
@@ -276,3 +278,31 @@ async def test_P60_interrupted_founding_can_be_repeated(tmp_path: Path) -> None:
     refused(node(config), "cut off", "torpor init")
     async with spawned(config, "--found", data=tmp_path / "data") as running:
         assert running.status()["pid"] == running.pid
+
+
+@pytest.mark.real
+@pytest.mark.parametrize(
+    ("module", "cause"),
+    [("uvloop", "worker ended before it served"), ("sqlite_vec", "cannot run SQL")],
+)
+def test_node_that_cannot_serve_ends_with_the_cause_and_never_says_that_it_serves(
+    config: Path, tmp_path: Path, module: str, cause: str
+) -> None:
+    """Only a worker needs the first module, and only a sandbox the second."""
+    broken = tmp_path / "broken"
+    subprocess.run([sys.executable, "-m", "venv", "--without-pip", broken], check=True)
+    (packages,) = broken.glob("lib/*/site-packages")
+    (packages / f"{module}.py").write_text("raise ImportError('built for another system')")
+    (packages / "ours.pth").write_text(
+        f"import site; site.addsitedir({sysconfig.get_path('purelib')!r})"
+    )
+    done = subprocess.run(
+        [broken / "bin/python", "-m", "runtime.node", "--config", config, "--found"],
+        env=os.environ | {VARIABLE: str(find_binary().path)},
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert (done.returncode, done.stdout) == (2, "")
+    assert "Traceback" in done.stderr, "the error of the process that has failed is in the log"
+    assert cause in done.stderr.splitlines()[-1]

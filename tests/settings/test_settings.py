@@ -16,11 +16,12 @@ from runtime.settings import __main__ as settings_page
 from runtime.settings import file as settings_file
 from runtime.settings import load as settings
 from runtime.settings import saved
-from runtime.settings.kinds import InvalidValue, duration, format_duration, format_size, size
+from runtime.settings.kinds import InvalidValue, duration, size
 from runtime.settings.load import Address, ApiKey, JwtIssuer, Settings, SettingsError, load
 from runtime.settings.removed import REMOVED
 from runtime.settings.sections import NodeSettings
 from runtime.settings.security import JWT_ISSUERS
+from torpor.units import format_duration, format_size
 
 ROOT = Path(__file__).parent.parent.parent
 DIGEST = "ab" * 32

@@ -80,7 +80,7 @@ def repository(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     [
         ("runtime/sql/lexer.py", ["tests/sql"]),
         ("runtime/gateway/edge/new.py", ["tests/gateway"]),
-        ("runtime/trust/pins.py", ["tests/gateway"]),
+        ("runtime/trust/credentials.py", ["tests/gateway"]),
         ("runtime/untested/new.py", ["tests/test_smoke.py"]),
         ("protocol/drop/guards.py", ["tests/protocol", "tests/sim"]),
         ("configs/scenarios/drop/new.yaml", ["tests/sim"]),

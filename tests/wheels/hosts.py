@@ -25,7 +25,6 @@ import pytest
 import yaml
 from attrs import define
 
-from runtime.admin import rpc
 from runtime.network import identity
 from runtime.network.join import client as joining
 from runtime.network.join.client import NotJoined
@@ -34,6 +33,7 @@ from runtime.rqlited.binary import VARIABLE
 from tests.docs.blocks import MACHINES_PAGE, ROOT, blocks
 from tests.examples.project import GO, TOOLS
 from tests.harness.network import Cable, cable, switch
+from torpor.cli import rpc
 
 WITHIN_S: Final = 90.0
 UP: Final = "this node is ready"
@@ -159,6 +159,9 @@ def guide(root: Path) -> None:
     balances, starts, invites = rest
     addresses = {name: f"10.0.0.{n}" for n, name in enumerate(("db1", "db2", "db3", "laptop"), 1)}
     with hosts(root, addresses) as (one, two, three, laptop):
+        with_server = laptop.environment["PATH"]
+        laptop.environment["PATH"] = with_server.replace("opt/torpor/bin", "opt/client/bin")
+        assert "needs the server" in laptop.run("! torpor up 2>&1")
         (bucket := root / "bucket").mkdir()
         one.start(inits.replace("s3://backups/torpor", str(bucket)))
         printed = one.printed("torpor login")
@@ -198,6 +201,7 @@ def guide(root: Path) -> None:
         assert old is not None
         with pytest.raises(NotJoined, match="rotation"):
             joining.request("https://10.0.0.3:9345", old)
+        laptop.environment["PATH"] = with_server
         assert "joined the cluster" in laptop.run(f"{three.run(invites).strip()} --no-start")
         assert identity.load(laptop.home / "data").keyring.current.number == 1
         audited = [entry["arguments"] for entry in operate("audit")["entries"]]
@@ -209,38 +213,64 @@ def compose(root: Path) -> None:
     image, its user, the volumes and the published ports are not tested."""
     text = (ROOT / "configs/install/compose.yaml").read_text()
     services = yaml.safe_load(text)["services"]
-    inits, ups, creates_key, logs_in = re.findall(r"^#   (.+)$", text, re.MULTILINE)
+    makes_token, _, creates_key, prints_hash, logs_in = re.findall(
+        r"^#   (.+)$", text, re.MULTILINE
+    )
     build = services["db1"]["build"]
     assert (ROOT / "configs/install" / build["context"]).resolve() == ROOT / "dist"
     assert Path(os.path.normpath(ROOT / "dist" / build["dockerfile"])).exists()
-    addresses = {
-        service["hostname"]: service["networks"]["cluster"]["ipv4_address"]
-        for service in services.values()
-    }
+    addresses = {name: f"172.28.94.{n}" for n, name in enumerate(services, 11)}
+    names = root / "hosts"
+    names.write_text("127.0.0.1 localhost\n" + "".join(f"{a} {n}\n" for n, a in addresses.items()))
+    subprocess.run(["mount", "--bind", names, "/etc/hosts"], check=True)
 
-    def up(token: str) -> None:
-        for host, service in zip(nodes, services.values(), strict=True):
-            host.environment |= dict.fromkeys(service.get("environment", ()), token)
-            host.start(shlex.join(["torpor", *service["command"]]))
+    def command(host: Host) -> str:
+        service = services[host.name]
+        return shlex.join([*service["entrypoint"], *service["command"]])
+
+    def up(*started: Host) -> None:
+        for host in started:
+            host.start(command(host))
             host.printed("serving")
-            host.run(shlex.join(service["healthcheck"]["test"][1:]))
-        formed(*nodes)
+            host.run(shlex.join(services[host.name]["healthcheck"]["test"][1:]))
 
     with hosts(root, addresses) as nodes:
-        first = nodes[0]
-        printed = first.run(inits.replace("docker compose run --rm db1", "torpor"))
-        assert ups.startswith(f"{next(iter(services['db2']['environment']))}=torpor_join_… ")
-        up(*re.findall(r"torpor_join_\w+", printed))
-        key = first.run(creates_key.removeprefix("docker compose exec db1 "))
+        first, second, _ = nodes
+        variable, _, token = first.run(f"{makes_token}; cat .env").strip().partition("=")
+        for host in nodes:
+            host.environment[variable] = token
+        assert "start db1" in second.run(f"! {command(second)} 2>&1"), "only the first may found"
+        up(*nodes)
+        formed(*nodes)
+        key, pin = (
+            first.run(line.removeprefix("docker compose exec db1 "))
+            for line in (creates_key, prints_hash)
+        )
         # On its own machine, `localhost` leads to the same port as the published one.
-        login = filled_in(logs_in, printed.replace(first.cable.host, "localhost"))
-        first.run(login, typed=key)
+        first.run(logs_in.replace("sha256:…", pin.strip()), typed=key)
         sql = "torpor --profile localhost sql app/first -c"
         first.run(f"{sql} \"CREATE TABLE t AS SELECT 'a row' AS a\"")
+        assert "already" in first.run(f"{command(first)} --no-start")
         for host in nodes:
             host.stop()
-        up("")
+        up(*nodes)
+        formed(*nodes)
         assert "a row" in first.run(f"{sql} 'SELECT a FROM t'")
+
+        # After the loss of its volume, the first machine joins, and founds no second cluster.
+        first.stop()
+        shutil.rmtree(first.home / "data")
+        up(first)
+        first.printed()
+        assert "a row" in first.run(f"{sql} 'SELECT a FROM t'")
+
+        # A rotation ends the token, and repeating the command does not renew it.
+        rpc.request(second.home / "data", "secret rotate")
+        second.run(f"{command(second)} --no-start")
+        preshared = Token.parse(token)
+        assert preshared is not None
+        with pytest.raises(NotJoined, match="rotation"):
+            joining.request("https://db2:9345", preshared)
 
 
 if __name__ == "__main__":

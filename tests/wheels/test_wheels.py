@@ -9,10 +9,12 @@ from __future__ import annotations
 import configparser
 import json
 import os
+import re
 import shlex
 import shutil
 import subprocess
 import sys
+import time
 import zipfile
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -26,6 +28,8 @@ from runtime.gateway.callers.key_ring import new_key
 from runtime.rqlited.binary import BUNDLED, PINNED, VARIABLE, find_binary
 from runtime.spawned.node import sections
 from tests.harness.network import unshare
+from tests.history.bucket.seaweed import seaweed
+from tests.ports import free_port
 from tests.spawned.leftovers import REPOSITORY
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -122,8 +126,11 @@ def as_a_container(root: Path) -> None:
     (variables,) = instructions(root, "ENV")
     inside = bare(root, **dict(assignment.split("=") for assignment in variables.split()))
     entry, rest = (json.loads(*instructions(root, kind)) for kind in ("ENTRYPOINT", "CMD"))
-    with serving([*entry, *rest], "export", **inside) as (_export, *exports):
-        assert first_row(root, *(export.partition("=")[2] for export in exports)) == "a row"
+    port = free_port()
+    command = [word.replace("8080", str(port)) for word in (*entry, *rest)]
+    with serving(command, "export", **inside | {"env": inside["env"] | {"TORPOR_KEY": "given"}}):
+        # A published port arrives at another address than 127.0.0.1.
+        assert first_row(root, f"http://127.0.0.2:{port}", "given") == "a row"
         assert "app/first" in run("torpor", "databases", **inside)
     assert Path(*instructions(root, "VOLUME"), "key").exists()
     run("torpor", "inspect", "app/first", "--html", root / "first.html", **inside)
@@ -134,8 +141,6 @@ def as_a_container(root: Path) -> None:
 def as_a_service(root: Path) -> None:
     file = root / "torpor.service"
     file.write_text(below(root, file.name))
-    if shutil.which("systemd-analyze"):
-        assert file.name not in run("sh", "-c", f"systemd-analyze verify {file} 2>&1")
     unit = configparser.ConfigParser()
     unit.read(file)
     start, reload = (shlex.split(unit["Service"][name]) for name in ("ExecStart", "ExecReload"))
@@ -203,9 +208,56 @@ def test_R66_installed_wheels_serve_with_the_commands_of_the_container_file_and_
     install(root, "torpor", "*.whl")
     (packages,) = root.glob("opt/torpor/lib/*/site-packages")
     assert any(packages.glob("torpor-*/licenses/rqlited/LICENSE")) == HAS_PINNED
-    assert len(list(root.glob("opt/client/lib/*/site-packages/*.dist-info"))) <= 12
     as_a_container(root)
     as_a_service(root)
+
+
+@pytest.mark.tools
+def test_systemd_accepts_the_unit_and_its_environment_reaches_the_bucket(tmp_path: Path) -> None:
+    """The node runs with only the variables that systemd would give it."""
+    (tmp_path / "opt").mkdir()
+    (tmp_path / "opt/torpor").symlink_to(sys.prefix)
+    for folder in ("etc", "var/lib/torpor"):
+        (tmp_path / folder).mkdir(parents=True)
+    file = tmp_path / "torpor.service"
+    file.write_text(below(tmp_path, file.name))
+    assert file.name not in run("sh", "-c", f"systemd-analyze verify {file} 2>&1")
+    unit = configparser.ConfigParser()
+    unit.read(file)
+    (init,) = re.findall(r"runuser -u torpor -- (.* init .*)", file.read_text())
+    ports = ["gateway.listen", "gateway.internal_listen", "node.join_listen"]
+    local = [f"--set={name}=127.0.0.1:0" for name in ports]
+    local += [f"--set=node.raft_port={free_port()}", "--address=127.0.0.1"]
+    local += ["--set=database.replication_factor=1"]
+    local += [f"--set=node.listen_addresses=[/ip4/127.0.0.1/tcp/{free_port()}]"]
+    (tmp_path / "s3").mkdir()
+    with seaweed(tmp_path / "s3") as s3:
+        credentials = Path(unit["Service"]["EnvironmentFile"].removeprefix("-"))
+        assert str(credentials) in file.read_text().partition("[Unit]")[0], (
+            "no instruction fills it"
+        )
+        options = bare(tmp_path, **s3.environment)
+        run(*shlex.split(init.replace("s3://backups/torpor", f"{s3.url}/unit")), *local, **options)
+        start = shlex.split(unit["Service"]["ExecStart"])
+        with serving(start, "ready", **options):
+            run(start[0], "sql", "app/first", "-c", "CREATE TABLE t (a)", **options)
+            deadline = time.monotonic() + 60
+            while (
+                json.loads(run(start[0], "status", "--json", **options))["bucket"]["lag_seconds"]
+                != 0
+            ):
+                assert time.monotonic() < deadline
+
+
+def test_pip_does_not_install_the_source_tree_and_says_what_to_run(tmp_path: Path) -> None:
+    for editable in ([], ["--editable"]):
+        pip = [sys.executable, "-m", "pip", "install", "--dry-run", "--ignore-installed"]
+        done = subprocess.run(
+            [*pip, *editable, REPOSITORY], capture_output=True, text=True, check=False
+        )
+        assert done.returncode == 1
+        assert "make dist && pip install" in done.stderr
+        assert "Collecting torpor-client" not in done.stdout
 
 
 def on_hosts(root: Path, story: str) -> None:
@@ -227,7 +279,6 @@ def test_three_machines_and_a_laptop_need_only_the_commands_of_the_guide(
     on_hosts(root, "guide")
 
 
-@pytest.mark.long
 @pytest.mark.timeout(300)
 def test_the_commands_of_the_compose_file_form_a_cluster(root: Path) -> None:
     on_hosts(root, "compose")

@@ -20,7 +20,6 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-from runtime.admin import rpc
 from runtime.admin.metrics import exposition
 from runtime.admin.metrics.cache import Shared
 from runtime.gateway.edge import asgi
@@ -28,6 +27,7 @@ from runtime.gateway.edge.connection import Connection
 from runtime.gateway.edge.listener import Listener
 from runtime.gateway.edge.server import Server
 from runtime.gateway.log import Log
+from torpor.cli import rpc
 
 CONNECTIONS: Final = 500
 HEAD_TIMEOUT_S: Final = 10.0

@@ -18,7 +18,6 @@ import msgspec
 
 from runtime.cli.extracting import sources
 from runtime.cli.extracting.sources import Built, Failed, Source
-from runtime.cli.output import echo
 from runtime.history.bucket import audit, backup
 from runtime.history.bucket.encryption import Secret
 from runtime.history.bucket.objects import Objects
@@ -31,6 +30,7 @@ from runtime.requests.operations import Rejected
 from runtime.requests.problems import ApiError
 from runtime.settings.kinds import InvalidValue, bucket_url
 from runtime.sql.sandbox.files import exported
+from torpor.cli.output import echo
 
 _ERRORS: Final = (Failed, HistoryError, apsw.Error, OSError)
 _SCRATCH: Final = ".extracting-"

@@ -15,21 +15,21 @@ from typing import Final, get_args
 import click
 from attrs import Factory, evolve, frozen
 
-from runtime.cli.admin import Admin, pass_admin
-from runtime.cli.errors import Failed
 from runtime.cli.importing import folders
 from runtime.cli.importing.download import Remote, is_url
 from runtime.cli.importing.report import ENFORCED, report
 from runtime.cli.importing.sources import Source, Trust, digest, opened
-from runtime.cli.output import echo, line
-from runtime.cli.progress import progress
-from runtime.cli.target import Failures, Target, failed, pattern_target, target
-from runtime.cli.transfers import LONGEST_S, export
 from runtime.pages.convert import read_trailer
 from runtime.rqlited.salvage import RAFT_LOG
 from runtime.sql.sandbox.import_build import build, copy
 from runtime.sql.sandbox.import_findings import Findings
 from torpor import Imported, TorporError
+from torpor.cli.admin import Admin, pass_admin
+from torpor.cli.errors import Failed
+from torpor.cli.output import echo, line
+from torpor.cli.progress import progress
+from torpor.cli.target import Failures, Target, failed, pattern_target, target
+from torpor.cli.transfers import LONGEST_S, export
 
 _THERE: Final = "SELECT type, name FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*'"
 _BROKEN: Final = ", but parts of it do not work"

@@ -11,9 +11,9 @@ from urllib.parse import parse_qs, urlsplit
 import httpx
 from attrs import field, frozen
 
-from runtime.cli.errors import Failed
-from runtime.cli.progress import progress
-from runtime.cli.target import LATE_S
+from torpor.cli.errors import Failed
+from torpor.cli.progress import progress
+from torpor.cli.target import LATE_S
 
 _SCHEMES: Final = {
     "libsql": "https",

@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Final
 
 from protocol.ids import DatabaseName, InvalidName
-from runtime.cli.errors import Failed
-from runtime.cli.output import echo
+from torpor.cli.errors import Failed
+from torpor.cli.output import echo
 
 _EXTENSIONS: Final = ("db", "db3", "sqlite", "sqlite3", "sql", "dump")
 _SOURCE: Final = re.compile(rf"(.+)\.(?:{'|'.join(_EXTENSIONS)})(?:\.gz)?", re.IGNORECASE)

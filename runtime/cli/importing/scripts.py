@@ -18,12 +18,12 @@ import apsw.ext
 from attrs import Factory, define
 
 from runtime.cli.importing.conversions import INSERT, Conversions
-from runtime.cli.progress import progress
 from runtime.requests.problems import ApiError
 from runtime.sql import lexer
 from runtime.sql.sandbox import import_libsql
 from runtime.sql.sandbox.import_findings import converted
 from runtime.sql.sandbox.sqlite_file import connected, count
+from torpor.cli.progress import progress
 
 _MAY_END: Final = re.compile(r";\s*(?:$|--|/\*)|\*/")
 """Only such a line can end a statement or a comment. Asking SQLite after every line would take

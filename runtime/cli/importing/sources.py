@@ -19,7 +19,6 @@ from typing import Final, Literal
 import apsw
 from attrs import frozen
 
-from runtime.cli.errors import Failed
 from runtime.cli.importing import scripts
 from runtime.cli.importing.download import Remote
 from runtime.pages import outer
@@ -34,6 +33,7 @@ from runtime.sql.sandbox.import_build import DAMAGED_TRAILER
 from runtime.sql.sandbox.import_check import check_whole
 from runtime.sql.sandbox.import_libsql import normalised
 from runtime.sql.sandbox.sqlite_file import HEADER, MAGIC, Database, connected, count, immutable
+from torpor.cli.errors import Failed
 
 _RQLITES: Final = "db.sqlite"
 _LOGS: Final = ("-wal", "-journal")

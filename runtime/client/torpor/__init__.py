@@ -15,47 +15,52 @@ their results. :mod:`torpor.dbapi` is the DB-API 2.0 driver, :mod:`torpor.sqlalc
 dialect, and :mod:`torpor.django` the Django backend. All other modules are internal.
 """
 
-from torpor.admin import Admin, AsyncAdmin
-from torpor.awaiting import AsyncClient, AsyncDatabase, AsyncStream, AsyncTransaction
-from torpor.blocking import Client, Database, Stream, Transaction
-from torpor.changes import Batch, Change, Changes, Preview, Reverted, Skipped, WrittenRows
-from torpor.errors import (
-    Conflict,
-    CursorReset,
-    Forbidden,
-    LimitExceeded,
-    MayHaveCommitted,
-    NoSuchDatabase,
-    NotInHistory,
-    Problem,
-    Refused,
-    ServerFailed,
-    SQLError,
-    SQLRefused,
-    Timeout,
-    TooLarge,
-    TorporError,
-    Unauthorized,
-    Unavailable,
-    Unreachable,
-)
-from torpor.values import (
-    DatabaseRows,
-    Forked,
-    History,
-    HistoryEntry,
-    HistoryWrite,
-    Imported,
-    Info,
-    Restored,
-    Rows,
-    Schema,
-    Settings,
-    Table,
-    Token,
-    Value,
-    Written,
-)
+from importlib import import_module
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from torpor.awaiting import AsyncClient, AsyncDatabase, AsyncStream, AsyncTransaction
+    from torpor.awaiting_admin import AsyncAdmin
+    from torpor.blocking import Client, Database, Stream, Transaction
+    from torpor.blocking_admin import Admin
+    from torpor.changes import Batch, Change, Changes, Preview, Reverted, Skipped, WrittenRows
+    from torpor.errors import (
+        Conflict,
+        CursorReset,
+        Forbidden,
+        LimitExceeded,
+        MayHaveCommitted,
+        NoSuchDatabase,
+        NotInHistory,
+        Problem,
+        Refused,
+        ServerFailed,
+        SQLError,
+        SQLRefused,
+        Timeout,
+        TooLarge,
+        TorporError,
+        Unauthorized,
+        Unavailable,
+        Unreachable,
+    )
+    from torpor.values import (
+        DatabaseRows,
+        Forked,
+        History,
+        HistoryEntry,
+        HistoryWrite,
+        Imported,
+        Info,
+        Restored,
+        Rows,
+        Schema,
+        Settings,
+        Table,
+        Token,
+        Value,
+        Written,
+    )
 
 __all__ = [
     "Admin",
@@ -109,3 +114,28 @@ __all__ = [
     "Written",
     "WrittenRows",
 ]
+
+_MODULES = (
+    "errors",
+    "values",
+    "changes",
+    "blocking",
+    "awaiting",
+    "blocking_admin",
+    "awaiting_admin",
+)
+"""The modules that define the names above. None imports one that follows it."""
+
+if not TYPE_CHECKING:
+
+    def __getattr__(name: str) -> object:
+        """Import a public name at its first use (PEP 562), so that a command, or a node that needs
+        one small module of this package, does not load all clients."""
+        for module in _MODULES if name in __all__ else ():
+            if (value := getattr(import_module(f"torpor.{module}"), name, None)) is not None:
+                globals()[name] = value
+                return value
+        raise AttributeError(f"module 'torpor' has no attribute {name!r}")
+
+    def __dir__() -> list[str]:
+        return [*__all__]

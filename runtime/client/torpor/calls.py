@@ -45,6 +45,13 @@ from torpor.values import (
     rows_of,
 )
 
+NAME: Final = re.compile(r"[a-z0-9](?:[a-z0-9_-]{0,61}[a-z0-9])?")
+"""Matches the name of an application or of a database (R3)."""
+NAME_RULE: Final = (
+    "use up to 63 lower-case letters, digits, '_' and '-', beginning and ending with a letter or "
+    "digit"
+)
+
 T = TypeVar("T")
 
 Consistency: TypeAlias = Literal["weak", "strong", "none"]
@@ -190,12 +197,14 @@ def session_step(
     fetch: int | None = None,
     close: bool = False,
     implicit: bool = False,
+    missing_is_empty: bool = False,
 ) -> Call[SessionStep]:
     """Return the call for one step of a session. Set ``commits`` if the step may commit a write.
     Such a step can be repeated only within a ``session``, which recognizes it by its ``number``.
     ``fetch`` is the maximum number of rows of the last statement, or of the next page if there are
     no statements. ``implicit`` means that the program did not begin the open transaction itself, so
-    ``PRAGMA foreign_keys`` takes effect inside it."""
+    ``PRAGMA foreign_keys`` takes effect inside it. With ``missing_is_empty``, a database that
+    does not exist reads as an empty one."""
     members: dict[str, Any] = {
         "database": database,
         "queries": _queries(statements),
@@ -203,7 +212,7 @@ def session_step(
         "n": number,
     }
     optional = {"state": state, "session": session, "consistency": consistency, "fetch": fetch}
-    flags = {"close": close, "implicit": implicit}
+    flags = {"close": close, "implicit": implicit, "missing_is_empty": missing_is_empty}
     members |= {name: value for name, value in (optional | flags).items() if value}
     body = orjson.dumps(members)
     return Call(

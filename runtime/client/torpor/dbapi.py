@@ -127,7 +127,7 @@ def connect(
     timeout: float = 40.0,
     consistency: Consistency | None = None,
     foreign_keys: bool | None = None,
-    create: bool = True,
+    must_exist: bool = False,
     check_same_thread: bool = True,  # noqa: ARG001
     client_factory: Callable[..., Client] = Client,
 ) -> Connection:
@@ -148,8 +148,8 @@ def connect(
         timeout: Seconds for each request, retries included.
         consistency: As for :meth:`torpor.Database.query`.
         foreign_keys: Overrides the database's setting for this connection.
-        create: Create the database even if the first statement is a read, provided that the key
-            may.
+        must_exist: A read fails if the database does not exist. By default such a database reads as
+            an empty one. Only a write that succeeds creates it.
         check_same_thread: Ignored. It is accepted for code written for sqlite3.
         client_factory: Builds the underlying client.
 
@@ -169,7 +169,7 @@ def connect(
             consistency = where.consistency or consistency
             foreign_keys = foreign_keys if where.foreign_keys is None else where.foreign_keys
         client = client_factory(app, peers, key, timeout=timeout)
-        session = Session(database, consistency=consistency, create=create)
+        session = Session(database, consistency=consistency, must_exist=must_exist)
         if foreign_keys is not None:
             drive(client, session.set_foreign_keys(foreign_keys))
         return Connection(client, session, autocommit=autocommit, isolation_level=isolation_level)

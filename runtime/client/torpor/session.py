@@ -31,7 +31,6 @@ from torpor import calls
 from torpor.calls import Call, Consistency, SessionStep, Statement
 from torpor.errors import (
     Conflict,
-    Forbidden,
     MayHaveCommitted,
     NoSuchDatabase,
     Problem,
@@ -130,12 +129,13 @@ class _Transaction:
 class Session:
     """One connection to one database. Its methods raise :class:`TorporError`.
 
-    With ``create``, the session creates the database if its first statement does not find it."""
+    A database that does not exist reads as an empty one, unless ``must_exist`` is true. In both
+    cases the first write that succeeds creates it."""
 
-    def __init__(self, database: str, *, consistency: Consistency | None, create: bool) -> None:
+    def __init__(self, database: str, *, consistency: Consistency | None, must_exist: bool) -> None:
         self._database = database
         self._consistency: Consistency | None = consistency
-        self._create = create
+        self._must_exist = must_exist
         self._setup: list[str] = []
         """Pragmas that travel with the next step."""
         self.state: dict[str, Any] = {}
@@ -437,6 +437,7 @@ class Session:
             fetch=fetch,
             close=close,
             implicit=implicit or (bool(self._setup) and is_open),
+            missing_is_empty=not self._must_exist,
         )
 
     def _send_within(
@@ -461,7 +462,7 @@ class Session:
 
     def _send(self, call: Call[SessionStep]) -> Exchange[SessionStep]:
         try:
-            step = yield from self._send_creating(call)
+            step: SessionStep = yield call
         except TorporError as error:
             # The outcome of a step that commits nothing does not matter once its session is lost.
             if error.type != _GONE or (call.writes and error.may_have_committed):
@@ -473,7 +474,7 @@ class Session:
                     transaction.aborted = problem
                 transaction.open = False
             raise Conflict(problem) from None
-        self._create, self._token, self.state = False, step.session, step.state
+        self._token, self.state = step.session, step.state
         may_have_ended = step.error is not None and step.error.type != "sql-error"
         if not (step.in_transaction or step.more or may_have_ended):
             self._has_temporary = step.session is not None
@@ -484,22 +485,6 @@ class Session:
             self._setup = self._setup[len(step.results) + 1 :]
         return evolve(step, results=step.results[skipped:]) if skipped else step
 
-    def _send_creating(self, call: Call[SessionStep]) -> Exchange[SessionStep]:
-        """Send a call, and create the database if it is missing, as sqlite3 creates its file. An
-        ORM needs this, because it reads the schema before its first write. Once a step has
-        succeeded, the database is never created, because a read must not bring a dropped database
-        back."""
-        try:
-            return (yield call)
-        except NoSuchDatabase as missing:
-            if not self._create:
-                raise
-            try:
-                yield calls.create(self._database)
-            except Forbidden:
-                raise missing from None
-        return (yield call)
-
 
 class TransactionSession(Session):
     """The session of ``Database.begin``, in which no statement runs outside a transaction.
@@ -509,7 +494,7 @@ class TransactionSession(Session):
     write lock before its first statement."""
 
     def __init__(self, database: str, *, consistency: Consistency | None, immediate: bool) -> None:
-        super().__init__(database, consistency=consistency, create=False)
+        super().__init__(database, consistency=consistency, must_exist=True)
         self._opening = "BEGIN IMMEDIATE" if immediate else "BEGIN"
 
     def run(self, statements: Iterable[Statement]) -> Exchange[tuple[Rows | Written, ...]]:

@@ -78,6 +78,11 @@ class Sql:
         return setting or self.verb in ("BEGIN", "VACUUM")
 
 
+def quoted(name: str) -> str:
+    """Quote a name as an SQL identifier."""
+    return '"{}"'.format(name.replace('"', '""'))
+
+
 def split(text: str) -> Iterator[Sql]:
     """The statements of a text, without empty ones. Raises ValueError for a NUL character."""
     if "\0" in text:

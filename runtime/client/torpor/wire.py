@@ -16,7 +16,7 @@ from typing import Any, Final, Literal
 from urllib.parse import quote
 
 import httpx
-from attrs import frozen
+from attrs import field, frozen
 
 from torpor.policy import Failed
 from torpor.version import __version__
@@ -37,7 +37,7 @@ class Wire:
 
     app: str | None
     """The expected application. The gateway rejects a key of any other one. None accepts all."""
-    key: str
+    key: str = field(repr=False)
     tls: ssl.SSLContext | None
     """The TLS context for gateways at https addresses."""
     connections: int

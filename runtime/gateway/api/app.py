@@ -22,7 +22,7 @@ from msgspec.structs import replace
 from starlette.exceptions import HTTPException
 from starlette.routing import Route, Router
 
-from runtime.channel.frames import Audited, Submit, Submitted
+from runtime.channel.frames import PROBE, Audited, Submit, Submitted
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.api import bodies, console, platform
 from runtime.gateway.api.auditing import Auditor
@@ -60,7 +60,7 @@ from runtime.requests.problems import LOST_NODE, PROBLEM, ApiError, status_and_t
 from runtime.requests.registry import OPERATIONS
 from runtime.requests.shares import Shares
 from runtime.sql.gates import Gates
-from runtime.sql.messages import EXPIRE_KEYS, ExpireKeys, Request
+from runtime.sql.messages import EXPIRE_KEYS, ExpireKeys, Request, Statement
 
 _ANONYMOUS_CALLER: Final = Caller(ANONYMOUS)
 _SESSION: Final = public_path("session")
@@ -130,6 +130,7 @@ class Gateway:
             path: Endpoint(path, (), "admin", self._own_work, bounds)
             for path in (schema_gate.ENDPOINT, EXPIRE_KEYS)
         }
+        self._submittable[PROBE] = Endpoint(PROBE, (), "admin", self._probe, bounds)
         self._platform = platform.Platform(config, callers, sql.queues, by_path)
         self._keyed = _router(public, public_path)
         self._at = {
@@ -163,8 +164,8 @@ class Gateway:
     def client(self, exchange: Exchange) -> Awaitable[None]:
         """Answer a request at the listener for clients."""
         path = exchange.path
-        if path not in self._paths or path in hrana.PATHS:
-            if hrana.serves(path):
+        if path not in self._paths or path in hrana.PATHS or path == "/":
+            if hrana.serves(exchange.method, path):
                 return self.serve(exchange, self._hrana.identify, hrana.send_error)
             if path.startswith(platform.PREFIX):
                 return self.serve(exchange, self._platform.identify, platform.send_error)
@@ -318,6 +319,12 @@ class Gateway:
     async def _own_work(self, call: Call) -> bytes:
         wanted = msgspec.json.decode(call.body, type=Migrate | ExpireKeys)
         return msgspec.json.encode(await self._sql.executor.serve(call, wanted))
+
+    async def _probe(self, call: Call) -> bytes:
+        request = Request([Statement("SELECT 1", "select")], database=PROBE)
+        if (error := (await self._sql.executor.rehearse(call, request)).error) is not None:
+            raise ApiError(error.type, error.detail)
+        return b""
 
     def _bug(self, request_id: str, call: Call | None, error: Exception) -> ApiError:
         """Log an unexpected exception, and return what its client gets. A write may have happened

@@ -185,7 +185,8 @@ class SessionStep(Struct, frozen=True, forbid_unknown_fields=True):
     ``n``: the number of the step, which makes it safe to repeat. ``fetch``: the last query returns
     at most this many rows, and a step without queries returns the next ones. ``close``: end the
     session after the queries, and roll back an open transaction. ``implicit``: a driver began the
-    transaction, not the program, so ``PRAGMA foreign_keys`` takes effect inside it."""
+    transaction, not the program, so ``PRAGMA foreign_keys`` takes effect inside it.
+    ``missing_is_empty``: a database that does not exist reads as an empty one."""
 
     database: Name
     queries: list[Writing | Statement] = []
@@ -195,6 +196,7 @@ class SessionStep(Struct, frozen=True, forbid_unknown_fields=True):
     fetch: Annotated[int, Meta(ge=0, le=2**53)] = 0
     close: bool = False
     implicit: bool = False
+    missing_is_empty: bool = False
     consistency: Consistency = "weak"
     format: Format = "items"
     big_integers: BigIntegers = "number"

@@ -93,7 +93,9 @@ class RequestMetrics:
                 self._spent_until[app] = began + self._budgets.owed(app, began, took)
         if seconds >= self._slow_s:
             self._log.slow_query(call.request_id, f"{app}/{database}", form, seconds, error)
-        if app == SYSTEM_APP:
+        # An application's visitors can choose the names of missing databases, so those get no
+        # tallies.
+        if app == SYSTEM_APP or error == "no-such-database":
             return
         tallies = self._statements[app, database]
         fits = form.id in tallies or len(tallies) < STATEMENTS_OF_DATABASE

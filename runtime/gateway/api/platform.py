@@ -20,7 +20,6 @@ from starlette.routing import Route, Router
 from starlette.types import Receive, Scope, Send
 
 from runtime.channel.worker_config import WorkerConfig
-from runtime.encoding import durations
 from runtime.gateway.api import bodies
 from runtime.gateway.api.endpoint import Endpoint, Run, begin_call, error_headers, query_as_json
 from runtime.gateway.api.imports import NODE_ITSELF
@@ -31,6 +30,7 @@ from runtime.gateway.routing.queues import Queues
 from runtime.history.operations import CREATE_NEW, NOW
 from runtime.requests.calls import JSON, Call, Caller, checked
 from runtime.requests.problems import ApiError
+from torpor import units
 
 PREFIX: Final = "/v1/organizations/"
 GROUP: Final = "default"
@@ -62,6 +62,7 @@ class _Seed(_Strict, frozen=True):
 class _Create(_Strict, frozen=True):
     name: str
     group: str = GROUP
+    """Any name is accepted, because a group only chooses where Turso places a database."""
     seed: _Seed | None = None
     is_schema: bool = False
     size_limit: str = ""
@@ -175,7 +176,10 @@ class Platform:
     # Databases.
 
     async def _list(self, request: _Request) -> object:
-        _check_group(bodies.parameters(request.query, _Filter).group)
+        # A program may delete what it has listed, so it must not get all databases for one group.
+        if (group := bodies.parameters(request.query, _Filter).group) != GROUP:
+            detail = f"Torpor cannot list the group {group[:64]!r}: all databases are in {GROUP!r}"
+            raise ApiError("bad-request", detail)
         found: list[dict[str, Any]] = []
         cursor: str | None = ""
         while cursor is not None:
@@ -219,7 +223,6 @@ class Platform:
     async def _create(self, request: _Request) -> object:
         body = bodies.decode(request.call.body, _Create)
         name, seed = checked(request.call, body.name), body.seed
-        _check_group(body.group)
         # Validate the Host header now, before anything has changed.
         _host_of(request)
         if body.is_schema:
@@ -349,13 +352,7 @@ async def _groups(_request: _Request) -> object:
 
 
 async def _group(request: _Request) -> object:
-    _check_group(request.name, "not-found")
-    return {"group": _GROUP}
-
-
-def _check_group(name: str, problem: str = "bad-request") -> None:
-    if name != GROUP:
-        raise ApiError(problem, f"group {name[:64]!r} not found: the only group is {GROUP!r}")
+    return {"group": _GROUP | {"name": request.name}}
 
 
 def _host_of(request: _Request) -> re.Match[bytes]:
@@ -370,7 +367,7 @@ def _seconds(expiration: str) -> float | None:
     if expiration == "never":
         return None
     weeks = _WEEKS.fullmatch(expiration)
-    seconds = durations.seconds(f"{7 * int(weeks[1])}d{weeks[2]}" if weeks else expiration)
+    seconds = units.seconds(f"{7 * int(weeks[1])}d{weeks[2]}" if weeks else expiration)
     if seconds is None:
         raise ApiError("bad-request", "expiration must be never, or a duration such as 2w1d30m")
     return seconds

@@ -7,12 +7,13 @@ gateway. They find their session by its token.
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
 import msgspec
 from msgspec.structs import replace
 
-from runtime.gateway.api import bodies, statements
+from runtime.gateway.api import bodies, missing, statements
 from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.routing.sessions import GONE
 from runtime.requests.calls import Call, checked
@@ -32,16 +33,18 @@ async def session(sql: Handlers, call: Call) -> bytes:
     if body.session is None and not request.statements:
         return _response_of(call, request, Outcome())
     call = replace(call, writes=_may_commit(request.statements, body.session is not None))
+    run = sql.executor.execute
+    if body.missing_is_empty or body.session is not None or writes(request.statements):
+        run = partial(missing.run, sql.executor)
     if body.session is None:
         pages = bool(body.fetch) and request.statements[-1].verb in lexer.READS
         holds = any(statement.verb in _HOLDING for statement in request.statements)
         if not holds and not (pages and call.writes):
-            outcome = await sql.executor.execute(call, request)
+            outcome = await run(call, request)
             if not (pages and outcome.error is not None and outcome.error.limit in RESULT_LIMITS):
                 return _response_of(call, request, outcome)  # otherwise it needs a cursor
-        call = replace(call, creates=sql.config.writes_create and writes(request.statements))
     request.step = Step(body.session or "", body.n, close=body.close)
-    return _response_of(call, request, await sql.executor.execute(call, request))
+    return _response_of(call, request, await run(call, request))
 
 
 async def _request_of(sql: Handlers, call: Call, body: bodies.SessionStep) -> Request:

@@ -14,7 +14,6 @@ import orjson
 from attrs import frozen
 
 from runtime.channel.worker_config import WorkerConfig
-from runtime.encoding import durations
 from runtime.gateway.api import bodies
 from runtime.gateway.api.endpoint import DIRECTORY, Bounds, Endpoint
 from runtime.gateway.callers.authentication import Callers
@@ -22,6 +21,7 @@ from runtime.gateway.callers.tokens import BY_TOKEN
 from runtime.gateway.routing.queues import Queues
 from runtime.requests.calls import Call, checked
 from runtime.requests.problems import ApiError
+from torpor import units
 
 LONGEST_S: Final = 100 * 365 * 86400.0
 
@@ -67,7 +67,7 @@ class TokenEndpoints:
     async def _create(self, call: Call) -> bytes:
         body = bodies.decode(call.body, bodies.CreateToken)
         given = body.expires_in
-        lifetime_s = durations.seconds(given) if isinstance(given, str) else given
+        lifetime_s = units.seconds(given) if isinstance(given, str) else given
         if lifetime_s is None and given is not None:
             detail = "expires_in must be a number of seconds, or a duration such as 15m or 30d"
             raise ApiError("bad-request", detail)

@@ -171,11 +171,13 @@ class Callers:
             validity = Validity(token.expires, generation=token.generation, secret=token.secret)
             return _of_tenant(replace(token.caller, validity=validity))
         key_id = id_of(text)
-        if key_id is None:
-            raise unauthorized(
-                "the credential is neither an API key (torpor_…) nor a JSON Web Token"
-            )
         key = self._ring.find(text)
+        if key_id is None:
+            if key is None:
+                raise unauthorized(
+                    "the credential is neither an API key (torpor_…) nor a JSON Web Token"
+                )
+            key_id = key.id  # A key in the settings may have any form, as that of `torpor up`.
         if key is None and not self._keys_arrived.is_set():
             await self.complete()
             key = self._ring.find(text)

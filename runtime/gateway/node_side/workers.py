@@ -27,6 +27,7 @@ from attrs import define, field
 
 from protocol.workers import SealedAck, WorkerJoined, WorkerLeft
 from runtime.channel.frames import (
+    PROBE,
     SNAPSHOT_WAIT_S,
     Alive,
     Audited,
@@ -55,7 +56,7 @@ from runtime.channel.frames import (
 )
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.callers.key_ring import new_key
-from runtime.gateway.node_side.bind import bound
+from runtime.gateway.node_side.bind import GatewayFailed, bound
 from runtime.gateway.node_side.process import (
     KILL_MARGIN_S,
     STARTUP_S,
@@ -72,6 +73,7 @@ from runtime.network.cluster_ca import IssuedTls
 from runtime.requests.problems import ApiError
 from runtime.settings.load import Address
 from runtime.settings.tls_pair import Pair
+from runtime.sql.sets import SYSTEM_APP
 from runtime.trust.credentials import TokenKey
 
 
@@ -237,6 +239,22 @@ class GatewayHost:
             listener.close()
             self._close()
             self._idle.set()
+
+    async def check(self) -> None:
+        """Wait until the first workers serve, and one of them has run a statement in a sandbox.
+        Otherwise raise :class:`GatewayFailed`, because starting them again would not help."""
+        for slot in [*self._slots]:
+            await slot.started.wait()
+            if slot.worker is None or not slot.worker.joined:
+                raise GatewayFailed(
+                    "the gateway's worker ended before it served: its error is in the node's log"
+                )
+        try:
+            await self.submit(SYSTEM_APP, PROBE, b"", STARTUP_S)
+        except ApiError as problem:
+            raise GatewayFailed(
+                f"the gateway cannot run SQL ({problem.detail}): see the node's log"
+            ) from None
 
     def _url(self, listener: socket.socket) -> str:
         return f"{'http' if self.tls is None else 'https'}://{Address(*listener.getsockname()[:2])}"

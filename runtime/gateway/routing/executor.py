@@ -159,13 +159,23 @@ class Executor:
             raise ApiError("hibernating", f"{name!r} cannot be read without a wake: {because}")
         return None
 
-    async def read_as_new(self, call: Call, request: Request) -> Outcome:
-        """Answer a read of a database that does not exist, as a new database without tables would.
-        If a migration set would give it tables, create the database instead, provided that a write
-        by this caller could create it."""
-        if self.schema_gate.has_schema(call, request.database):
-            return await self.execute(replace(call, creates=self.config.writes_create), request)
-        return await self.execute(call, request, Source.empty(call.caller.app, request.database))
+    async def rehearse(self, call: Call, request: Request) -> Outcome:
+        """Run a request as it would run on a new database, and discard what it writes. That
+        database has the tables of its migration set, if there is one."""
+        migration = self.schema_gate.first_migration(call, request.database)
+        # Only a client that needs a newer schema than that can find the database behind.
+        needs = call.schema if call.schema > self.schema_gate.target(call, request.database) else 0
+        request = replace(request, dry_run=True, migration=migration, schema=(needs, ""))
+        call.caller.check()
+        try:
+            reply = await self.sandboxes.read(
+                call, request, Source.empty(call.app, request.database)
+            )
+        except Retry as retry:
+            raise retry.problem from None
+        (outcome,) = reply.outcomes
+        outcome.preview = b""
+        return _unless_behind(outcome)
 
 
 # What runs on the node and in the worker that the router has chosen.

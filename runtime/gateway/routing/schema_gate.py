@@ -112,10 +112,17 @@ class SchemaGate:
         in_question = call.app in known.of_app or not known.loaded.is_set()
         return in_question and call.migrates
 
-    def has_schema(self, call: Call, name: str) -> bool:
-        """Whether a database of this name would begin with tables."""
+    def target(self, call: Call, name: str) -> int:
+        """Return the number of the schema that a new database of this name would get."""
         found = self._known.of(call.app, name)
-        return call.migrates and found is not None and found.target > 0
+        return found.target if call.migrates and found is not None else 0
+
+    def first_migration(self, call: Call, name: str) -> Statement | None:
+        """Return the statement that would give a new database of this name its tables, if any."""
+        found = self._known.of(call.app, name)
+        if found is None or not self.target(call, name):
+            return None
+        return found.plan.statement(found.target, f"{call.app}/{name}")
 
     async def run(
         self, call: Call, request: Request, attempt: Callable[[Call, Request], Awaitable[Outcome]]

@@ -28,7 +28,6 @@ import trio
 from protocol import limits
 from protocol.inputs import CreateFrom, DropDatabase, SetBookmark
 from protocol.wire.records import Origin, Position, Record
-from runtime.encoding import durations
 from runtime.history import errors, operations, search
 from runtime.history.handlers.reconfiguration import restore
 from runtime.history.operations import NOW
@@ -40,6 +39,7 @@ from runtime.requests.operations import PAGE, Identity, Named, Rejected, RowCoun
 from runtime.services.audit import AuditLog
 from runtime.services.local_node import LocalNode
 from runtime.services.service import Erased, Request, Service, handles
+from torpor import units
 
 DIRECTORY: Final = ".past"
 """The folder in the data directory for files on their way to a gateway worker. It is emptied at
@@ -108,7 +108,7 @@ class Past(Service):
                 return await resolve(incarnation, at=Position.parse(at))
             if _BOOKMARK.fullmatch(at):
                 return await resolve(incarnation, at=_bookmarked(record, at))
-            if durations.seconds(at) is not None and not clock.estimate().agreed:
+            if units.seconds(at) is not None and not clock.estimate().agreed:
                 detail = f"no majority of the nodes' clocks confirms when {at} ago was"
                 raise Rejected(f"{detail}: try again, or give a time or a position", "unavailable")
             return await resolve(incarnation, time=moment(at, clock.now_ns()))
@@ -237,7 +237,7 @@ class Past(Service):
         if given.at != NOW and scope not in ("admin", "operator"):
             detail = f"this key is for scope {scope}; the past has deleted rows, and needs admin"
             raise Rejected(detail, "forbidden")
-        ttl_s = durations.seconds(given.ttl) if isinstance(given.ttl, str) else given.ttl
+        ttl_s = units.seconds(given.ttl) if isinstance(given.ttl, str) else given.ttl
         if given.ttl is not None and not 1 <= (ttl_s or 0) <= LONGEST_TTL_S:
             raise Rejected("ttl is 1 s to 365 days: seconds, or a duration as 1h", "bad-request")
         origin = Origin(record.incarnation, await self._position(record, given.at))
@@ -353,7 +353,7 @@ def moment(text: str, now: int) -> int:
     Raises:
         Rejected: It is neither, or it is in the future.
     """
-    if not _UNIX_TIME.fullmatch(text) and (ago := durations.seconds(text)) is not None:
+    if not _UNIX_TIME.fullmatch(text) and (ago := units.seconds(text)) is not None:
         return now - round(min(ago, now / 1e9 - 1) * 1e9)
     try:
         if _UNIX_TIME.fullmatch(text):

@@ -16,7 +16,6 @@ from protocol.cluster import directory
 from protocol.cluster.known_nodes import quorum_lost
 from protocol.report import advice
 from protocol.wire.records import Record
-from runtime.encoding.node_names import with_names
 from runtime.history import operations
 from runtime.history.bucket.catalog import Catalog
 from runtime.history.bucket.service import Bucket
@@ -28,6 +27,7 @@ from runtime.network.peer_query import PeerQuery
 from runtime.requests.operations import PAGE, Rejected
 from runtime.services.local_node import LocalNode
 from runtime.services.service import Service, handles
+from torpor.node_names import with_names
 
 _AT_ONCE: Final = 8
 _CATALOG_S: Final = 60.0

@@ -216,6 +216,14 @@ def _doubt(db: Any, plan: Plan, standing: Standing) -> str:
             return repetition(pending, ((entry.name, entry.checksum) for entry in standing.unknown))
         return ""
     first = pending[0]
+    django = "django_migrations"
+    has_django = db.execute("SELECT 1 FROM main.sqlite_schema WHERE name = ?", (django,)).fetchall()
+    for migration in pending if has_django else ():
+        if not any(django in sql for sql in migration.statements):
+            return (
+                f"Django migrates it, and {migration.name} adds no row to {django}, so Django may "
+                "apply the same change again: use `manage.py migrate_tenants`"
+            )
     for table in tool_tables.find(db, plan):
         if unknown := table.unknown(plan):
             return (

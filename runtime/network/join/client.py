@@ -18,7 +18,7 @@ from runtime import __version__
 from runtime.network.addresses import parse
 from runtime.network.join.server import PATH, PROOF, Welcome
 from runtime.network.join.tokens import Token
-from runtime.trust import pins
+from torpor import pins
 
 _BODY_BYTES: Final = 1 << 20
 _WHICH_URL: Final = "use the URL that `torpor node token` prints"
@@ -28,8 +28,13 @@ class NotJoined(Exception):
     """This machine has not joined. The text is one line: the cause and what to do."""
 
 
+class NoResponse(NotJoined):
+    """No node responds at the URL."""
+
+
 def request(url: str, token: Token) -> tuple[Welcome, str]:
     """Prove ``token`` to the node at ``url``, once it has shown the CA that the token pins.
+    A preshared token pins none, so only the node's proof of that token identifies the cluster.
 
     Returns:
         Its response, and the address from which this machine has reached it.
@@ -38,10 +43,10 @@ def request(url: str, token: Token) -> tuple[Welcome, str]:
         NotJoined: Also if this release does not fit the cluster, or if this machine cannot reach
             that node's port for other nodes.
     """
-    host, port = _address(url)
+    host, port = address(url)
     try:
         authority = pins.presented(host, port)
-        if (shown := pins.hash_of(authority)) != token.ca_hash:
+        if not token.is_preshared and (shown := pins.hash_of(authority)) != token.ca_hash:
             raise NotJoined(
                 f"{url} is not a node of the token's cluster: its CA has the hash {shown[:16]}…, "
                 f"and the token pins {token.ca_hash[:16]}…; {_WHICH_URL}"
@@ -55,7 +60,7 @@ def request(url: str, token: Token) -> tuple[Welcome, str]:
     except (ssl.SSLError, http.client.HTTPException, ValueError):
         raise NotJoined(f"{url} is not a node's port for joining; {_WHICH_URL}") from None
     except OSError as error:
-        raise NotJoined(
+        raise NoResponse(
             f"{url} is not reachable ({error.strerror or 'timed out'}); check that its node "
             f"runs, and that port {port} is open to this machine"
         ) from None
@@ -65,7 +70,8 @@ def request(url: str, token: Token) -> tuple[Welcome, str]:
     return welcome, own
 
 
-def _address(url: str) -> tuple[str, int]:
+def address(url: str) -> tuple[str, int]:
+    """Return the host and the port of a node's URL. Raises :class:`NotJoined`."""
     try:
         parts = urlsplit(url)
         if parts.scheme == "https" and parts.hostname and parts.port:
@@ -108,11 +114,11 @@ def _check_reachable(peers: list[str]) -> None:
     """Raise :class:`NotJoined` unless one of these multiaddrs accepts a connection. Without this
     check the new node would start, and wait for its cluster without saying why."""
     failure = "it has no address"
-    for address in filter(None, map(parse, peers)):
+    for peer in filter(None, map(parse, peers)):
         try:
-            socket.create_connection((address.host, address.port), pins.TIMEOUT_S).close()
+            socket.create_connection((peer.host, peer.port), pins.TIMEOUT_S).close()
         except OSError as error:
-            failure = f"{address.host}, port {address.port}: {error.strerror or error}"
+            failure = f"{peer.host}, port {peer.port}: {error.strerror or error}"
         else:
             return
     raise NotJoined(

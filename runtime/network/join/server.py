@@ -96,6 +96,7 @@ class JoinServer:
         welcome: Returns what a new node gets; None while this node is syncing, since it may have
             missed a rotation that has ended the token.
         admitted: Is called with the address of each machine that gets it.
+        preshared: Returns the preshared token that is valid now, if any.
     """
 
     def __init__(
@@ -106,6 +107,7 @@ class JoinServer:
         secret: Callable[[], bytes],
         welcome: Callable[[], Welcome | None],
         admitted: Callable[[str], None],
+        preshared: Callable[[], Token | None] = lambda: None,
     ) -> None:
         self._listener = listener
         self._address = Address(host, listener.getsockname()[1])
@@ -113,6 +115,7 @@ class JoinServer:
         self._secret = secret
         self._welcome = welcome
         self._admitted = admitted
+        self._preshared = preshared
 
     def invitation(self, lifetime_s: float = LIFETIME_S) -> dict[str, Any]:
         """See :func:`invitation`."""
@@ -162,10 +165,15 @@ class JoinServer:
     def _respond(self, head: bytes, certificate: bytes, host: str) -> bytes:
         if (found := _REQUEST.match(head)) is None:
             return _response(HTTPStatus.NOT_FOUND, b"this port is only for `torpor join`")
-        token = Token.issue(self._secret(), self._ca.hash, int(found[1]))
-        if not hmac.compare_digest(token.request_proof(certificate).encode(), found[2]):
+        expires = int(found[1])
+        token = (
+            Token.issue(self._secret(), self._ca.hash, expires) if expires else self._preshared()
+        )
+        if token is None or not hmac.compare_digest(
+            token.request_proof(certificate).encode(), found[2]
+        ):
             reason = "the token is wrong, or older than the last rotation of the cluster's secret"
-        elif token.expires <= clock.now():
+        elif not token.is_preshared and token.expires <= clock.now():
             reason = f"the token expired at {_utc(token.expires)}"
         elif (welcome := self._welcome()) is None:
             later = b"it is still syncing with its cluster; try again, or use another node"

@@ -5,26 +5,41 @@ stored, every node accepts it, and a rotation of the cluster's secret ends all t
 
 That secret is never sent. Each side proves it by an HMAC over the certificate of this one
 connection. A retired machine still has the CA's key, and could otherwise collect tokens.
+
+An operator can also choose a token before the cluster exists, so that all machines get the same
+command. Such a *preshared* token pins no CA, and does not expire. Only the nodes that were given it
+accept it, and only until the cluster's secret is rotated.
 """
 
 from __future__ import annotations
 
+import hashlib
 import hmac
 import re
+from pathlib import Path
 from typing import Final
 
 from attrs import field, frozen
+
+from runtime.machine.directories import write_atomic
+from runtime.network.identity import DIRECTORY
 
 LIFETIME_S: Final = 3600.0
 """The lifetime in seconds of the token that ``torpor init`` prints. It is also the default for
 later tokens."""
 _FORM: Final = re.compile(r"torpor_join_([0-9a-f]{64})_([0-9]{1,12})_([0-9a-f]{32})")
 
+_PRESHARED: Final = re.compile(r"(?!torpor_)[!-~]{32,256}")
+"""A preshared token is long, because a machine that poses as a node can try guesses offline. It
+cannot be confused with an API key, or with a token that was cut off."""
+PRESHARED_FORM: Final = "at least 32 random characters, as from `openssl rand -hex 32`"
+_FILE: Final = "join.token"
+
 
 @frozen
 class Token:
-    """A join token. ``ca_hash`` pins the cluster's CA (see :mod:`runtime.trust.pins`), and
-    ``expires`` is in Unix seconds."""
+    """A join token. ``ca_hash`` pins the cluster's CA (see :mod:`torpor.pins`), and
+    ``expires`` is in Unix seconds. They are empty and 0 in a preshared token."""
 
     ca_hash: str
     expires: int
@@ -37,8 +52,15 @@ class Token:
 
     @classmethod
     def parse(cls, text: str) -> Token | None:
+        if _PRESHARED.fullmatch(text.strip()):
+            secret = hashlib.sha256(b"torpor preshared token\0" + text.strip().encode()).digest()
+            return cls("", 0, secret[:16])
         found = _FORM.fullmatch(text.strip())
         return None if found is None else cls(found[1], int(found[2]), bytes.fromhex(found[3]))
+
+    @property
+    def is_preshared(self) -> bool:
+        return not self.ca_hash
 
     @property
     def text(self) -> str:
@@ -52,3 +74,27 @@ class Token:
     def response_proof(self, certificate: bytes, body: bytes) -> str:
         """Return the proof, in hex, that the server sends with the ``body`` of its response."""
         return hmac.digest(self.secret, b"response\0" + certificate + body, "sha256").hex()
+
+
+def keep(data_dir: Path, token: Token, cluster_secret: bytes) -> None:
+    """Have the node accept a preshared token for as long as this is the cluster's secret. A token
+    that it has already is not renewed: a container repeats its command, and would otherwise let a
+    retired machine back in after a rotation. Raises OSError."""
+    if _read(data_dir)[:16] != token.secret:
+        content = token.secret + hmac.digest(cluster_secret, token.secret, "sha256")
+        write_atomic(data_dir / DIRECTORY / _FILE, content, durable=True, private=True)
+
+
+def kept(data_dir: Path, cluster_secret: bytes) -> Token | None:
+    """Return the preshared token that the node accepts, if any. Raises OSError."""
+    content = _read(data_dir)
+    secret, binding = content[:16], content[16:]
+    is_current = hmac.compare_digest(binding, hmac.digest(cluster_secret, secret, "sha256"))
+    return Token("", 0, secret) if is_current else None
+
+
+def _read(data_dir: Path) -> bytes:
+    try:
+        return (data_dir / DIRECTORY / _FILE).read_bytes()
+    except FileNotFoundError:
+        return b""

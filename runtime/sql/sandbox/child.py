@@ -37,8 +37,11 @@ class Ended(Exception):
     """The process exited or timed out before it responded."""
 
 
-async def spawn(theirs: socket.socket, module: str, *arguments: str) -> asyncio.subprocess.Process:
-    """Run ``module`` with this socket, which is closed here. Raises OSError."""
+async def spawn(
+    theirs: socket.socket, module: str, *arguments: str, logs: bool = False
+) -> asyncio.subprocess.Process:
+    """Run ``module`` with this socket, which is closed here. With ``logs`` it inherits our standard
+    error, which it has to close before it sees anything of a tenant. Raises OSError."""
     try:
         process = await asyncio.create_subprocess_exec(
             sys.executable,
@@ -47,7 +50,7 @@ async def spawn(theirs: socket.socket, module: str, *arguments: str) -> asyncio.
             *arguments,
             stdin=theirs.fileno(),
             stdout=asyncio.subprocess.DEVNULL,
-            stderr=asyncio.subprocess.DEVNULL,
+            stderr=None if logs else asyncio.subprocess.DEVNULL,
             env=limits.environment(),
             # The process must not get the Ctrl-C that is meant for the node.
             start_new_session=True,

@@ -31,6 +31,9 @@ def main(serve: Serve) -> int:
     """Run the fork server on standard input, until the worker closes it."""
     control = socket.socket(fileno=sys.stdin.fileno())
     own = os.getpid()
+    # Until here, an error such as a missing module went to the node's log. A sandbox must not be
+    # able to write there, so standard error now goes nowhere, as standard output does.
+    os.dup2(sys.stdout.fileno(), sys.stderr.fileno())
     gc.collect()
     # Freezing makes a child copy less of the memory that it shares with this process.
     gc.freeze()

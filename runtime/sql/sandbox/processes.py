@@ -46,7 +46,7 @@ class _ForkServer:
         """Start a fork server, and wait until it is ready. Raises OSError."""
         ours, theirs = pair()
         try:
-            process = await spawn(theirs, module, *arguments)
+            process = await spawn(theirs, module, *arguments, logs=True)
         except BaseException:
             ours.close()
             raise

@@ -16,9 +16,9 @@ from typing import Any, Final
 
 import orjson
 
-from runtime.sql.columns import distinct
 from runtime.sql.messages import SAFE_INTEGER, Form
 from runtime.sql.session.errors import Failed
+from torpor.columns import distinct
 
 Description = tuple[tuple[str, str | None], ...]
 """The name and the declared type of each column."""

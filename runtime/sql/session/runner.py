@@ -282,6 +282,11 @@ class Runner:
 
     def _request(self, request: Request, outcome: Outcome) -> None:
         connection = self._connection
+        if request.migration is not None and request.dry_run:
+            connection.adopt(None)
+            connection.begin_dry_run()
+            connection.run(request.migration, Form(), 0, 0)
+            connection.effect()  # The migration does not count towards the client's row limit.
         connection.adopt(request.state, counters_known=request.counters_known)
         if not self._admit(request, outcome):
             return

@@ -58,7 +58,7 @@ async def listed(client: httpx.AsyncClient) -> list[str]:
 
 async def new_key(nodes: list[Node], *options: str) -> str:
     """Create a key as ``KEY=$(torpor key create …)`` does, and wait until all nodes know it."""
-    command = [sys.executable, "-m", "runtime.cli.torpor", "--data-dir", str(nodes[0].data)]
+    command = [sys.executable, "-m", "torpor", "--data-dir", str(nodes[0].data)]
     done = await trio.run_process(
         [*command, "key", "create", "--app", APP, *options], capture_stdout=True
     )

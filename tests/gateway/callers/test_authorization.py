@@ -94,6 +94,7 @@ def sql_cases(sql: str, allowed: set[str]) -> list[Case]:
         *cases(allowed, "POST /db/NAME/", "v2/pipeline v3/pipeline", pipeline),
         *cases(allowed, "POST /db/NAME/", "v1/batch v3/cursor", steps),
         Case(allowed, "POST /db/NAME/v1/execute", {"stmt": {"sql": sql}}),
+        Case(allowed, "POST /db/NAME/", {"statements": [sql]}),
         Case(allowed - OPERATOR, "SOCKET /db/NAME/", sql),
     ]
 
@@ -110,7 +111,7 @@ def program(sql: str) -> bytes:
 PLATFORM = "/v1/organizations/{app}/"
 CASES = [
     *cases(ANYBODY, "GET ", "/ /healthz /readyz /openapi.json /docs /docs/* /console /console/*"),
-    *cases(ANYBODY, "GET /db/NAME/", "v2 v3 health"),
+    *cases(ANYBODY, "GET /db/NAME/", "v2 v3 health version"),
     *cases(OF_APPLICATION, "GET /v1/", "database/list admin/whoami admin/database/changed"),
     # The rows of a database.
     *sql_cases(READ, READERS),
@@ -176,6 +177,7 @@ async def routes() -> set[str]:
     socket = hrana_http.SOCKET
     methods_of = {socket: "SOCKET", f"{socket}dump": "GET", f"{socket}info": "GET"}
     found |= {f"{methods_of.get(path, 'POST')} {path}" for path in hrana_http.PATHS}
+    found.add(f"POST {socket}")
     found |= {f"GET {socket}{probe}" for probe in hrana_http._PROBES}
     return {route for route in found if not route.startswith("HEAD")}
 

@@ -211,7 +211,10 @@ async def test_no_database_name_escapes_its_application(
             for name in NAMES:
                 answer = await ask(two, endpoint, name)
                 kinds = ("invalid-name", "max-databases", "invalid-file", "no-such-database")
-                assert kind_of(answer) in kinds, (endpoint, name, answer.text)
+                if endpoint == "session" and answer.is_success:  # It has seen an empty database.
+                    assert answer.json()["error"]["detail"] == "no such table: t"
+                else:
+                    assert kind_of(answer) in kinds, (endpoint, name, answer.text)
     assert {frame.app for frame in world.engine.of(DatabaseRequest)} == {"one", "two"}
     assert {frame.name for frame in world.engine.of(DatabaseRequest) if frame.app == "one"} == {
         "users"

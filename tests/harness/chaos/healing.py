@@ -14,7 +14,6 @@ from typing import Any, Final
 
 import trio
 
-from runtime.admin.rpc import Rejected, Unreachable
 from runtime.pages import convert, outer
 from runtime.spawned.cluster import node_rpc
 from tests.harness.chaos.clients import Database, ballast_of
@@ -22,6 +21,7 @@ from tests.harness.journal import Journal
 from tests.harness.machines import Machine, Machines, until
 from tests.launcher import APP
 from torpor import TorporError
+from torpor.cli.rpc import Rejected, Unreachable
 
 REPLICAS: Final = 3
 TIMEOUT: Final = 180.0
@@ -117,7 +117,7 @@ async def extract(machines: Machines, journal: Journal) -> Path:
     """Run ``torpor extract`` on the bucket, and return the directory of its files."""
     bucket, into = machines.settings["history"], machines.directory / "extracted"
     arguments = [bucket["url"], str(into), "--secret-file", bucket["secret_file"]]
-    command = [sys.executable, "-m", "runtime.cli.torpor", "extract", *arguments]
+    command = [sys.executable, "-m", "torpor", "extract", *arguments]
     done = await trio.run_process(command, capture_stdout=True, capture_stderr=True, check=False)
     if done.returncode:
         journal.fail(f"the bucket cannot be extracted: {done.stderr.decode()}")

@@ -15,12 +15,12 @@ from typing import Final, Literal, TypeAlias
 import trio
 from attrs import define, field, frozen
 
-from runtime.admin.rpc import Rejected, Unreachable
 from runtime.spawned.cluster import node_rpc
 from tests.harness import faults
 from tests.harness.faults import Target
 from tests.harness.journal import Journal
 from tests.harness.machines import Machine, until
+from torpor.cli.rpc import Rejected, Unreachable
 
 Kind: TypeAlias = Literal[
     "kill",

@@ -86,7 +86,7 @@ def _size(file: Path) -> Iterator[int]:
 
 async def shell(text: str, directory: Path, data: Path) -> str:
     """Type a block of the guide."""
-    torpor = f'torpor() {{ {sys.executable} -m runtime.cli.torpor --data-dir {data} "$@"; }}\n'
+    torpor = f'torpor() {{ {sys.executable} -m torpor --data-dir {data} "$@"; }}\n'
     done = await trio.run_process(
         ["bash", "-ec", torpor + text],
         cwd=directory,

@@ -1,5 +1,14 @@
-"""The database backend for Django.
+"""The database backend for Django, with a database for each tenant.
 
 Use it with ``"ENGINE": "torpor.django"``, ``"NAME": "torpor://HOST:PORT/APP/DATABASE"`` and the key
-as ``"PASSWORD"`` in ``DATABASES``. Start with ``base.py``.
+as ``"PASSWORD"`` in ``DATABASES``. With ``"torpor.django"`` in ``INSTALLED_APPS``, it also has the
+commands ``migrate_tenants`` and ``in_tenant``.
+
+Start with ``base``, which is the backend. ``scope`` knows the tenant of the running code, and
+``tenants`` creates, lists and drops tenants. ``middleware`` chooses the tenant of a request.
 """
+
+from torpor.django.scope import cache_key, current_tenant, tenant
+from torpor.django.tenants import create_tenant, drop_tenant, list_tenants
+
+__all__ = ["cache_key", "create_tenant", "current_tenant", "drop_tenant", "list_tenants", "tenant"]

@@ -22,9 +22,12 @@ from django.db.backends.sqlite3.features import DatabaseFeatures as SQLiteFeatur
 from django.utils.dateparse import parse_date, parse_datetime, parse_time
 
 from torpor import dbapi
-from torpor.django.creation import DatabaseCreation
+from torpor.blocking import Client
+from torpor.django import scope
+from torpor.django.client import DatabaseClient
+from torpor.django.creation import IS_TEST, DatabaseCreation
 from torpor.django.operations import DatabaseOperations
-from torpor.dsn import parsed
+from torpor.dsn import Where, parsed
 
 _CONVERTERS: Final = {
     "bool": "1".__eq__,
@@ -83,7 +86,7 @@ def _value(value: Any) -> Any:
 
 
 class DatabaseFeatures(SQLiteFeatures):
-    can_clone_databases = False
+    can_clone_databases = True
     test_db_allows_multiple_connections = True
 
 
@@ -93,31 +96,86 @@ class DatabaseWrapper(sqlite.DatabaseWrapper):
     features_class = DatabaseFeatures
     ops_class = DatabaseOperations
     creation_class = DatabaseCreation
+    client_class = DatabaseClient
 
-    def get_connection_params(self) -> dict[str, Any]:
+    connection: Any
+    connected_to: str | None = None
+    """The name of the database that ``connection`` is for."""
+    _tenant: str | None = None
+    _torpor: Client | None = None
+
+    @property
+    def address(self) -> Where:
+        """The address in ``NAME``, with the key. Raises ImproperlyConfigured."""
+        name = str(self.settings_dict["NAME"] or "@")
         # Django shows NAME in its error reports, and hides only PASSWORD.
-        if not self.settings_dict["PASSWORD"] or "@" in str(self.settings_dict["NAME"] or "@"):
+        if not self.settings_dict["PASSWORD"] or "@" in name:
             raise ImproperlyConfigured(
                 "set NAME to torpor://HOST:PORT/APP/DATABASE, and PASSWORD to the key"
             )
+        try:
+            return parsed(name, self.settings_dict["PASSWORD"])
+        except ValueError as error:
+            raise ImproperlyConfigured(str(error)) from None
+
+    @property
+    def torpor(self) -> Client:
+        """The client of the application. All tenants share its HTTP connections."""
+        if self._torpor is None:
+            address, options = self.address, self.settings_dict["OPTIONS"]
+            timeout = address.timeout or options.get("timeout", 40.0)
+            factory = options.get("client_factory", Client)
+            self._torpor = factory(address.app, address.peers, address.key, timeout=timeout)
+        assert self._torpor is not None
+        return self._torpor
+
+    def database_of(self, tenant: str) -> str:
+        """Return the name of a tenant's database, which is the tenant's own except in tests."""
+        return f"{self.address.database}--{tenant}" if self.settings_dict.get(IS_TEST) else tenant
+
+    def current_database(self) -> str:
+        """Return the name of the database to which a query would go now."""
+        tenant = scope.current_tenant(self.alias)
+        return self.address.database if tenant is None else self.database_of(tenant)
+
+    def get_connection_params(self) -> dict[str, Any]:
+        mode = self.address.transaction_mode
         # The base class reads transaction_mode and init_command.
         params = super().get_connection_params()
         for only_for_files in ("detect_types", "check_same_thread", "uri"):
             del params[only_for_files]
-        dsn = str(params.pop("database"))
-        try:
-            mode = parsed(dsn, self.settings_dict["PASSWORD"]).transaction_mode
-        except ValueError as error:
-            raise ImproperlyConfigured(str(error)) from None
         self.transaction_mode = mode or self.transaction_mode
+        location, mark, options = str(params.pop("database")).partition("?")
+        dsn = f"{location.rpartition('/')[0]}/{self.current_database()}{mark}{options}"
         return {"dsn": dsn, "autocommit": True, "foreign_keys": True} | params
 
     def get_new_connection(self, conn_params: dict[str, Any]) -> Any:
+        self._tenant, self.connected_to = scope.current_tenant(self.alias), self.current_database()
+        conn_params = conn_params | {"client_factory": lambda *_, **__: self.torpor}
         # The key is not among the parameters, because error reports show local variables.
         connection = dbapi.connect(key=self.settings_dict["PASSWORD"], **conn_params)
         for command in filter(str.strip, self.init_commands):
             connection.execute(command)
         return connection
+
+    def ensure_connection(self) -> None:
+        """Follow a change of the tenant. Django calls this before each cursor and transaction.
+
+        The check cannot be left to ``tenant()``: asynchronous code enters that in one thread, and
+        its queries use the connection of another."""
+        if self.connection is not None and self._tenant != scope.current_tenant(self.alias):
+            if self.in_atomic_block or not self.autocommit or self.connection.in_transaction:
+                raise scope.in_transaction()
+            # The old connection is not closed, because an iterator may still be reading from it.
+            self.connection = None
+        super().ensure_connection()
+
+    def close(self) -> None:
+        super().close()
+        # The settings may change before the next use, as they do for tests.
+        client, self._torpor = self._torpor, None
+        if client is not None:
+            client.disconnect()
 
     def create_cursor(self, name: str | None = None) -> Any:
         return self.connection.cursor(_Cursor)

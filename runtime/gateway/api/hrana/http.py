@@ -1,7 +1,8 @@
 """Hrana over HTTP: finds the database of a request, and serves pipelines and cursors.
 
 A client names its database in the path (``/db/NAME/``), in the first label of its host name, or in
-the header ``x-namespace``. Its key or token names the application.
+the header ``x-namespace``. A token for one database needs none of these. Its key or token names the
+application.
 
 An error of a statement is part of a response with status 200. Any other status ends the stream.
 """
@@ -20,7 +21,7 @@ from msgspec import Raw, Struct
 
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.api.endpoint import Endpoint, begin_call, error_headers
-from runtime.gateway.api.hrana import baton, messages
+from runtime.gateway.api.hrana import baton, legacy, messages
 from runtime.gateway.api.hrana.messages import Error, decode, violation
 from runtime.gateway.api.hrana.runs import Runs
 from runtime.gateway.api.hrana.stream import Saved, Stream, Texts, cursor_entries
@@ -49,13 +50,13 @@ _OPERATIONS: Final = (
 )
 PATHS: Final = frozenset(SOCKET + operation for operation in ("", *_OPERATIONS))
 """What logs and metrics show in place of the paths."""
-_PROBES: Final = ("v2", "v3", "health")
+_PROBES: Final = ("v2", "v3", "health", "version")
 _FRAME_LOG: Final = r"(?:sync|export)/.*"
 """The paths of libSQL's protocol that counts frames, which begins with ``GET info``."""
 _KNOWN: Final = "|".join(map(re.escape, (*_OPERATIONS, *_PROBES)))
 _PATH: Final = re.compile(
     rf"/(?:(?P<unnamed>db/)?(?P<known>{_KNOWN})|(?P<other>v3-protobuf(?:/.*)?|{_FRAME_LOG})"
-    r"|db/(?P<name>[^/]+)(?:/++(?P<below>.*))?)"
+    r"|db/(?P<name>[^/]+)(?:/++(?P<below>.*))?|)"
 )
 _NO_FRAME_LOG: Final = (
     "Torpor does not support libSQL's offline mode, or sync_url in Python's libsql: use "
@@ -91,13 +92,14 @@ _CURSOR: Final = msgspec.json.Decoder(_Cursor)
 _EXECUTE: Final = msgspec.json.Decoder(_Execute)
 
 
-def serves(path: str) -> bool:
-    """Whether a path belongs to Hrana."""
-    return _PATH.fullmatch(path) is not None
+def serves(method: str, path: str) -> bool:
+    """Whether a request belongs to libSQL's protocols."""
+    return method == "POST" if path == "/" else _PATH.fullmatch(path) is not None
 
 
 def database_of(in_path: str | None, headers: ByName, domain: str) -> str:
-    """The name of the database that a request is for. Raises :class:`ApiError`."""
+    """Return the name of the database that a request names, or an empty string if it names none.
+    Raises :class:`ApiError`."""
     found = {in_path or "", headers.get(b"x-namespace", b"").decode("latin-1")}
     if domain:
         host = headers.get(b"host", b"").decode("latin-1").partition(":")[0].lower().rstrip(".")
@@ -106,9 +108,15 @@ def database_of(in_path: str | None, headers: ByName, domain: str) -> str:
     found.discard("")
     if len(found) > 1:
         raise violation("the path, the host and x-namespace name different databases")
-    if not found:
+    return found.pop() if found else ""
+
+
+def only_database(caller: Caller) -> str:
+    """Return the database for a request that names none, which is the only one that its key or
+    token opens. Raises :class:`ApiError`."""
+    if "*" in caller.databases:
         raise ApiError("not-found", _NO_NAME)
-    return found.pop()
+    return caller.databases
 
 
 def call_of(request: ClientRequest, message: bytes, config: WorkerConfig) -> Call:
@@ -147,8 +155,8 @@ class Http:
             headers = {**headers, b"authorization": headers[b"x-authorization"]}
         # Clients send these probes without their token.
         if operation in _PROBES:
-            return Caller(ANONYMOUS), _supported
-        if operation not in _OPERATIONS:
+            return Caller(ANONYMOUS), legacy.version if operation == "version" else _supported
+        if operation not in _OPERATIONS and (operation or exchange.method != "POST"):
             detail = "this is Hrana in JSON: use a libSQL client, or POST to v2/pipeline"
             raise ApiError("not-found", detail)
         caller = await self._callers.of(headers)
@@ -157,7 +165,8 @@ class Http:
         # The client's URL lacks the last slash, so resolving the relative path has replaced NAME.
         if found["unnamed"]:
             raise ApiError("not-found", _NO_NAME)
-        exchange.database = database_of(found["name"], headers, self._config.domain)
+        named = database_of(found["name"], headers, self._config.domain)
+        exchange.database = named or only_database(caller)
         method = "GET" if operation in (_DUMP, _INFO) else "POST"
         if exchange.method != method:
             raise ApiError("method-not-allowed", f"allowed: {method}", headers=(("allow", method),))
@@ -189,7 +198,9 @@ class Http:
             return b'{"baton":%b,"base_url":null' % written
 
         try:
-            if operation.endswith("pipeline"):
+            if not operation:
+                answer = await legacy.answer(self._runs, call, name)
+            elif operation.endswith("pipeline"):
                 pipeline = decode(_PIPELINE, body)
                 stream, texts = opened(pipeline.baton)
                 results, closed = await self._pipeline(call, pipeline, stream, texts)

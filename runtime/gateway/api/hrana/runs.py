@@ -20,6 +20,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from runtime.channel.worker_config import WorkerConfig
+from runtime.gateway.api import missing
 from runtime.gateway.callers.scheduler import Scheduler
 from runtime.gateway.routing.executor import Executor
 from runtime.machine import clock
@@ -49,21 +50,20 @@ class Runs:
         """Execute a run. ``commits`` says whether the run may commit something. Raises
         :class:`ApiError`."""
         step, slot = request.step, None
-        call = replace(call, writes=commits, once=step is None, doubt=Doubt())
+        call = replace(call, writes=commits, once=step is None, creates=False, doubt=Doubt())
         if step is None and commits:
             slot = heapq.heappop(self._free) if self._free else next(self._slots)
             request.key, request.serial = f"gateway {self._id} {slot}", next(self._serials)
             request.digest = str(request.serial)
         try:
-            if step is not None and not step.session:
+            if step is not None and (not step.session or step.session.startswith(missing.PENDING)):
                 return await self._begin(call, request)
             try:
                 return await self._executor.execute(call, request)
             except ApiError as problem:
-                missing = problem.type == "no-such-database" and step is None and not commits
-                if not (missing and self._creates(call)):
+                if step is not None or not missing.is_missing(self._executor, call, problem):
                     raise
-            return await self._executor.read_as_new(call, request)
+            return await missing.execute(self._executor, call, request)
         except ApiError as problem:
             raise call.failure(problem) from None
         finally:
@@ -88,18 +88,12 @@ class Runs:
             call.check()
         return await self.execute(call, request, commits=False)
 
-    def _creates(self, call: Call) -> bool:
-        """Whether a read or a BEGIN may treat a missing database as a new one. libSQL's clients
-        cannot create a database, and they read or send BEGIN before their first write."""
-        return self.config.writes_create and call.caller.may("write")
-
     async def _begin(self, call: Call, request: Request) -> Outcome:
         """Begin a session, and retry while the database is at its limit of sessions. Other clients
         retry after ``busy`` themselves, but libSQL's do not."""
-        call = replace(call, creates=self._creates(call))
         while True:
             try:
-                return await self._executor.execute(call, request)
+                return await missing.run(self._executor, call, request)
             except ApiError as problem:
                 left = call.deadline - asyncio.get_running_loop().time()
                 if problem.type != "busy" or problem.may_have_committed or left < 2 * _BACKOFF_S:

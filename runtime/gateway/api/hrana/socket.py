@@ -281,6 +281,7 @@ class Socket:
             check_application(self._headers, caller)
             if isinstance(self._database, ApiError):
                 raise self._database
+            self._database = self._database or http.only_database(caller)
             tenant = caller.app, checked(Call(caller, "", "", b"", 0, 0), self._database)
             first = self._first = self._first or caller
             if (caller.app, caller.scope) != (first.app, first.scope):

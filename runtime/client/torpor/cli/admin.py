@@ -1,0 +1,169 @@
+"""Sends the requests of ``torpor`` to a node, and prints its responses.
+
+A request goes through the control socket of a node on this machine, or else to the management API
+of a gateway.
+
+Every command loads this file. So it loads other code only where that is used.
+"""
+
+from __future__ import annotations
+
+import json
+import shlex
+import sys
+from functools import cached_property
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from torpor import units
+from torpor.cli import rpc
+from torpor.cli.errors import NodeRejected, Unusable
+from torpor.cli.operations import OPERATIONS
+from torpor.cli.output import echo
+from torpor.cli.resolver import Local, Options, Remote, resolve
+
+if TYPE_CHECKING:
+    from rich.table import Table
+
+    from torpor.cli.remote import Gateways
+
+Answered = Any
+"""The node's answer, decoded from JSON."""
+
+
+class Admin:
+    """A command's global options, and the cluster that they select. A failed request ends the
+    command."""
+
+    def __init__(self) -> None:
+        self.options = Options()
+
+    @property
+    def as_json(self) -> bool:
+        return self.options.json
+
+    @cached_property
+    def cluster(self) -> Local | Remote:
+        """The cluster of all requests of this command. Raises ClickException."""
+        return resolve(self.options)
+
+    @cached_property
+    def gateways(self) -> Gateways:
+        """The gateways of :attr:`cluster`, and the key for them. Raises :class:`Unusable`."""
+        from torpor.cli import remote
+
+        if isinstance(self.cluster, Remote):
+            return remote.of_cluster(self.cluster)
+        return remote.of_node(self.request("gateway"), self.cluster.key)
+
+    def require_node(self, command: str) -> Path:
+        """Return the data directory of the local node, for a command that needs a node's own disk
+        or socket. Raises :class:`Unusable` if the cluster is remote."""
+        if isinstance(self.cluster, Remote):
+            raise Unusable(
+                f"torpor {command} works only on a node, but {self.cluster} is selected: run it on "
+                "one of its nodes, with --data-dir"
+            )
+        return self.cluster.data_dir
+
+    def request(self, do: str, **arguments: object) -> Answered:
+        """Run the operation ``do``, in the same way as :func:`torpor.cli.rpc.request`. Raises
+        :class:`Failed`."""
+        # The control socket checks no key, so it would ignore the limits of one that was typed.
+        with_key = self.options.key or self.options.key_file
+        if isinstance(self.cluster, Remote) or (with_key and not OPERATIONS[do].only_on_node):
+            return self.gateways.request(do, arguments)
+        try:
+            return rpc.request(self.cluster.data_dir, do, **arguments)
+        except rpc.Rejected as rejected:
+            raise NodeRejected(str(rejected), rejected.problem) from None
+        except rpc.Unreachable as unreachable:
+            named = self.options.data_dir or self.options.config
+            advice = "" if named else ", or use torpor login URL"
+            raise Unusable(f"{unreachable}{advice}") from None
+
+    def name_cluster(self) -> None:
+        """Print on standard error which cluster is about to be changed. A command that destroys
+        something calls either this or :meth:`confirm` first."""
+        echo(f"On {self.cluster}:", err=True)
+
+    def confirm(self, question: str, *, yes: bool) -> None:
+        """Name the cluster. Then, unless ``yes`` is true, prompt the user, and end the command if
+        the user declines."""
+        self.name_cluster()
+        if not yes:
+            click.confirm(question, abort=True, err=True)
+
+    def command_line(self, *words: str) -> str:
+        """Return a command for the user to paste. It has the options that have selected this
+        command's cluster, but never a key."""
+        typed: list[str] = []
+        for name in ("url", "profile", "data_dir", "config", "key_file"):
+            if value := getattr(self.options, name):
+                typed += [f"--{name.replace('_', '-')}", str(value)]
+        return shlex.join(["torpor", *typed, *words])
+
+    def show(self, answer: Answered, *tables: Table | str) -> None:
+        """Print the answer as JSON if that is wanted, otherwise the tables."""
+        if self.as_json:
+            echo(json.dumps(answer, indent=2))
+            return
+        from torpor.cli.screen import Screen
+
+        console = Screen(width=None if sys.stdout.isatty() else 160)
+        for table in tables:
+            console.print(table, soft_wrap=isinstance(table, str))
+
+
+pass_admin = click.make_pass_decorator(Admin)
+
+
+def seconds_of(option: str, text: str, least: float, most: float, otherwise: str = "") -> float:
+    """Parse the duration that was given for ``option``, and return it in seconds. Raises
+    ``click.BadParameter`` unless it lies between ``least`` and ``most``. ``otherwise`` is appended
+    to that error, to name the other values that the option accepts."""
+    seconds = 0.0 if text == "0" else units.seconds(text)
+    if seconds is None:
+        reason = "lacks its unit" if text.isdecimal() else "is not a duration"
+        raise click.BadParameter(
+            f'"{text}" {reason} (write 60s, 500ms, 5m or 1h){otherwise}', param_hint=option
+        )
+    if not least <= seconds <= most:
+        bounds = f"{units.format_duration(least)} and {units.format_duration(most)}"
+        raise click.BadParameter(f'"{text}" is not between {bounds}{otherwise}', param_hint=option)
+    return seconds
+
+
+def max_size_of(text: str, otherwise: str) -> int:
+    """Parse the value of ``--max-size``, and return it in bytes. Errors and ``otherwise`` are as in
+    :func:`seconds_of`."""
+    size = units.size(text)
+    if size is None:
+        raise click.BadParameter(f'"{text}" is not a size (write 100MiB or 2GiB){otherwise}')
+    if not 1 << 20 <= size <= 1 << 50:
+        raise click.BadParameter(f'"{text}" is not between 1MiB and 1048576GiB{otherwise}')
+    return size
+
+
+def name_of(database: str) -> dict[str, str]:
+    app, slash, name = database.partition("/")
+    if not slash:
+        raise click.UsageError(f"{database!r} is not APP/NAME, as torpor databases shows them")
+    return {"app": app, "name": name}
+
+
+def new_table(*headings: str) -> Table:
+    from rich import box
+    from rich.table import Table
+
+    table = Table(
+        *headings,
+        box=box.SIMPLE_HEAD if any(headings) else None,
+        show_header=any(headings),
+        pad_edge=False,
+    )
+    for column in table.columns:
+        column.overflow = "fold"
+    return table

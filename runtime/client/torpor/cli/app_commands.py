@@ -1,0 +1,92 @@
+"""``torpor app``: limits for single applications, which every node knows (R69)."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+
+import click
+
+from torpor.cli.admin import Admin, max_size_of, new_table, pass_admin
+from torpor.units import format_size
+
+_WORDS = {"none": 0, "default": -1}
+
+
+def _bytes(_context: click.Context, _parameter: click.Parameter, text: str | None) -> int | None:
+    if text is None or text in _WORDS:
+        return _WORDS.get(text or "")
+    return max_size_of(text, ", or none, or default")
+
+
+def _count(_context: click.Context, _parameter: click.Parameter, text: str | None) -> int | None:
+    """Parse the value of a limit's option. 0 is rejected, because some users would mean no limit by
+    it, and others that nothing is allowed."""
+    if text is None or text in _WORDS:
+        return None if text is None else _WORDS["default"]
+    if not re.fullmatch(r"[1-9][0-9]{0,8}", text):
+        raise click.BadParameter(f"{text!r} is neither a positive whole number nor `none`")
+    return int(text)
+
+
+@click.group()
+def app() -> None:
+    """Limits for single applications, which every node knows."""
+
+
+@app.command("set")
+@click.argument("name", metavar="APP")
+@click.option(
+    "--max-size",
+    "size",
+    metavar="5GiB",
+    callback=_bytes,
+    help="The maximum total size of its databases, `none`, or `default` for "
+    "database.max_size_per_app.",
+)
+@click.option(
+    "--max-databases",
+    "databases",
+    metavar="100",
+    callback=_count,
+    help="The maximum number of its databases, or `none`.",
+)
+@click.option(
+    "--max-rate",
+    "rate",
+    metavar="200",
+    callback=_count,
+    help="How many of its requests each gateway worker accepts in a second, or `none`.",
+)
+@pass_admin
+def set_(admin: Admin, name: str, **wanted: int | None) -> None:
+    """Change the limits of one application. Those that are not named stay. Its databases keep all
+    their rows. After an hour, a lower size may delete its dropped ones early."""
+    chosen = {limit: value for limit, value in wanted.items() if value is not None}
+    if not chosen:
+        raise click.UsageError("nothing to change: name --max-size, --max-databases or --max-rate")
+    answer = admin.request("app set", app=name, **chosen)
+    admin.show(answer, answer["detail"])
+
+
+@app.command("list")
+@pass_admin
+def list_apps(admin: Admin) -> None:
+    """List the applications that have databases or limits."""
+    answer = admin.request("apps")
+    table = new_table("application", "databases", "max databases", "max size", "max rate")
+    for application in answer:
+        table.add_row(
+            application["app"],
+            str(application["databases"]),
+            _limit(application["max_databases"], str),
+            _limit(application["max_size"], format_size, unset="default"),
+            _limit(application["max_rate"], "{}/s".format),
+        )
+    admin.show(answer, table)
+
+
+def _limit(value: int | None, written: Callable[[int], str], unset: str = "none") -> str:
+    if value is None:
+        return unset
+    return written(value) if value else "none"

@@ -1,0 +1,205 @@
+"""The commands for one database: ``torpor sql`` and ``export``.
+
+When one of them cannot do its work, it prints one line and ends with an exit code (R61): 0 done; 1
+refused; 2 no gateway is reachable, or it rejects this key.
+"""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Iterable
+from contextlib import closing
+from pathlib import Path
+
+import click
+from attrs import asdict, evolve
+
+from torpor import TorporError, dbapi
+from torpor.cli.admin import Admin, pass_admin
+from torpor.cli.consoles import standard_output
+from torpor.cli.errors import Failed
+from torpor.cli.output import echo
+from torpor.cli.results import MODES
+from torpor.cli.session import Quit, Session
+from torpor.cli.statements import joined, statements
+from torpor.cli.target import (
+    LATE_S,
+    Failures,
+    Target,
+    at_option,
+    failed,
+    match_option,
+    pattern_target,
+    same_for_all,
+    target,
+)
+from torpor.cli.transfers import export
+
+
+@click.command("sql")
+@click.argument("database", metavar="APP/NAME|SQL")
+@click.option("-c", "--command", multiple=True, help="Run this and exit; may be repeated.")
+@click.option(
+    "--mode",
+    type=click.Choice(MODES),
+    help="How rows are shown: table at a terminal, csv elsewhere.",
+)
+@click.option("--timing", is_flag=True, help="Show how long each statement takes.")
+@click.option(
+    "--dry-run", is_flag=True, help="Show the rows that the statements would change. Change none."
+)
+@at_option("Only read, from this earlier state")
+@match_option
+@click.option("--then", metavar="SQL", help="With --match: a query on the table of all results.")
+@click.option("--partial", is_flag=True, help="With --match: accept that some databases fail.")
+@click.option(
+    "--timeout",
+    type=click.FloatRange(0, 60, min_open=True),
+    default=5.0,
+    help="With --match: the timeout for each database, in seconds.",
+)
+@pass_admin
+def sql(
+    admin: Admin,
+    database: str,
+    *,
+    command: tuple[str, ...],
+    mode: str | None,
+    timing: bool,
+    dry_run: bool,
+    at: str | None,
+    match: str | None,
+    then: str | None,
+    partial: bool,
+    timeout: float,
+) -> None:
+    """Open a shell for one database. Without a terminal, run the statements from the input,
+    and stop at the first one that fails.
+
+    With --match, run one SELECT on many databases instead, and wake none. Each row then begins with
+    the column database. --then runs on your machine, and finds those rows in the table results."""
+    console = standard_output()
+    if admin.as_json:
+        if mode not in (None, "json"):
+            raise click.UsageError("give either --json or --mode")
+        mode = "json"
+    mode = mode or ("table" if console.is_terminal else "csv")
+    if dry_run and (match is not None or at is not None):
+        raise click.UsageError("--match and --at only read, so they take no --dry-run")
+    if match is not None:
+        if command or at is not None:
+            raise click.UsageError("--match takes its SQL as the argument, and reads the present")
+        from torpor.cli import fleet
+
+        many = pattern_target(match, admin)
+        fleet.query(many, database, console, mode=mode, then=then, timeout=timeout, partial=partial)
+        return
+    if then is not None or partial:
+        raise click.UsageError("--then and --partial need --match")
+    where = target(database, admin)
+    typed = not command and sys.stdin.isatty()
+    if dry_run:
+        if typed:
+            raise click.UsageError("--dry-run needs its statements in -c, or on standard input")
+        _dry_run(admin, where, [*command] or [sys.stdin.read()], as_json=mode in ("json", "ndjson"))
+        return
+    client = where.client()
+    connection = dbapi.connect(
+        autocommit=True,
+        app=where.app,
+        database=where.database,
+        key=where.gateways.key,
+        peers=where.gateways.urls,
+        must_exist=True,
+        client_factory=lambda *_, **__: client,
+    )
+    with closing(connection):
+        try:
+            client.connect()
+            session = Session(where, client, connection, console, mode, timing)
+            # Resolve the point once, so that all statements see the same state, even if it was
+            # given as a duration.
+            if at is not None:
+                session.at = client.database(where.database).position(at)
+            if typed:
+                _typed(session)
+            else:
+                _read(session, command or sys.stdin)
+        except TorporError as error:
+            raise failed(error) from None
+        finally:
+            client.disconnect()
+
+
+def _dry_run(admin: Admin, where: Target, texts: list[str], *, as_json: bool) -> None:
+    """Send all statements as one script, so that each sees what the earlier ones would change."""
+    from torpor.cli import changed_rows
+
+    with where.opened() as handle:
+        preview = handle.dry_run("\n;".join(texts), timeout=LATE_S)
+    if as_json:
+        changes = [*map(changed_rows.members, preview.changes)]
+        echo(json.dumps(asdict(preview, recurse=False) | {"changes": changes}))
+    else:
+        admin.show(None, *changed_rows.shown_preview(preview))
+
+
+def _read(session: Session, lines: Iterable[str]) -> None:
+    try:
+        # Each command of its own is a whole statement, even without a semicolon.
+        for source_lines in [lines] if lines is sys.stdin else [[command] for command in lines]:
+            for statement in joined(
+                statements(source_lines), lambda: session.connection.in_transaction
+            ):
+                session.run(statement)
+    except Quit:
+        pass
+    if session.connection.in_transaction:
+        raise Failed("the script has ended without COMMIT, so its transaction was rolled back")
+
+
+def _typed(session: Session) -> None:
+    # Loading prompt_toolkit takes a quarter of a second, and scripts do not need it.
+    from torpor.cli import terminal
+
+    words = terminal.Words()
+    prompt = terminal.prompt_session(terminal.history_file(), words)
+    session.console.print(".help lists the shell's commands", style="dim")
+    terminal.talk(session, prompt, words)
+
+
+@click.command("export")
+@click.argument("arguments", metavar="APP/NAME FILE", nargs=-1)
+@at_option("Export this earlier state")
+@match_option
+@pass_admin
+def export_(
+    admin: Admin,
+    arguments: tuple[str, ...],
+    at: str | None,
+    match: str | None,
+) -> None:
+    """Write one state of a database to FILE, as a SQLite database. An existing file is not
+    changed. With --match, FILE is a folder, and gets NAME.db for each database."""
+    if len(arguments) != (2 if match is None else 1):
+        raise click.UsageError("give APP/NAME and FILE, or --match and a folder")
+    file = Path(arguments[-1])
+    if match is None:
+        echo(f"{file}: {export(target(arguments[0], admin), file, at)} bytes")
+        return
+    where = pattern_target(match, admin)
+    at = same_for_all(where, at)
+    failures = Failures()
+    with where.connected() as client:
+        names = where.matching(client)
+    try:
+        file.mkdir(parents=True, exist_ok=True)
+    except OSError as error:
+        raise Failed(f"{file}: {error.strerror}") from None
+    for name in names:
+        with failures.of(name):
+            # The present is read as a point in history, because that wakes nothing.
+            size = export(evolve(where, database=name), file / f"{name}.db", at or "now")
+            echo(f"{file / name}.db: {size} bytes")
+    failures.check()

@@ -1,0 +1,295 @@
+"""Commands for a database's past: ``history``, ``bookmark``, ``fork`` and ``restore``."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta
+from typing import Any, Final
+
+import click
+from attrs import asdict
+
+from torpor import Database, History, HistoryEntry
+from torpor.cli.admin import Admin, new_table, pass_admin
+from torpor.cli.output import echo, line
+from torpor.cli.progress import progress
+from torpor.cli.target import (
+    LATE_S,
+    Failures,
+    Target,
+    at_option,
+    match_option,
+    one_or_many,
+    pattern_target,
+    same_for_all,
+    target,
+)
+
+_COLUMNS: Final = ("position", "time", "key", "statements", "rows")
+_SIGNS: Final = (("inserted", "+"), ("updated", "~"), ("deleted", "-"))
+_NONE: Final = "no write was found; the rows with which a fork or an import began are not listed"
+_COUNTED: Final = 100
+
+
+@click.command()
+@click.argument("database", metavar="APP/NAME", required=False)
+@click.option(
+    "--grep", default="", metavar="TEXT", help="List only writes whose SQL has this text."
+)
+@click.option("--table", default="", help="List only writes that have changed rows of this table.")
+@click.option(
+    "--min-rows",
+    type=click.IntRange(0),
+    default=0,
+    help="List only writes that have changed at least this many rows.",
+)
+@click.option(
+    "--limit",
+    type=click.IntRange(1),
+    default=50,
+    show_default=True,
+    help="The most writes to list.",
+)
+@click.option(
+    "--before", default="", metavar="POSITION", help="List only writes before this position."
+)
+@match_option
+@pass_admin
+def history(
+    admin: Admin,
+    database: str | None,
+    *,
+    grep: str,
+    table: str,
+    min_rows: int,
+    limit: int,
+    before: str,
+    match: str | None,
+) -> None:
+    """List the writes of a database, newest first: position, time, key, SQL, and the rows that each
+    has inserted (+), updated (~) and deleted (-). The search ignores case. With --match, the limit
+    holds for each database. The key needs the scope admin."""
+    one_or_many(database, match)
+    wanted: dict[str, Any] = {"grep": grep, "table": table, "min_rows": min_rows}
+    if match is not None:
+        if before:
+            raise click.UsageError("a position belongs to one database: leave out --before")
+        _history_of_many(admin, pattern_target(match, admin), limit, wanted)
+        return
+    with target(database or "", admin).opened() as handle, progress(f"Searching {database}"):
+        found = _search(handle, before, limit, wanted)
+    shown = new_table(*_COLUMNS)
+    for entry in found.entries:
+        for row in _rows(entry):
+            shown.add_row(*row)
+    notes = [f"! history lacks the writes from {gap}" for gap in found.gaps]
+    if found.next_cursor is not None:
+        notes.append(f"there may be older ones: add --before {found.next_cursor}")
+    admin.show(asdict(found), shown if found.entries else _NONE, *notes)
+
+
+def _history_of_many(admin: Admin, where: Target, limit: int, wanted: dict[str, Any]) -> None:
+    found, failures = dict[str, History](), Failures()
+    with where.connected() as client:
+        for name in _each("Searching", where.matching(client)):
+            with failures.of(name):
+                found[name] = _search(client.database(name), "", limit, wanted)
+    entries = [(name, entry) for name, page in found.items() for entry in page.entries]
+    shown = new_table("database", *_COLUMNS)
+    for name, entry in sorted(entries, key=lambda named: -named[1].time):
+        for row in _rows(entry):
+            shown.add_row(name, *row)
+    notes = [f"! {name} lacks the writes from {gap}" for name in found for gap in found[name].gaps]
+    if more := sum(page.next_cursor is not None for page in found.values()):
+        notes.append(f"{more} databases may have older ones: raise --limit")
+    document = {name: asdict(page) for name, page in found.items()}
+    admin.show(document, shown if entries else _NONE, *notes)
+    failures.check()
+
+
+def _each(label: str, names: list[str]) -> Iterator[str]:
+    """Yield the names, and show the progress."""
+    with progress(label, len(names), unit="items") as advance:
+        for name in names:
+            yield name
+            advance(1)
+
+
+def _search(handle: Database, before: str, limit: int, wanted: dict[str, Any]) -> History:
+    entries, gaps = list[HistoryEntry](), dict[str, None]()
+    cursor: str | None = before
+    while cursor is not None and len(entries) < limit:
+        page = handle.history(cursor=cursor, limit=limit - len(entries), timeout=LATE_S, **wanted)
+        entries += page.entries
+        gaps |= dict.fromkeys(page.gaps)
+        cursor = page.next_cursor
+    return History(tuple(entries), tuple(gaps), cursor)
+
+
+def _rows(entry: HistoryEntry) -> Iterator[tuple[str, ...]]:
+    """Yield a row of :data:`_COLUMNS` for each request. Its id is shown only where a revert needs
+    it."""
+    for write in entry.writes:
+        changed = [
+            f"{line(table)} "
+            + " ".join(f"{sign}{counts[what]}" for what, sign in _SIGNS if counts[what])
+            for table, counts in (write.tables or {}).items()
+        ]
+        changed += ["schema"] if write.schema else []
+        position = f"{entry.position}\n{write.request}" if len(entry.writes) > 1 else entry.position
+        statements = "\n".join(map(line, write.statements))
+        yield position, _exact_time(entry.time), line(write.key), statements, "\n".join(changed)
+
+
+@click.command()
+@click.argument("database", metavar="APP/NAME")
+@click.argument("name", metavar="[BOOKMARK]", required=False)
+@at_option("The point to name, instead of now")
+@click.option("--delete", is_flag=True, help="Delete the bookmark.")
+@pass_admin
+def bookmark(
+    admin: Admin, database: str, name: str | None, at: str | None, *, delete: bool
+) -> None:
+    """Give a name to the present state of a database, which keeps it beyond the retention. A
+    bookmark of that name is moved. Without a name, list them. The key needs the scope admin."""
+    if (name is None and (at or delete)) or (at and delete):
+        raise click.UsageError("give a bookmark's name, and at most one of --at and --delete")
+    if delete:
+        admin.name_cluster()
+    with target(database, admin).opened() as handle:
+        if name is None:
+            found, table = handle.bookmarks(), new_table("bookmark", "position")
+            for row in found.items():
+                table.add_row(*row)
+            admin.show(found, table if found else f"{database} has no bookmark")
+        elif delete:
+            was = handle.delete_bookmark(name)
+            admin.show({name: was}, f"{database}: {name} is deleted; it was {was}")
+        else:
+            position = handle.bookmark(name, at=at or "now")
+            admin.show({name: position}, f"{database}: {name} is {position}")
+
+
+@click.command()
+@click.argument("database", metavar="APP/NAME")
+@click.argument("new", metavar="APP/NEW")
+@at_option("Copy this earlier state, which needs the scope admin")
+@click.option("--ttl", metavar="1h", help="Drop the fork after this time.")
+@pass_admin
+def fork(admin: Admin, database: str, new: str, at: str | None, ttl: str | None) -> None:
+    """Create the database NEW as a copy of another one of the same application. Afterwards, neither
+    depends on the other."""
+    source = target(database, admin)
+    app, slash, name = new.partition("/")
+    if (app, slash) != (source.app, "/"):
+        raise click.UsageError(
+            f"a fork stays in its application: write {source.app}/NEW, or use export and import"
+        )
+    with source.opened() as handle, progress(f"Forking {database}"):
+        made = handle.fork(name, at=at or "now", ttl=ttl, timeout=LATE_S)
+    until = f", until {_time(made.expires_at)}" if made.expires_at else ""
+    admin.show(asdict(made), f"{new}: a fork of {database} at {made.position}{until}")
+
+
+@click.command()
+@click.argument("database", metavar="APP/NAME", required=False)
+@click.option("--before", metavar="POSITION", help="Undo this write, and all later ones.")
+@at_option("Go back to this state")
+@click.option(
+    "--idempotency-key",
+    metavar="TEXT",
+    help="Repeating the command with the same key changes nothing.",
+)
+@match_option
+@click.option("--yes", is_flag=True, help="With --match: restore, instead of showing a preview.")
+@pass_admin
+def restore(
+    admin: Admin,
+    database: str | None,
+    *,
+    before: str | None,
+    at: str | None,
+    idempotency_key: str | None,
+    match: str | None,
+    yes: bool,
+) -> None:
+    """Put a database back to an earlier state, and print the command that undoes this. It keeps its
+    name, keys and history. With --match, do so for each database that was written since. The key
+    needs the scope admin."""
+    one_or_many(database, match)
+    if bool(before) == bool(at):
+        raise click.UsageError("give either --before or --at")
+    if database is None:
+        where = pattern_target(match or "", admin)
+        if (at := same_for_all(where, at)) is None or idempotency_key:
+            raise click.UsageError("--match takes --at, and neither --before nor --idempotency-key")
+        admin.name_cluster()
+        _restore_many(admin, where, at, yes=yes)
+        return
+    admin.name_cluster()
+    with target(database, admin).opened() as handle, progress(f"Restoring {database}"):
+        try:
+            done = handle.restore(
+                at=at, before=before, idempotency_key=idempotency_key or True, timeout=LATE_S
+            )
+        except ValueError as error:
+            raise click.UsageError(str(error)) from None
+    undo = admin.command_line("restore", database, "--at", done.undo)
+    already = "was already" if done.repeated else "is"
+    admin.show(
+        asdict(done), f"{database} {already} restored to {done.position}", f"to undo this: {undo}"
+    )
+
+
+def _restore_many(admin: Admin, where: Target, at: str, *, yes: bool) -> None:
+    """Restore the databases that were written after a point, or only show them."""
+    found, failures = list[dict[str, Any]](), Failures()
+    with where.connected() as client:
+        names = where.matching(client)
+        for name in _each("Restoring" if yes else "Searching", names):
+            with failures.of(name):
+                handle = client.database(name)
+                position = handle.position(at, timeout=LATE_S)
+                if writes := _writes_after(handle, position):
+                    undo = handle.restore(at=position, timeout=LATE_S).undo if yes else None
+                    found.append(
+                        {"database": name, "position": position, "writes": writes, "undo": undo}
+                    )
+                    if undo is not None and not admin.as_json:
+                        # This is printed at once, so that an interruption does not lose it.
+                        again = admin.command_line("restore", f"{where.app}/{name}", "--at", undo)
+                        echo(f"{name} is restored to {position}; to undo this: {again}")
+    summary = f"{len(found)} of {len(names)} databases were written after {at}"
+    if yes:
+        admin.show(found, f"{summary}, and are restored")
+    else:
+        table = new_table("database", "back to", "writes undone")
+        for row in found:
+            writes = f"{row['writes']}{'+' * (row['writes'] >= _COUNTED)}"
+            table.add_row(row["database"], row["position"], writes)
+        again = admin.command_line(
+            "restore", "--match", f"{where.app}/{where.database}", "--at", at, "--yes"
+        )
+        notes = [summary, f"nothing was changed; to restore them: {again}"]
+        admin.show(found, *([table, *notes] if found else [summary]))
+    failures.check()
+
+
+def _writes_after(handle: Database, position: str) -> int:
+    """Count the writes after a position, up to :data:`_COUNTED`."""
+
+    def order(text: str) -> tuple[int, ...]:
+        return tuple(map(int, text.split(".")))
+
+    entries = _search(handle, "", _COUNTED, {}).entries
+    return sum(order(entry.position) > order(position) for entry in entries)
+
+
+def _time(seconds: float) -> str:
+    return datetime.fromtimestamp(seconds).astimezone().isoformat(timespec="seconds")
+
+
+def _exact_time(seconds: float) -> str:
+    """Return the time of an entry, rounded up so that ``--at`` includes that entry."""
+    moment = datetime.fromtimestamp(seconds, UTC) + timedelta(microseconds=1)
+    return moment.astimezone().isoformat(timespec="microseconds")

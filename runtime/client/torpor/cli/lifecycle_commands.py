@@ -1,0 +1,353 @@
+"""The commands for the lifecycle of databases: ``torpor databases``, ``inspect``,
+``sleep``, ``cancel``, ``set`` and ``drop``."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+from typing import Any, Final
+
+import click
+from rich.table import Table
+
+from torpor.cli import server
+from torpor.cli.admin import Admin, max_size_of, name_of, new_table, pass_admin, seconds_of
+from torpor.node_names import with_names
+
+_FALLS_ASLEEP_S: Final = 10.0
+"""How long ``torpor sleep`` waits."""
+
+
+@click.command()
+@click.option("--app", help="List only the databases of this application.")
+@click.option(
+    "--prefix",
+    help="List only databases whose APP/NAME, or with --app whose NAME, begins with this text.",
+)
+@click.option(
+    "--cursor",
+    metavar="APP/NAME",
+    help="List only databases after this APP/NAME, or with --app after this NAME.",
+)
+@click.option(
+    "--sort",
+    type=click.Choice(("size", "queries", "wakes", "last-used")),
+    help="The largest, the busiest, the most woken or the last used come first.",
+)
+@click.option("--limit", type=click.IntRange(1), help="The most databases to list. Default: all.")
+@click.option(
+    "--dropped",
+    is_flag=True,
+    help="List the dropped databases that can be brought back instead, the last one first.",
+)
+@pass_admin
+def databases(
+    admin: Admin, sort: str | None, limit: int | None, *, dropped: bool, **which: str | None
+) -> None:
+    """List all databases, with their use and with their replicas on nodes that are up."""
+    if dropped:
+        if sort or which["prefix"] or which["cursor"]:
+            raise click.UsageError("--dropped can be combined only with --app and --limit")
+        _list_dropped(admin, which["app"], limit)
+        return
+    # Fetch one more row than is shown, to learn whether there is a next page.
+    fetched = None if limit is None or sort else limit + 1
+    answer: list[dict[str, Any]] = admin.request("database list", limit=fetched, **which)
+    if sort is not None:
+        answer.sort(key=lambda database: -(database[sort.replace("-", "_")] or 0))
+    shown, more = answer[:limit], list[str]()
+    if sort is None and len(shown) < len(answer):
+        # After a split a name has several rows. They share a page, since the cursor is a name.
+        last = shown[-1]
+        shown += [
+            database
+            for database in answer[limit:]
+            if (database["app"], database["name"]) == (last["app"], last["name"])
+        ]
+        more.append(f"next page: --cursor {last['app']}/{last['name']}")
+    table = new_table(
+        "database", "state", "size", "queries", "wakes", "last used", "replicas", "members"
+    )
+    for database in shown:
+        table.add_row(
+            f"{database['app']}/{database['name']}",
+            database["cluster_state"],
+            _size(database["size"]),
+            f"{database['queries']:,}",
+            f"{database['wakes']:,}",
+            _when(database["last_used"]),
+            f"{database['replicas']}/{database['replication_factor']}",
+            " ".join(database.get("nodes", "-")),
+        )
+    admin.show(shown, table, *more)
+
+
+def _list_dropped(admin: Admin, app: str | None, limit: int | None) -> None:
+    dropped: list[dict[str, Any]] = admin.request("dropped", app=app)[:limit]
+    table = new_table("database", "dropped", "incarnation", "copies")
+    for database in dropped:
+        table.add_row(
+            f"{database['app']}/{database['name']}",
+            time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(database["dropped"])),
+            database["incarnation"],
+            "complete" if database["complete"] else "may lack writes",
+        )
+    admin.show(dropped, table)
+
+
+@click.command()
+@click.argument("database", metavar="[APP/NAME]", default="")
+@click.option("--html", metavar="FILE", type=Path, help="Write a timeline to this file instead.")
+@click.option(
+    "--recording",
+    "recordings",
+    metavar="PATH",
+    type=Path,
+    multiple=True,
+    help="For --html: a node's data/recorder, once for each node. Default: this node's.",
+)
+@pass_admin
+def inspect(admin: Admin, database: str, html: Path | None, recordings: tuple[Path, ...]) -> None:
+    """Show one database: its members, phase, epoch and seal, and the reasons for its state.
+
+    With --html: what nodes have recorded about it, or about all databases. No node has to run."""
+    if html is not None:
+        server.load("timeline", "inspect --html")(admin, html, database, recordings)
+    if recordings or not database:
+        raise click.UsageError(
+            "--recording needs --html FILE" if recordings else "give APP/NAME, or --html FILE"
+        )
+    answer = admin.request("inspect", **name_of(database))
+    names = {node["peer"]: node["name"] for node in admin.request("nodes")}
+    shown: list[Table | str] = []
+    for inspected in answer:
+        lines = new_table("", "")
+        here = (
+            f"{inspected['state']}, rqlited {inspected['process']}"
+            if inspected["state"]
+            else "no replica on this node"
+        )
+        seal = (
+            "none"
+            if inspected["seal"] is None
+            else f"epoch {inspected['seal']['epoch']}, index {inspected['seal']['applied']}"
+        )
+        for heading, text in (
+            (
+                "database",
+                (f"{inspected['app']}/{inspected['name']}, incarnation {inspected['incarnation']}"),
+            ),
+            ("directory", inspected["internal"]),
+            ("phase", inspected["phase"]),
+            (
+                "here",
+                (
+                    f"{here}{', leads' if inspected['leader'] else ''}"
+                    f"{', serves queries' if inspected['open'] else ''}"
+                ),
+            ),
+            ("size", _size(inspected["size"])),
+            ("epoch", f"{inspected['epoch']}, promised here up to {inspected['promised']}"),
+            ("seal", seal),
+            ("HTTP port", str(inspected["http"] or "-")),
+            ("waiting", f"{inspected['waiting']} clients"),
+            ("sleeps after", _rests(inspected["sleep_after"])),
+            ("last error", inspected["error"] or "none"),
+        ):
+            lines.add_row(heading, with_names(text, names))
+        members = new_table("member", "Raft address", "node id")
+        for member in inspected["members"]:
+            members.add_row(
+                with_names(member["peer"], names),
+                f"{member['host']}:{member['raft']}",
+                f"join {member['join']}",
+            )
+        why = new_table("ago", "what", "because")
+        for decision in inspected["decisions"]:
+            why.add_row(
+                f"{decision['ago_s']:.1f} s",
+                decision["event"],
+                with_names(decision["because"], names),
+            )
+        shown += [lines, members, why]
+    admin.show(answer, *shown)
+
+
+@click.command("sleep")
+@click.argument("database", metavar="APP/NAME", required=False)
+@click.option(
+    "--all", "every", is_flag=True, help="Do this for all databases that this node knows."
+)
+@pass_admin
+def sleep(admin: Admin, database: str | None, *, every: bool) -> None:
+    """Let a database fall asleep now, on all its nodes, and wait until it has. The next query wakes
+    it. With --all, the command does not wait."""
+    if every == (database is not None):
+        raise click.UsageError("give either APP/NAME or --all")
+    if database is None:
+        answer = admin.request("sleep", all=True)
+        admin.show(answer, answer["detail"])
+        return
+    admin.request("sleep", **name_of(database))
+    deadline = time.monotonic() + _FALLS_ASLEEP_S
+    while not (asleep := _is_asleep(admin, database)) and time.monotonic() < deadline:
+        time.sleep(0.1)
+    detail = f"{database} hibernates"
+    if not asleep:
+        detail = f"{database} is still awake, because it is in use or a member does not respond"
+    admin.show({"detail": detail, "hibernating": asleep}, detail)
+
+
+def _is_asleep(admin: Admin, database: str) -> bool:
+    row = _listed(admin, **name_of(database))
+    return row is not None and row["cluster_state"] == "hibernating"
+
+
+@click.command()
+@click.argument("database", metavar="APP/NAME")
+@pass_admin
+def wake(admin: Admin, database: str) -> None:
+    """Wake a database, so that its next client does not wait."""
+    answer = admin.request("wake", **name_of(database))
+    admin.show(answer, answer["detail"])
+
+
+@click.command()
+@click.argument("database", metavar="APP/NAME")
+@pass_admin
+def cancel(admin: Admin, database: str) -> None:
+    """End the running statements and the sessions of a database on all nodes, and roll back its
+    open transactions. A write that is being replicated already is not interrupted."""
+    answer = admin.request("cancel", **name_of(database))
+    admin.show(answer, answer["detail"])
+
+
+def _bytes(_context: click.Context, _parameter: click.Parameter, text: str | None) -> int | None:
+    if text is None or text == "default":
+        return None if text is None else 0
+    return max_size_of(text, ", or default")
+
+
+def _rest(
+    _context: click.Context, _parameter: click.Parameter, text: str | None
+) -> float | str | None:
+    if text is None or text in ("never", "default"):
+        return text
+    return seconds_of("--sleep-after", text, 0.1, 30 * 86400.0, ", or never, or default")
+
+
+@click.command("set")
+@click.argument("database", metavar="APP/NAME")
+@click.option(
+    "--sleep-after",
+    metavar="1h",
+    callback=_rest,
+    help="The idle time before it hibernates, `never`, or `default` for "
+    "database.hibernation_timeout.",
+)
+@click.option(
+    "--max-size",
+    metavar="100MiB",
+    callback=_bytes,
+    help="Its maximum size, at most database.max_size, or `default` for that setting.",
+)
+@click.option(
+    "--replicas",
+    metavar="1|3|5",
+    type=click.IntRange(1),
+    help="The number of replicas. The database keeps serving while replicas are added or removed.",
+)
+@click.option(
+    "--foreign-keys",
+    type=click.Choice(["on", "off"]),
+    help="Whether foreign keys are enforced, unless a connection's own pragma says otherwise.",
+)
+@pass_admin
+def set_(
+    admin: Admin, database: str, foreign_keys: str | None, **wanted: float | str | None
+) -> None:
+    """Change the settings of a database, which needs a key of scope admin. Without an option, show
+    them."""
+    chosen = {name: value for name, value in wanted.items() if value is not None}
+    if chosen and foreign_keys is not None:
+        # They are stored in different places, so one of the two changes could fail alone.
+        raise click.UsageError("change --foreign-keys in a command of its own")
+    if chosen:
+        answer = admin.request("set", **chosen, **name_of(database))
+        admin.show(answer, answer["detail"])
+        return
+    # The HTTP client takes long to load, and the other commands here do not need it on a node.
+    from torpor.cli.target import target
+
+    with target(database, admin).opened() as handle:
+        if foreign_keys is None:
+            current = handle.settings()
+        else:
+            current = handle.configure(foreign_keys=foreign_keys == "on")
+    settings: dict[str, object] = {"foreign_keys": current.foreign_keys}
+    lines = [f"{database}: foreign keys are {'on' if current.foreign_keys else 'off'}"]
+    if foreign_keys is None and (row := _listed(admin, **name_of(database))):
+        settings |= {"sleep_after": row["sleep_after"], "replicas": row["replication_factor"]}
+        settings["max_size"] = row["max_size"]
+        lines.append(f"sleeps after: {_rests(row['sleep_after'])}")
+        lines.append(f"max size: {_size(row['max_size']) if row['max_size'] else 'default'}")
+        lines.append(f"replicas: {row['replication_factor']}")
+    admin.show(settings, *lines)
+
+
+def _listed(admin: Admin, app: str, name: str) -> dict[str, Any] | None:
+    """Return a database's row of ``torpor databases``, or None if the key may not list it."""
+    caller = admin.request("whoami")
+    if caller["scope"] not in ("admin", "operator") or caller["databases"] != "*":
+        return None
+    rows = admin.request("database list", app=app, prefix=name, limit=1)
+    return next((row for row in rows if row["name"] == name), None)
+
+
+@click.command("drop")
+@click.argument("database", metavar="APP/NAME")
+@click.option("--incarnation", default="", help="The database's id, if two have this name.")
+@click.option(
+    "--erase",
+    is_flag=True,
+    help="Also delete its history everywhere, and that of earlier databases of this name.",
+)
+@click.option("--yes", is_flag=True, help="Do not prompt.")
+@pass_admin
+def drop(admin: Admin, database: str, incarnation: str, *, erase: bool, yes: bool) -> None:
+    """Drop a database on all its nodes. Its name is free at once."""
+    then = "This cannot be undone." if erase else "For a time, torpor undrop brings it back."
+    admin.confirm(f"The clients of {database} lose it at once. {then} Drop it?", yes=yes)
+    if not erase:
+        answer = admin.request("drop", incarnation=incarnation, **name_of(database))
+        admin.show(answer, f"{database}: {answer['detail']}")
+        return
+    answer = admin.request("erase", incarnation=incarnation, drop=True, **name_of(database))
+    app = name_of(database)["app"]
+    forks = [f"{app}/{fork} began with its rows, and is not erased" for fork in answer["forks"]]
+    if forks:
+        forks.append(
+            "a fork's files hold writes of its source, also some from after the fork's point: "
+            "erase the forks too"
+        )
+    admin.show(answer, f"{database}: {answer['detail']}", *forks)
+    if not answer["done"]:
+        raise click.exceptions.Exit(1)
+
+
+def _rests(after: float | str) -> str:
+    if isinstance(after, str):
+        return "never" if after == "never" else "database.hibernation_timeout"
+    return f"{after:g} s without a query"
+
+
+def _size(count: int | None) -> str:
+    """Format a size in bytes. None, which means that the database has no replica here, is shown as
+    ``-``."""
+    if count is None:
+        return "-"
+    return f"{count >> 10} KiB" if count < 1 << 20 else f"{count / (1 << 20):,.1f} MiB"
+
+
+def _when(seconds: int | None) -> str:
+    return "-" if seconds is None else time.strftime("%Y-%m-%d %H:%M", time.localtime(seconds))

@@ -1,0 +1,171 @@
+"""The ``torpor`` command, with which operators query and manage running nodes.
+
+Only the command that was named is loaded, so it answers at once. When it gets no answer, it
+prints one line with the cause and what to do, and has a non-zero exit code (R61). With ``--json``
+the output is one JSON document, for tools.
+
+Exit codes: 0 answered; 1 the node refused; 2 no node is reachable.
+"""
+
+from __future__ import annotations
+
+import atexit
+import gc
+import sys
+from importlib import import_module
+from typing import Any, Final, cast
+
+import click
+
+from torpor.cli import global_options, server
+from torpor.cli.output import echo, escaped
+from torpor.version import __version__
+
+_IN_SERVER: Final = ""
+SECTIONS: Final = {
+    "Run": {
+        "up": (_IN_SERVER, "Run Torpor on this machine, with data that stays."),
+        "init": (_IN_SERVER, "Found a cluster, on its first machine."),
+        "join": (_IN_SERVER, "Add this machine to a cluster, with a token."),
+        "start": (_IN_SERVER, "Start this machine's node again."),
+    },
+    "Remote clusters": {
+        "login": ("login_commands:login", "Manage a cluster from this machine."),
+        "profile": ("login_commands:profile_", "List, choose or delete logins; print the CA."),
+    },
+    "Data": {
+        "sql": ("database_commands:sql", "Open a shell for a database, or query many."),
+        "mcp": ("mcp_command:mcp", "Serve databases to an AI agent."),
+        "export": ("database_commands:export_", "Write a database to a SQLite file."),
+        "import": (_IN_SERVER, "Fill databases from SQLite, libSQL or rqlite."),
+        "extract": (_IN_SERVER, "Get SQLite files out of a disk or a bucket."),
+        "migrate": ("migrate_commands:migrate", "Change the schema of many databases."),
+        "key": ("key_commands:key", "Make, list and revoke API keys."),
+        "token": ("token_commands:token", "Issue and revoke the tokens of one database."),
+        "app": ("app_commands:app", "Limit an application's size, databases and rate."),
+    },
+    "History": {
+        "history": ("history_commands:history", "List the writes of a database, or search them."),
+        "revert": ("change_commands:revert", "Undo one write, and keep all later ones."),
+        "changes": ("change_commands:changes", "Follow the changed rows of databases."),
+        "restore": ("history_commands:restore", "Put a database back to an earlier state."),
+        "fork": ("history_commands:fork", "Copy a database, as it is or as it was."),
+        "bookmark": ("history_commands:bookmark", "Name a state of a database, and keep it."),
+    },
+    "Databases": {
+        "databases": ("lifecycle_commands:databases", "List all databases, or the dropped ones."),
+        "top": ("top_command:top", "Show which databases and statements take the most time."),
+        "inspect": (
+            "lifecycle_commands:inspect",
+            "Show a database's state, and the reasons for it.",
+        ),
+        "create": ("create_command:create", "Create an empty database."),
+        "set": ("lifecycle_commands:set_", "Show or change the settings of a database."),
+        "sleep": ("lifecycle_commands:sleep", "Let a database fall asleep now."),
+        "wake": ("lifecycle_commands:wake", "Wake a database before its clients come."),
+        "cancel": ("lifecycle_commands:cancel", "End the statements and sessions of a database."),
+        "drop": ("lifecycle_commands:drop", "Drop a database."),
+        "undrop": ("recovery:undrop", "Bring a dropped database back."),
+        "recover": ("recovery:recover", "Recover databases that lost most of their machines."),
+    },
+    "Machines": {
+        "status": ("node_commands:status", "Show what is wrong, the backup and this node."),
+        "audit": ("audit_command:audit", "Show who has changed or accessed what."),
+        "console": ("node_commands:console", "Print the link to the console."),
+        "nodes": ("node_commands:nodes", "List all nodes."),
+        "node": ("node_commands:node", "Make a join token; decommission or retire a node."),
+        "upgrade": ("node_commands:upgrade", "Finish an upgrade to a new release."),
+        "backup": ("backup_commands:backup", "Do without a backup."),
+        "secret": ("secret_commands:secret", "Rotate the cluster secret."),
+        "gateway": ("node_commands:gateway", "Restart the processes that answer queries."),
+        "plan": (_IN_SERVER, "Find out what machines a load needs."),
+    },
+}
+"""The commands, by their section in ``torpor --help``. Each has its ``module:function`` in this
+package or :data:`_IN_SERVER`, and its line of help."""
+_PLACES: Final = {name: place for part in SECTIONS.values() for name, (place, _) in part.items()}
+_REPLACED: Final = {
+    "settings": "set",
+    "dropped": "databases --dropped",
+    "profiles": "profile",
+    "logout": "profile --delete NAME",
+    "ca": "profile --ca, or --ca-hash",
+    "backup status": "status",
+    "secret status": "status",
+}
+"""The commands of 0.3.0 that are gone, each with the command that does its work now."""
+
+
+def _print_traceback(_kind: object, error: BaseException, _traceback: object) -> None:
+    import traceback
+
+    echo("".join(traceback.format_exception(error)), err=True, nl=False)
+
+
+class _Commands(click.Group):
+    """Loads a command when it is named, and escapes its errors."""
+
+    def invoke(self, ctx: click.Context) -> object:
+        """Run the command. Click and Python print its errors, which may quote a tenant's text."""
+        sys.excepthook = _print_traceback
+        try:
+            return super().invoke(ctx)
+        except click.ClickException as error:
+            error.message = escaped(error.message)  # pyright: ignore[reportAttributeAccessIssue]
+            raise
+
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        """Raise UsageError for a command that is gone, and name its replacement."""
+        for typed in (args[0], " ".join(args[:2])):
+            if typed in _REPLACED and not ctx.resilient_parsing:
+                ctx.fail(f"torpor {typed} is no longer a command: use torpor {_REPLACED[typed]}")
+        return super().resolve_command(ctx, args)
+
+    def list_commands(self, ctx: click.Context) -> list[str]:  # noqa: ARG002
+        return list(_PLACES)
+
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:  # noqa: ARG002
+        if cmd_name not in _PLACES:
+            return None
+        if _PLACES[cmd_name] == _IN_SERVER:
+            command = server.load(cmd_name, cmd_name)
+        else:
+            module, _, name = _PLACES[cmd_name].partition(":")
+            command = getattr(import_module(f"torpor.cli.{module}"), name)
+        global_options.add_to(command)
+        return command
+
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:  # noqa: ARG002
+        width = max(map(len, _PLACES))
+        for heading, commands in SECTIONS.items():
+            with formatter.section(heading):
+                formatter.write_dl([(n.ljust(width), line) for n, (_, line) in commands.items()])
+
+
+@click.group(
+    cls=_Commands,
+    params=global_options.declare(hidden=False),
+    context_settings={"help_option_names": ["-h", "--help"]},
+)
+@click.version_option(__version__, prog_name="torpor")
+def main() -> None:
+    """Manage a cluster. A command goes to the cluster that an option names, or else the
+    environment. Without either, it goes to the node in ./data or of a running `torpor up`, or else
+    to the current profile.
+
+    The global options may stand before or after a command's name."""
+
+
+def run() -> None:
+    """Run the command in a process of its own."""
+    # httpx imports these if they are installed, which takes a quarter of a command's time. To
+    # Python, None is a module that is not installed.
+    for unused in ("httpx._main", "trio"):
+        cast("dict[str, Any]", sys.modules).setdefault(unused, None)
+    # Imports create many objects and no garbage, so collect less often than by default.
+    gc.set_threshold(100_000)
+    # For the same reason, keep the collection at the exit away from everything that exists by then.
+    atexit.register(gc.freeze)
+    main(prog_name="torpor")

@@ -1,0 +1,146 @@
+"""The clusters that ``torpor login`` has saved, in a file that only its owner can read."""
+
+from __future__ import annotations
+
+import ipaddress
+import json
+import os
+import stat
+import tempfile
+from contextlib import suppress
+from pathlib import Path
+from urllib.parse import urlsplit
+
+from attrs import Factory, asdict, define, evolve, field, frozen
+from attrs.validators import instance_of
+
+from torpor.cli.errors import Unusable
+
+
+@frozen
+class Profile:
+    """The gateways of one cluster, and the key that is sent to them and to no other."""
+
+    url: str = field(validator=instance_of(str))
+    """The first URL of the login. A profile of 0.3.0 has no other."""
+    key: str = field(validator=instance_of(str), repr=False)
+    ca: str = ""
+    """PEM of the certificates to trust; empty for the system's."""
+    more_urls: tuple[str, ...] = field(default=(), converter=tuple[str, ...])
+    """The other URLs of the login."""
+    reported: dict[str, str] = field(factory=dict[str, str], validator=instance_of(dict))
+    """The gateways that the cluster has reported, by the peer id of their node."""
+
+    @property
+    def urls(self) -> tuple[str, ...]:
+        """All gateways, in the order in which they are tried."""
+        return tuple(dict.fromkeys((self.url, *self.more_urls, *self.reported.values())))
+
+    def with_report(self, gateways: dict[str, str | None]) -> Profile:
+        """Return this profile with the ``gateways`` of a status. A node that has not responded
+        keeps its address, and one that is no longer listed loses it.
+
+        Behind a tunnel or a proxy, a node's address may lead from here to another cluster, which
+        must not get the key. So an address is taken only if the pinned CA will verify it, or if the
+        login has itself used one of the nodes' addresses.
+        """
+        urls = {
+            peer: self.reported.get(peer, "") if url is None else url
+            for peer, url in gateways.items()
+        }
+        scheme = urlsplit(self.url).scheme
+        verified = scheme == "https" and bool(self.ca)
+        direct = self.url in urls.values()
+
+        def usable(url: str) -> bool:
+            if urlsplit(url).scheme != scheme:
+                return False
+            if verified or url in self.reported.values():
+                return True
+            return direct and is_loopback(url) == is_loopback(self.url)
+
+        reported = {peer: url for peer, url in urls.items() if usable(url)}
+        return evolve(self, reported=reported)
+
+
+@define
+class Profiles:
+    current: str = ""
+    profiles: dict[str, Profile] = Factory(dict[str, Profile])
+
+    def named(self, name: str) -> Profile:
+        """Return a profile. Raises :class:`Unusable` if there is none of this name."""
+        if name not in self.profiles:
+            raise Unusable(f"there is no profile {name}: see torpor profile")
+        return self.profiles[name]
+
+    def with_gateway(self, url: str, *, reported: bool) -> Profile | None:
+        """Return a profile whose login has named this gateway, preferably the current one. Failing
+        that, and if ``reported`` is true, return one whose cluster has reported the gateway."""
+        names = sorted(self.profiles, key=lambda name: name != self.current)
+        ordered = [self.profiles[name] for name in names]
+        matching = [profile for profile in ordered if url in (profile.url, *profile.more_urls)]
+        if reported:
+            matching += [profile for profile in ordered if url in profile.urls]
+        return matching[0] if matching else None
+
+
+def is_loopback(url: str) -> bool:
+    """Return whether a URL leads to this machine without using a network."""
+    host = urlsplit(url).hostname or ""
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"
+
+
+def path() -> Path:
+    home = os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config"
+    return Path(home) / "torpor" / "profiles.json"
+
+
+def load() -> Profiles:
+    """Read the saved profiles, of which there are none if the file is missing. Raises
+    :class:`Unusable` if it is damaged, or if other users have access to it."""
+    if not path().exists():
+        return Profiles()
+    try:
+        saved = json.loads(read_private(path()))
+        by_name = {name: Profile(**members) for name, members in saved.get("profiles", {}).items()}
+        return Profiles(saved.get("current", ""), by_name)
+    except (ValueError, TypeError, AttributeError):
+        raise Unusable(f"{path()} is damaged: delete it, and log in again") from None
+
+
+def update_gateways(name: str, gateways: dict[str, str | None]) -> None:
+    """Save the ``gateways`` of a status in a profile. A failure is ignored, because the status must
+    also work where the file is read-only."""
+    with suppress(Unusable):
+        saved = load()
+        updated = saved.named(name).with_report(gateways)
+        if updated != saved.named(name):
+            saved.profiles[name] = updated
+            save(saved)
+
+
+def save(profiles: Profiles) -> None:
+    """Replace the file atomically. It has mode 0600 from its creation. Raises :class:`Unusable`."""
+    try:
+        path().parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        with tempfile.NamedTemporaryFile("w", dir=path().parent, delete=False) as file:
+            json.dump(asdict(profiles), file, indent=2)
+            file.flush()
+            os.fsync(file.fileno())
+        Path(file.name).replace(path())
+    except OSError as error:
+        raise Unusable(f"{path()}: {error.strerror}") from None
+
+
+def read_private(file: Path) -> str:
+    """The text of a file with a secret. Raises :class:`Unusable` if others have access to it."""
+    try:
+        if os.name == "posix" and file.stat().st_mode & (stat.S_IRWXG | stat.S_IRWXO):
+            raise Unusable(f"{file} may be read by others: chmod 600 {file}")
+        return file.read_text("utf-8", "replace").strip()
+    except OSError as error:
+        raise Unusable(f"{file}: {error.strerror}") from None

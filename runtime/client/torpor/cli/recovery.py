@@ -1,0 +1,109 @@
+"""The commands that bring databases back: ``torpor undrop`` and ``recover``."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, Final
+
+import click
+
+from torpor.cli.admin import Admin, name_of, pass_admin
+from torpor.cli.errors import Failed, NodeRejected, Unusable
+from torpor.cli.progress import progress
+
+_AT_ONCE: Final = 8
+
+
+@click.command("undrop")
+@click.argument("database", metavar="APP/NAME")
+@click.option("--incarnation", help="The database's id, if several of this name were dropped.")
+@click.option("--into", metavar="NAME", help="Bring it back under another name.")
+@click.option(
+    "--replace",
+    is_flag=True,
+    help="Replace the database that has the name now. This can be undone.",
+)
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Go on even if most of its nodes are missing. It may then lack writes.",
+)
+@pass_admin
+def undrop(admin: Admin, database: str, into: str | None, **how: object) -> None:
+    """Bring a dropped database back, with every write that it had."""
+    named = name_of(database)
+    into = into and into.removeprefix(f"{named['app']}/")
+    if how["replace"]:
+        admin.name_cluster()
+    with progress(f"Undropping {database}"):
+        try:
+            answer = admin.request("undrop", into=into, **named, **how)
+        except NodeRejected as error:
+            if error.problem == "not-empty" and not how["replace"]:
+                raise Failed(f"{error.message} (--replace, or --into NAME)") from None
+            raise
+    admin.show(answer, f"{named['app']}/{into or named['name']}: {answer['detail']}")
+
+
+@click.command("recover")
+@click.argument("database", metavar="[APP/NAME]", required=False)
+@click.option("--all", "every", is_flag=True, help="Recover every database that needs a recovery.")
+@click.option("--dry-run", is_flag=True, help="Only list the databases that need a recovery.")
+@click.option(
+    "--without-bucket", is_flag=True, help="Ignore the bucket, although it may have newer writes."
+)
+@click.option("--yes", is_flag=True, help="Do not prompt.")
+@pass_admin
+def recover(
+    admin: Admin,
+    database: str | None,
+    *,
+    every: bool,
+    dry_run: bool,
+    without_bucket: bool,
+    yes: bool,
+) -> None:
+    """Continue a database after half of its machines or more were lost for good, from the newest
+    copy that another machine or the bucket has. Retire those machines first."""
+    if every == bool(database):
+        raise click.UsageError("give APP/NAME, or --all")
+    named = name_of(database) if database else {"all": True}
+    found: list[dict[str, Any]] = admin.request(
+        "recover", dry_run=True, without_bucket=without_bucket, **named
+    )
+    if dry_run or (every and not found):
+        lines = [
+            f"{entry['app']}/{entry['name']} needs a recovery: {entry['detail']}" for entry in found
+        ]
+        admin.show(found, *lines or ["No database needs a recovery."])
+        return
+    which = database or f"{len(found)} databases"
+    admin.confirm(f"Writes that only the lost machines had are lost. Recover {which}?", yes=yes)
+
+    def recover_database(which: Mapping[str, Any]) -> dict[str, Any]:
+        named = {"app": which["app"], "name": which["name"]}
+        try:
+            return admin.request("recover", without_bucket=without_bucket, **named)[0]
+        except Unusable:
+            raise
+        except Failed as rejected:
+            return named | {"recovered": False, "detail": rejected.message}
+
+    results: list[dict[str, Any]] = []
+    wanted = found if every else [named]
+    with (
+        progress("Recovering", len(wanted), unit="items") as advance,
+        ThreadPoolExecutor(_AT_ONCE) as threads,
+    ):
+        for result in threads.map(recover_database, wanted):
+            results.append(result)
+            advance(1)
+    admin.show(results, *map(_line, results))
+    if not all(result["recovered"] for result in results):
+        raise click.exceptions.Exit(1)
+
+
+def _line(result: Mapping[str, Any]) -> str:
+    verdict = "is recovered" if result["recovered"] else "is not recovered"
+    return f"{result['app']}/{result['name']} {verdict}: {result['detail']}"

@@ -1,0 +1,92 @@
+"""Prints results as ``table``, ``csv``, ``json``, ``ndjson`` or ``line``.
+
+Programs get exact values: in JSON, NULL and an empty text differ, and blobs and infinity are
+objects, as from the gateway. A second column with the same name gets the key ``name:1``. Only
+``table`` holds all rows in memory.
+
+Unprintable characters in names and values are escaped, in JSON by its own rules. The exception is
+CSV in a file or a pipe, which has no escapes and must be exact. So it also keeps texts that a
+spreadsheet would take for formulas.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+import re
+from collections.abc import Iterable, Sequence
+from itertools import chain
+from typing import Final
+
+from torpor.cli.consoles import Output
+from torpor.cli.output import escaped, line
+from torpor.columns import distinct
+from torpor.values import Value, json_value
+
+MODES: Final = ("table", "csv", "json", "ndjson", "line")
+_NEEDS_QUOTES: Final = re.compile(r'[",\r\n]')
+"""Before Python 3.13, the module csv would not quote a carriage return here, so that a value could
+begin a row of its own."""
+
+
+def write(
+    console: Output, mode: str, columns: Sequence[str], rows: Iterable[Sequence[Value]]
+) -> None:
+    out = console.file
+    keys = distinct(columns)
+    headings = [*map(line, columns)]
+    if mode == "table":
+        from rich import box
+        from rich.table import Table
+
+        table = Table(*headings, box=box.SIMPLE_HEAD, pad_edge=False)
+        for column in table.columns:
+            column.overflow = "fold"
+        for row in rows:
+            table.add_row(*map(_shown, row))
+        console.print(table)
+    elif mode == "csv":
+        for row in chain([columns], rows):
+            # A row with one empty field is quoted, because readers skip an empty line.
+            record = ",".join(map(_csv_field, row)) or '""'
+            out.write((escaped(record) if console.is_terminal else record) + "\n")
+    elif mode == "json":
+        out.write("[")
+        for number, row in enumerate(rows):
+            out.write((", " if number else "") + _json_object(keys, row))
+        out.write("]\n")
+    elif mode == "ndjson":
+        for row in rows:
+            out.write(_json_object(keys, row) + "\n")
+    else:
+        width = max(map(len, headings), default=0)
+        for row in rows:
+            lines = (
+                f"{name:>{width}} = {_shown(value)}"
+                for name, value in zip(headings, row, strict=True)
+            )
+            out.write("\n".join(lines) + "\n\n")
+    out.flush()
+
+
+def _csv_field(value: Value) -> str:
+    if value is None:
+        return ""
+    text = base64.b64encode(value).decode() if isinstance(value, bytes) else str(value)
+    return '"{}"'.format(text.replace('"', '""')) if _NEEDS_QUOTES.search(text) else text
+
+
+def _json_object(keys: Sequence[str], row: Sequence[Value]) -> str:
+    text = json.dumps(dict(zip(keys, map(json_value, row), strict=True)), ensure_ascii=False)
+    if text.isprintable():
+        return text
+    # JSON allows the control characters from U+007F on, which terminals obey too.
+    return "".join(c if c.isprintable() else json.dumps(c)[1:-1] for c in text)
+
+
+def _shown(value: Value) -> str:
+    if value is None:
+        return "NULL"
+    if isinstance(value, bytes):
+        return f"x'{value[:32].hex()}'" + (f"… {len(value)} bytes" if len(value) > 32 else "")
+    return escaped(str(value)).replace("\t", "\\t")

@@ -1,0 +1,141 @@
+"""One session of the shell, which runs statements and commands one by one.
+
+A statement that fails is reported in one line, and does not affect the next one. When statements
+come from a script, the caller decides whether to continue.
+"""
+
+from __future__ import annotations
+
+import time
+from contextlib import closing
+from typing import Final
+
+from attrs import define
+
+from torpor import Client, Rows, TorporError
+from torpor.cli import results
+from torpor.cli.consoles import Output
+from torpor.cli.errors import Failed
+from torpor.cli.output import line
+from torpor.cli.progress import progress
+from torpor.cli.target import LATE_S, Target, failed
+from torpor.dbapi_connection import Connection
+from torpor.dbapi_errors import Error
+from torpor.errors import error_of
+
+HELP: Final = """\
+.tables           the tables
+.schema [TABLE]   how they were declared
+.mode MODE        table, csv, json, ndjson or line
+.timing on|off    how long a statement takes, seen from here
+.help             this
+.quit             leave (also Ctrl-D)
+A statement ends with a semicolon. Each one is committed when it has run, unless BEGIN
+came before: then COMMIT or ROLLBACK ends the transaction."""
+
+_TABLES: Final = r"""
+    SELECT name, sql FROM (SELECT * FROM sqlite_schema UNION ALL SELECT * FROM sqlite_temp_schema)
+    WHERE type = 'table' AND name NOT LIKE 'sqlite\_%' ESCAPE '\' ORDER BY name
+"""
+
+
+class Quit(Exception):
+    """The user wants to leave."""
+
+
+@define(eq=False)
+class Session:
+    """The database, and how its results are shown."""
+
+    target: Target
+    client: Client
+    connection: Connection
+    console: Output
+    mode: str = "table"
+    """One of :data:`torpor.cli.results.MODES`."""
+    timing: bool = False
+    """Whether to show how long each statement takes."""
+    at: str | None = None
+    """The position of the earlier state that the session reads, or None for the present. If it is
+    set, each statement is a request of its own, and does not use ``connection``."""
+
+    def run(self, text: str) -> None:
+        """Run a statement, or one of the shell's own commands. Raises
+        :class:`~torpor.cli.target.Failed` and :class:`Quit`."""
+        try:
+            if text.startswith("."):
+                self._command(*text[1:].rstrip(";").split())
+            else:
+                self._statement(text)
+        except Error as error:
+            if error.problem is None:
+                raise Failed(line(str(error))) from None
+            raise failed(error_of(error.problem)) from None
+        except TorporError as error:
+            raise failed(error) from None
+
+    def _past(self, sql: str) -> Rows:
+        with progress(f"Reading {self.at}"):
+            database = self.client.database(self.target.database)
+            return database.query(sql, at=self.at, timeout=LATE_S)
+
+    def _statement(self, text: str) -> None:
+        began = time.monotonic()
+        if self.at is not None:
+            found = self._past(text)
+            took = time.monotonic() - began
+            if found.columns:
+                results.write(self.console, self.mode, found.columns, found.rows)
+            self._timed(took)
+            return
+        with closing(self.connection.execute(text)) as cursor:
+            took = time.monotonic() - began
+            if cursor.description is not None:
+                columns = [column[0] for column in cursor.description]
+                results.write(self.console, self.mode, columns, cursor)
+            elif cursor.rowcount >= 0 and self.mode == "table" and self.console.is_terminal:
+                self.console.print(f"{cursor.rowcount} rows affected")
+        self._timed(took)
+
+    def _timed(self, took: float) -> None:
+        if self.timing:
+            self.console.print(f"{took * 1000:.1f} ms")
+
+    def _command(self, name: str = "", *words: str) -> None:
+        match (name, *words):
+            case ("quit",) | ("exit",):
+                raise Quit
+            case ("help",):
+                self.console.print(HELP)
+            case ("tables",):
+                for table in self._schema():
+                    self.console.print(line(table))
+            case ("schema", *wanted) if len(wanted) < 2:
+                for table, sql in self._schema().items():
+                    if not wanted or table == wanted[0]:
+                        self.console.print(sql.replace("\r\n", "\n") + ";", soft_wrap=True)
+            case ("mode", mode) if mode in results.MODES:
+                self.mode = mode
+            case ("timing", "on" | "off" as switch):
+                self.timing = switch == "on"
+            case _:
+                raise Failed(
+                    f".{' '.join((name, *words))} is not understood: .help lists the commands"
+                )
+
+    def names(self) -> tuple[str, ...]:
+        """The names of tables and columns. Empty when the database is unavailable."""
+        try:
+            tables = self.client.database(self.target.database).schema().tables
+        except TorporError:
+            return ()
+        return tuple(
+            dict.fromkeys(name for table in tables for name in (table.name, *table.columns))
+        )
+
+    def _schema(self) -> dict[str, str]:
+        """Return the CREATE statement of each table, by name. The schema is read in the session, so
+        it includes temporary and uncommitted tables."""
+        if self.at is not None:
+            return {str(name): str(sql) for name, sql in self._past(_TABLES).rows}
+        return dict(self.connection.execute(_TABLES))

@@ -1,0 +1,108 @@
+"""``manage.py migrate_tenants``: Django's ``migrate`` for all databases of the project.
+
+The command keeps no state. Each database has its own table ``django_migrations``, so running the
+command again resumes it.
+"""
+
+# Django carries no annotations.
+# pyright: basic, reportGeneralTypeIssues=false, reportOptionalMemberAccess=false, reportArgumentType=false
+
+from __future__ import annotations
+
+from contextlib import ExitStack, nullcontext
+from typing import Any
+
+from django.core.management import BaseCommand, CommandError, call_command
+from django.core.management.commands import migrate
+from django.db import DEFAULT_DB_ALIAS, connections, transaction
+from django.db.migrations.recorder import MigrationRecorder
+
+from torpor.django.scope import tenant
+from torpor.django.tenants import exists, list_tenants, template_of
+
+
+class _AtomicMigrate(migrate.Command):
+    """Django's ``migrate``, but each migration commits together with its record.
+
+    Django records a migration that creates an index only after it has committed. If the process
+    dies in between, the next run adds the field again, and sets all its values to the default. Two
+    runs at the same time can do the same."""
+
+    requires_system_checks = ()
+
+    def handle(self, *args: Any, **options: Any) -> None:
+        self._using = options["database"]
+        self.applied = 0
+        with ExitStack() as self._transaction:
+            super().handle(*args, **options)
+
+    def migration_progress_callback(
+        self, action: str, migration: Any = None, fake: bool = False
+    ) -> None:
+        connection = connections[self._using]
+        if action in ("apply_start", "unapply_start") and migration.atomic:
+            # SQLite can switch foreign keys off only outside a transaction.
+            self._transaction.enter_context(connection.constraint_checks_disabled())
+            self._transaction.enter_context(transaction.atomic(self._using))
+            records = MigrationRecorder(connection).migration_qs
+            is_applied = records.filter(app=migration.app_label, name=migration.name).exists()
+            if is_applied and action == "apply_start":
+                raise CommandError(f"another process has applied {migration} meanwhile")
+        elif action in ("apply_success", "unapply_success"):
+            self._transaction.close()
+            self.applied += 1
+        super().migration_progress_callback(action, migration, fake)
+
+
+class Command(BaseCommand):
+    help = (
+        "Migrates the project's own database, the template of new tenants, and all tenants. After "
+        "a failure or an interruption, run it again."
+    )
+
+    def add_arguments(self, parser: Any) -> None:
+        parser.add_argument("app_label", nargs="?", help="Migrate only this application.")
+        parser.add_argument("migration_name", nargs="?", help="Migrate to this migration.")
+        parser.add_argument(
+            "--database", default=DEFAULT_DB_ALIAS, help="The alias of the tenants."
+        )
+
+    def handle(self, *_: Any, **options: Any) -> None:
+        using = options["database"]
+        list_tenants(using=using)  # A wrong setting or key is reported before anything changes.
+        # A migration that fails on one of these two would fail everywhere, so it ends the command.
+        self._migrate(None, options)
+        self._migrate(template_of(connections[using]), options)
+
+        # List the tenants again at the end, because one may have been forked from the old template.
+        tried, failed = set[str](), list[str]()
+        while names := [name for name in list_tenants(using=using) if name not in tried]:
+            tried.update(names)
+            for name in names:
+                try:
+                    # Migrating a tenant that was dropped meanwhile would create it again.
+                    if exists(name, using=using):
+                        self._migrate(name, options)
+                except Exception as error:  # noqa: BLE001 (a migration may raise anything)
+                    failed.append(name)
+                    self.stderr.write(f"{name}: {type(error).__name__}: {error}")
+        if failed:
+            raise CommandError(
+                f"{len(failed)} of {len(tried)} tenants have failed. Fix them, and run this again"
+            )
+        self.stdout.write(f"All {len(tried)} tenants are migrated.")
+
+    def _migrate(self, name: str | None, options: dict[str, Any]) -> None:
+        using, command = options["database"], _AtomicMigrate()
+        target = filter(None, (options["app_label"], options["migration_name"]))
+        verbosity = max(0, options["verbosity"] - 1)
+        with nullcontext() if name is None else tenant(name, using=using):
+            try:
+                call_command(
+                    command, *target, database=using, interactive=False, verbosity=verbosity
+                )
+            finally:
+                connections[using].close()
+        if options["verbosity"]:
+            shown = name or connections[using].address.database
+            self.stdout.write(f"{shown}: {command.applied} migrations")

@@ -1,0 +1,91 @@
+"""Chooses the tenant of each request."""
+
+# Django carries no annotations.
+# pyright: basic, reportGeneralTypeIssues=false, reportOptionalMemberAccess=false, reportArgumentType=false
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Iterator
+from typing import Any
+
+from asgiref.sync import iscoroutinefunction, markcoroutinefunction, sync_to_async
+from django.conf import settings
+from django.core.exceptions import ImproperlyConfigured
+from django.http import HttpResponseNotFound
+from django.utils.module_loading import import_string
+
+from torpor.django.scope import tenant
+from torpor.django.tenants import exists
+
+
+class TenantMiddleware:
+    """Runs the rest of a request in a :func:`tenant`. Put it before all middleware that queries.
+
+    The setting ``TORPOR_TENANT_OF_REQUEST`` is the dotted path of a function that gets the request.
+    It returns the tenant's name, or None for the database in ``NAME``. If there is no such tenant,
+    the response is a 404, and nothing is created."""
+
+    sync_capable = True
+    async_capable = True
+
+    def __init__(self, get_response: Any) -> None:
+        if not (path := getattr(settings, "TORPOR_TENANT_OF_REQUEST", "")):
+            raise ImproperlyConfigured("set TORPOR_TENANT_OF_REQUEST to the path of a function")
+        self._tenant_of = import_string(path)
+        self._get_response = get_response
+        self._is_async = iscoroutinefunction(get_response)
+        if self._is_async:
+            markcoroutinefunction(self)
+
+    def __call__(self, request: Any) -> Any:
+        if self._is_async:
+            return self._call_async(request)
+        name = self._tenant_of(request)
+        if name is None:
+            return self._get_response(request)
+        if not exists(name):
+            return _not_found()
+        with tenant(name):
+            return _streaming_in(name, self._get_response(request))
+
+    async def _call_async(self, request: Any) -> Any:
+        name = await sync_to_async(self._tenant_of)(request)
+        if name is None:
+            return await self._get_response(request)
+        if not await sync_to_async(exists)(name):
+            return _not_found()
+        with tenant(name):
+            return _streaming_in(name, await self._get_response(request))
+
+
+def _not_found() -> HttpResponseNotFound:
+    """Django's own page for a 404 is not used, because its template may query a tenant."""
+    return HttpResponseNotFound("There is no such tenant.\n", content_type="text/plain")
+
+
+def _streaming_in(name: str, response: Any) -> Any:
+    """Keep a streaming response in its tenant. The server reads it after the middleware has
+    returned, so its queries would go to the database in ``NAME``."""
+    if response.streaming and getattr(response, "file_to_stream", None) is None:
+        wrap = _chunks_async if response.is_async else _chunks
+        response.streaming_content = wrap(name, response.streaming_content)
+    return response
+
+
+def _chunks(name: str, content: Iterator[bytes]) -> Iterator[bytes]:
+    while True:
+        # The block ends before each yield, or the server's thread would stay in this tenant.
+        with tenant(name):
+            chunk = next(content, None)
+        if chunk is None:
+            return
+        yield chunk
+
+
+async def _chunks_async(name: str, content: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    while True:
+        with tenant(name):
+            chunk = await anext(content, None)
+        if chunk is None:
+            return
+        yield chunk

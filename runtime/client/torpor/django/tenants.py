@@ -1,0 +1,101 @@
+"""Creates, lists and drops tenants.
+
+The tenants are the databases whose names match the setting ``TORPOR_TENANTS``, such as ``t-*``. A
+new one is a fork of the *template*, an empty database that ``migrate_tenants`` keeps current. So it
+appears with all its tables at once, and with the rows that signals create, such as permissions.
+"""
+
+# Django carries no annotations.
+# pyright: basic, reportGeneralTypeIssues=false, reportOptionalMemberAccess=false, reportArgumentType=false
+
+from __future__ import annotations
+
+from fnmatch import fnmatchcase
+from typing import Any
+
+from django.conf import settings
+from django.core.exceptions import ImproperlyConfigured
+from django.db import DEFAULT_DB_ALIAS, connections
+
+from torpor.calls import NAME, NAME_RULE
+from torpor.errors import NoSuchDatabase
+
+
+def create_tenant(name: str, *, using: str = DEFAULT_DB_ALIAS) -> None:
+    """Create a tenant with all tables. Of several callers with one name, only one succeeds.
+
+    Raises:
+        ValueError: The name is not valid, or does not match ``TORPOR_TENANTS``.
+        torpor.Conflict: The tenant exists.
+        torpor.TorporError: Any other failure of the cluster.
+    """
+    connection = _checked(name, using)
+    template = connection.database_of(template_of(connection))
+    try:
+        connection.torpor.database(template).fork(connection.database_of(name))
+    except NoSuchDatabase:
+        raise ImproperlyConfigured(
+            f"the database {template} does not exist: run `manage.py migrate_tenants` first"
+        ) from None
+
+
+def drop_tenant(name: str, *, using: str = DEFAULT_DB_ALIAS) -> None:
+    """Drop a tenant. That needs a key of scope ``admin``, and ``torpor undrop`` undoes it.
+
+    Raises:
+        ValueError: As for :func:`create_tenant`.
+        torpor.NoSuchDatabase: There is no such tenant.
+    """
+    connection = _checked(name, using)
+    connection.torpor.database(connection.database_of(name)).drop()
+
+
+def list_tenants(*, using: str = DEFAULT_DB_ALIAS) -> list[str]:
+    """Return the names of all tenants, in ascending order. This wakes none of them."""
+    connection: Any = connections[using]
+    prefix = connection.database_of("")
+    databases = connection.torpor.list(prefix=prefix + _pattern().partition("*")[0])
+    names = (database.removeprefix(prefix) for database in databases)
+    return [name for name in names if _is_tenant(name, connection)]
+
+
+def exists(name: str, *, using: str = DEFAULT_DB_ALIAS) -> bool:
+    """Return whether there is a tenant of this name, which may be any text. This wakes nothing."""
+    connection: Any = connections[using]
+    if not _is_tenant(name, connection):
+        return False
+    try:
+        connection.torpor.database(connection.database_of(name)).info()
+    except NoSuchDatabase:
+        return False
+    return True
+
+
+def template_of(connection: Any) -> str:
+    """Return the name with which :func:`tenant` reaches the template."""
+    return "template" if connection.database_of("") else f"{connection.address.database}-template"
+
+
+def _pattern() -> str:
+    if not (pattern := getattr(settings, "TORPOR_TENANTS", "")):
+        raise ImproperlyConfigured(
+            'set TORPOR_TENANTS to the pattern of their names, such as "t-*"'
+        )
+    return pattern
+
+
+def _is_tenant(name: str, connection: Any) -> bool:
+    """A visitor chooses the name, so it must not lead to the template or to the alias's own
+    data."""
+    database = connection.database_of(name)
+    is_reserved = name == template_of(connection) or database == connection.address.database
+    return fnmatchcase(name, _pattern()) and bool(NAME.fullmatch(database)) and not is_reserved
+
+
+def _checked(name: str, using: str) -> Any:
+    connection = connections[using]
+    if not _is_tenant(name, connection):
+        raise ValueError(
+            f"{name[:64]!r} cannot be a tenant: it must match {_pattern()!r}, and {NAME_RULE}"
+        )
+    return connection

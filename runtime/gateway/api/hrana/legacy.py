@@ -1,0 +1,68 @@
+"""libSQL's first HTTP API, which is older than Hrana. DBeaver's JDBC driver still uses it.
+
+A client posts ``{"statements": […]}`` to the database's own URL. Several statements are one
+transaction. The specification is ``docs/http_api.md`` in libSQL's repository.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+import orjson
+from msgspec import Struct
+
+from runtime import __version__
+from runtime.gateway.api import bodies, statements
+from runtime.gateway.api.hrana.runs import Runs
+from runtime.gateway.edge.exchange import Exchange
+from runtime.requests.calls import Call
+from runtime.sql import lexer
+from runtime.sql.messages import Form, Request, writes
+
+_FORM: Final = Form(rows=True)
+
+
+class _Query(Struct):
+    q: str
+    params: list[bodies.Argument] | dict[str, bodies.Argument] | None = None
+
+
+class _Batch(Struct):
+    statements: list[str | _Query]
+
+
+async def answer(runs: Runs, call: Call, database: str) -> bytes:
+    """Run the statements in the body of ``call``, and return the response. Raises
+    :class:`ApiError`, also for the error of a statement."""
+    queries = [
+        query if isinstance(query, str) else bodies.Statement(query.q, query.params)
+        for query in bodies.decode(call.body, _Batch).statements
+    ]
+    texts = statements.all_given(queries, runs.config)
+    parsed = await statements.parse(call, texts, runs.config, runs.scheduler)
+    if not parsed:
+        return b"[]"
+    # This API has no sessions. After a BEGIN that seemed to succeed, each write would commit alone.
+    statements.check_closed(parsed)
+    wraps = len(texts) > 1 and lexer.CONTROL.isdisjoint(statement.verb for statement in parsed)
+    if wraps:
+        parsed = statements.in_transaction(parsed)
+    request = Request(parsed, _FORM, implicit=wraps, database=database, wake=None)
+    outcome = await runs.execute(call, request, commits=writes(parsed))
+    statements.check(parsed, outcome)
+    results = map(orjson.loads, statements.answers(parsed, outcome))
+    return orjson.dumps([{"results": _shown(result)} for result in results])
+
+
+def _shown(result: dict[str, Any]) -> dict[str, Any]:
+    """The driver reports ``rows_written`` as a statement's count of changed rows."""
+    return {
+        "columns": result.get("columns", []),
+        "rows": result.get("rows", []),
+        "rows_written": result.get("rows_affected", 0),
+    }
+
+
+async def version(exchange: Exchange) -> None:
+    """Respond with a name, a version and a remark, which is the form that the driver expects."""
+    await exchange.respond(f"torpor {__version__} (libSQL's HTTP API)".encode(), "text/plain")

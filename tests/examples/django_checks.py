@@ -1,0 +1,88 @@
+"""Runs inside the example project, by ``manage.py shell``. The tenants t-a and t-b exist."""
+
+import asyncio
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from asgiref.sync import sync_to_async
+from django.contrib.contenttypes.models import ContentType
+from django.db import IntegrityError, OperationalError, transaction
+from django.http import StreamingHttpResponse
+from django.test import AsyncRequestFactory, RequestFactory
+from notes.models import Note
+
+from torpor.django import list_tenants, tenant
+from torpor.django.middleware import TenantMiddleware
+
+NAMES = ["t-a", "t-b"]
+
+
+def texts():
+    return sorted(Note.objects.values_list("text", flat=True))
+
+
+def add_and_roll_back(name, text):
+    Note.objects.create(text=f"{name} {text}")
+    with pytest.raises(IntegrityError), transaction.atomic():  # noqa: PT012
+        Note.objects.create(text="rolled back")
+        Note.objects.create(text=f"{name} {text}")
+
+
+def in_thread(number):
+    with tenant(NAMES[number % 2]):
+        add_and_roll_back(NAMES[number % 2], number)
+
+
+async def in_task(number):
+    with tenant(NAMES[number % 2]):
+        await asyncio.sleep(0)  # All tasks enter their tenants, and then share one connection.
+        await sync_to_async(add_and_roll_back)(NAMES[number % 2], number)
+        assert await Note.objects.filter(text__endswith=f" {number}").aexists()
+
+
+async def in_tasks():
+    await asyncio.gather(*map(in_task, range(6, 10)))
+
+    async def view(_request):
+        return StreamingHttpResponse(note.text async for note in Note.objects.order_by("text")[:1])
+
+    request = AsyncRequestFactory().get("/")
+    request.META["HTTP_HOST"] = "b.localhost"
+    assert [chunk async for chunk in await TenantMiddleware(view)(request)] == [b"t-b 1"]
+
+
+def check():
+    with ThreadPoolExecutor(3) as pool:
+        list(pool.map(in_thread, range(6)))
+    asyncio.run(in_tasks())
+    for first, name in enumerate(NAMES):
+        with tenant(name):
+            assert texts() == [f"{name} {number}" for number in range(first, 10, 2)]
+    assert texts() == []
+
+    def chunks():
+        yield from texts()[:1]
+
+    middleware = TenantMiddleware(lambda _request: StreamingHttpResponse(chunks()))
+    assert list(middleware(RequestFactory().get("/", HTTP_HOST="a.localhost"))) == [b"t-a 0"]
+
+    # An iterator stays with its tenant, while other tenants are used.
+    with tenant("t-a"):
+        for note in Note.objects.iterator(chunk_size=1):
+            with tenant("t-b"):
+                assert note.text not in texts()
+
+    with pytest.raises(transaction.TransactionManagementError), transaction.atomic(), tenant("t-a"):
+        pass
+
+    with tenant("t-b"):
+        ContentType.objects.filter(model="note").update(id=1000)
+    ids = []
+    for name in (*NAMES, *NAMES):
+        with tenant(name):
+            ids.append(ContentType.objects.get_for_model(Note).id == 1000)
+    assert ids == [False, True, False, True]
+
+    with pytest.raises(OperationalError), tenant("t-typo"), transaction.atomic():
+        Note.objects.create(text="lost")
+    assert list_tenants() == NAMES

@@ -1,0 +1,133 @@
+"""The example of ``specs/guide/django.md`` on three real nodes, and the fixtures for pytest."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import signal
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import httpx
+import pytest
+
+from tests.docs.blocks import ROOT, blocks
+from tests.examples.project import Project
+from tests.launcher import Node
+from tests.ports import free_port
+from torpor import Client
+
+pytestmark = pytest.mark.real
+
+SETS_UP, SERVES, USES, MIGRATES, OPENS_SHELL, CLOSES, TESTS = (
+    block for block in blocks("example") if block.page == "specs/guide/django.md"
+)
+SIGNS_UP = """cd saas && python manage.py shell -c '
+from torpor.django import create_tenant
+create_tenant("t-a"), create_tenant("t-b")'
+"""
+DIES_AT_THE_RECORD = """cd saas && python manage.py shell -c '
+import os, signal
+from django.core.management import call_command
+from django.db import connection
+from torpor.django import current_tenant
+
+def die(execute, sql, *rest):
+    if current_tenant() == "t-b" and sql.startswith("INSERT") and "django_migrations" in sql:
+        os.kill(os.getpid(), signal.SIGKILL)
+    return execute(sql, *rest)
+
+with connection.execute_wrapper(die):
+    call_command("migrate_tenants")'
+"""
+
+
+@pytest.fixture
+def here(three: list[Node], tmp_path: Path) -> Project:
+    node, examples = three[0], ROOT / "specs/examples"
+    shutil.copytree(examples / "saas", tmp_path / "saas")
+    shutil.copy(examples / "test_with_forks.py", tmp_path)
+    shutil.copy(Path(__file__).with_name("django_checks.py"), tmp_path / "saas")
+    environment = {
+        "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
+        "TORPOR_URL": node.gateway,
+        "TORPOR_KEY": node.key,
+        "TORPOR_APP": node.app,
+        "PYTHONUNBUFFERED": "1",
+    }
+    return Project(tmp_path, node.app, os.environ | environment)
+
+
+@pytest.fixture
+def client(three: list[Node]) -> Iterator[Client]:
+    with Client(three[1].app, [three[1].gateway], three[1].key) as connected:
+        yield connected
+
+
+def test_example_signs_up_serves_migrates_and_deletes_tenants(
+    here: Project, client: Client
+) -> None:
+    here.follow(SETS_UP)
+    port = str(free_port())
+    with here.start(SERVES.text.replace("3000", port)) as server:
+        assert any("Quit the server" in line for line in server.stdout), server.stderr.read()
+        assert '"Hello"' in here.follow(USES, port=port)
+        with httpx.Client(base_url=f"http://localhost:{port}", timeout=60, verify=False) as http:
+            statuses = [http.post(f"/sign-up/{name}").status_code for name in ("acme", "A", "b")]
+            assert statuses == [409, 400, 201]
+            for label in ("wp-admin", "x" * 63):
+                reply = http.post("/notes", headers={"Host": f"{label}.localhost"})
+                assert reply.status_code == 404
+            assert client.list() == ("main", "main-template", "t-acme", "t-b")
+
+            assert "All 2 tenants are migrated" in here.follow(MIGRATES)
+            assert here.follow(OPENS_SHELL) == "text,is_done\nWelcome,0\nHello,0\n"
+            # The new model has a column that the running server does not know, so it only reads.
+            assert len(http.get("/notes", headers={"Host": "b.localhost"}).json()) == 1
+
+            here.follow(CLOSES, port=port)
+            assert http.get("/notes", headers={"Host": "acme.localhost"}).status_code == 404
+
+    real = client.list()
+    assert real == ("main", "main-template", "t-b")
+    here.follow(TESTS)
+    assert set(client.list()) == {*real, "main-test"}
+
+
+def test_tenants_stay_apart_in_threads_tasks_streams_and_caches(here: Project) -> None:
+    here.follow(SETS_UP)
+    here.run(SIGNS_UP)
+    here.run("cd saas && python manage.py shell -c 'import django_checks; django_checks.check()'")
+
+
+def test_killed_migration_is_resumed_and_one_failing_tenant_stops_no_other(
+    here: Project, client: Client
+) -> None:
+    """Django's own ``migrate`` would have committed the column without its record."""
+    here.follow(SETS_UP)
+    here.run(SIGNS_UP)
+    here.run(MIGRATES.text.rpartition("python manage.py migrate_tenants")[0])
+    client.database("t-a").execute("CREATE TABLE new__notes_note (in_the_way)")
+    with here.start(DIES_AT_THE_RECORD) as killed:
+        assert killed.wait() in (-signal.SIGKILL, 128 + signal.SIGKILL), killed.stderr.read()
+    assert "is_done" not in client.database("t-b").schema()["notes_note"].columns
+
+    with here.start(SETS_UP.text) as failed:
+        assert "1 of 2 tenants have failed" in failed.communicate()[1]
+    assert failed.returncode == 1
+    client.database("t-b").execute("INSERT INTO notes_note (text, is_done) VALUES ('a', 1)")
+    client.database("t-a").execute("DROP TABLE new__notes_note")
+    assert "t-a: 1 migrations\nt-b: 0 migrations" in here.follow(SETS_UP)
+    assert client.database("t-b").query("SELECT is_done FROM notes_note").rows == ((1,),)
+
+
+def test_pytest_fixtures_start_a_node_or_use_the_given_cluster(
+    here: Project, client: Client
+) -> None:
+    (block,) = (block for block in blocks("example") if block.page == "specs/guide/develop.md")
+    # TORPOR_URL may be production, so its key must not matter.
+    assert "2 passed" in here.run(block.text, TORPOR_KEY="not used")
+    given = {f"TORPOR_TEST_{name}": here.environment[f"TORPOR_{name}"] for name in ("URL", "KEY")}
+    assert "2 passed" in here.run(block.text, **given)
+    assert client.list() == ()
