@@ -6,8 +6,8 @@
 #   docker compose exec db1 torpor profile --ca-hash
 #   torpor login https://localhost:9443 --ca-hash sha256:…
 #
-# All nodes run the same command at every start. db1 founds the cluster, and the others join it. If
-# db1 loses its volume while another node runs, it joins too, and founds no second cluster.
+# All nodes run the same command at every start. db1 founds the cluster once the other two report
+# that they have none, and they join it. A node that has lost its volume joins again, also db1.
 
 name: torpor
 
@@ -39,16 +39,12 @@ services:
     volumes: ["db1:/var/lib/torpor"]
   db2:
     <<: *node
-    depends_on:
-      db1: {condition: service_healthy}
     command: [--address=db2]
     hostname: db2
     ports: ["127.0.0.1:9444:9443"]
     volumes: ["db2:/var/lib/torpor"]
   db3:
     <<: *node
-    depends_on:
-      db1: {condition: service_healthy}
     command: [--address=db3]
     hostname: db3
     ports: ["127.0.0.1:9445:9443"]

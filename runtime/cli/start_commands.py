@@ -130,7 +130,7 @@ def _of_new_node(command: Any) -> Any:
     multiple=True,
     metavar="URL",
     help="https://HOST:9345 of each machine that runs this same command, with --token and its own "
-    "--address. The first founds the cluster if no other responds. The others join.",
+    "--address. The first founds the cluster once all others are waiting.",
 )
 def init(token: str, peers: Sequence[str], **options: Any) -> None:
     """Found a new cluster, print the command with which other machines join it, and run its first

@@ -11,8 +11,8 @@ See ``specs/design/security.md#joining-a-cluster``.
 from __future__ import annotations
 
 import secrets
+import sys
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -35,8 +35,9 @@ from runtime.network import identity
 from runtime.network.addresses import advertised_host, parse
 from runtime.network.cluster_ca import ClusterCa
 from runtime.network.join import client, tokens
-from runtime.network.join.client import NoResponse, NotJoined
-from runtime.network.join.server import NEW_TOKEN, instructions, invitation
+from runtime.network.join.client import NotJoined
+from runtime.network.join.peers import find_cluster
+from runtime.network.join.server import NEW_TOKEN, Welcome, instructions, invitation
 from runtime.network.join.tokens import Token
 from runtime.network.keyring import Keyring
 from runtime.node import command
@@ -86,8 +87,8 @@ def init(
         advance: Is called with 1 for each step of a restore.
         starts: The node runs next, and prints how to join it once that works.
         preshared: The text of a join token that the operator has chosen, or empty.
-        peers: The URLs for joining of all machines that get this command. If one has a cluster,
-            this machine joins it. Only the first of them may found one.
+        peers: The URLs for joining of all machines that get this command. See
+            :mod:`runtime.network.join.peers`.
 
     Returns:
         What to print.
@@ -103,7 +104,7 @@ def init(
     if _has_cluster(data_dir):
         settings = _check_repetition(config, changes, options)
         text = f"torpor: {data_dir} has its cluster already\n"
-    elif token and peers and (joined := _join_any(config, changes, peers, token, host)):
+    elif token and peers and (joined := _join_any(config, changes, peers, token)):
         settings, text = load(config, changes, saved=True), joined
     else:
         if config is None and not settings.node.advertise_host and Address(host, 0).local:
@@ -150,23 +151,19 @@ def _check_repetition(
 
 
 def _join_any(
-    config: Path | None, changes: Sequence[str], urls: Sequence[str], token: Token, host: str
+    config: Path | None, changes: Sequence[str], urls: Sequence[str], token: Token
 ) -> str:
-    """Join through the first machine that responds, and return what to print. Return an empty
-    string if none does and this machine, at ``host``, is the first of ``urls``.
-
-    The first machine tries the others too, because after the loss of its disk it must not found a
-    second cluster. Raises :class:`NotJoined`."""
-    hosts = [client.address(url)[0] for url in urls]
-    if host not in hosts:
-        raise NotJoined(f"no --peer has this machine's address, {host}; name it with --address")
-    for url, other in zip(urls, hosts, strict=True):
-        if other != host:
-            with suppress(NoResponse):
-                return _join(config, changes, url, token)
-    if host != hosts[0]:
-        raise NotJoined(f"no other machine responds yet; start {hosts[0]}, and then this one again")
-    return ""
+    """Join the cluster of one of these machines, and return what to print. Return an empty string
+    if this machine has to found it. Raises :class:`NotJoined`."""
+    settings = _settings(config, changes)
+    host, listen = _host(settings), settings.node.join_listen
+    if listen is None:
+        raise NotJoined("--peer needs the setting node.join_listen")
+    command.check_machine(settings)
+    found = find_cluster(
+        urls, token, host, listen, lambda line: sys.stderr.write(f"torpor: {line}\n")
+    )
+    return "" if found is None else _adopt(config, changes, *found, own=host)
 
 
 def _keep(data_dir: Path, token: Token | None) -> None:
@@ -296,17 +293,20 @@ def join(config: Path | None, changes: Sequence[str], url: str, text: str) -> st
     elif token is None:
         raise NotJoined(f"--token is missing, incomplete or no join token; {NEW_TOKEN}")
     else:
-        report = _join(config, changes, url, token)
+        command.check_machine(settings)
+        welcome, own = client.request(url, token)
+        report = _adopt(config, changes, url, welcome, own=own)
     _keep(data_dir, token)
     return report
 
 
-def _join(config: Path | None, changes: Sequence[str], url: str, token: Token) -> str:
+def _adopt(
+    config: Path | None, changes: Sequence[str], url: str, welcome: Welcome, *, own: str
+) -> str:
+    """Set up the data directory as the node at ``url`` has responded, and return what to print.
+    ``own`` is the address from which this machine has reached that node."""
     settings = _settings(config, changes)
     data_dir = settings.node.data_dir
-    command.check_machine(settings)
-    welcome, own = client.request(url, token)
-
     learned = [*welcome.settings, f"discovery.bootstrap_peers={welcome.peers}"]
     keys = data_dir / identity.DIRECTORY
     if welcome.history_secret:

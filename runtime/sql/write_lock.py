@@ -85,8 +85,9 @@ _COMMIT_S: Final = 10.0
 """rqlited gets at least this long for a batch, even if its clients have left by then."""
 _APPLY_STAGE_S: Final = 0.05
 """The timeout of a batch grows by this much for each stage that the batch applies."""
-_ORIGIN_CHARACTERS: Final = 200
-ORIGIN_STATEMENTS: Final = 32
+ORIGIN_CHARACTERS: Final = 200
+ORIGIN_STATEMENTS: Final = 64
+_MORE: Final = "… and more statements"
 _TAKEOVER: Final = "/db/request?noparse&retries=0&transaction"
 """A takeover is no batch: it has no pages, and returns a row. So it is sent over HTTP, and with
 these options a follower forwards it only once."""
@@ -134,12 +135,15 @@ def origin(call: Call, statements: Sequence[Statement], effect: Effect | None) -
     """Return what the Raft log records of a request: only the beginning of each text, no arguments,
     and its effect, which is None if that is unknown."""
     texts = dict.fromkeys(
-        statement.sql[:_ORIGIN_CHARACTERS] for statement in statements if statement.entry >= 0
+        statement.sql[:ORIGIN_CHARACTERS] for statement in statements if statement.entry >= 0
     )
+    listed = [*texts]
+    if len(listed) > ORIGIN_STATEMENTS:
+        listed[ORIGIN_STATEMENTS:] = [_MORE]
     return {
         "request": call.request_id,
         "key": call.caller.key_id,
-        "sql": [*texts][:ORIGIN_STATEMENTS],
+        "sql": listed,
         "effect": msgspec.to_builtins(effect),
     }
 

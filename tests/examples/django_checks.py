@@ -1,17 +1,21 @@
 """Runs inside the example project, by ``manage.py shell``. The tenants t-a and t-b exist."""
 
 import asyncio
+import unittest
 from concurrent.futures import ThreadPoolExecutor
+from itertools import islice
 
 import pytest
 from asgiref.sync import sync_to_async
 from django.contrib.contenttypes.models import ContentType
+from django.core.management import call_command
 from django.db import IntegrityError, OperationalError, transaction
+from django.db.models.signals import pre_migrate
 from django.http import StreamingHttpResponse
-from django.test import AsyncRequestFactory, RequestFactory
+from django.test import AsyncRequestFactory, RequestFactory, SimpleTestCase
 from notes.models import Note
 
-from torpor.django import list_tenants, tenant
+from torpor.django import current_tenant, drop_tenant, list_tenants, tenant
 from torpor.django.middleware import TenantMiddleware
 
 NAMES = ["t-a", "t-b"]
@@ -66,6 +70,29 @@ def check():
     middleware = TenantMiddleware(lambda _request: StreamingHttpResponse(chunks()))
     assert list(middleware(RequestFactory().get("/", HTTP_HOST="a.localhost"))) == [b"t-a 0"]
 
+    def inner_block():
+        try:
+            with tenant("t-b"):
+                yield texts()[0]
+                yield texts()[0]
+            yield "never read"
+        finally:
+            Note.objects.create(text="closed")
+
+    middleware = TenantMiddleware(lambda _request: StreamingHttpResponse(inner_block()))
+    response = middleware(RequestFactory().get("/", HTTP_HOST="a.localhost"))
+    assert list(islice(response, 2)) == [b"t-b 1"] * 2
+    response.close()  # The client has left.
+    with tenant("t-a"):
+        assert "closed" in texts()
+
+    class WithoutDatabase(SimpleTestCase):
+        def runTest(self):
+            with pytest.raises(AssertionError, match="not allowed"):
+                drop_tenant("t-a")
+
+    assert unittest.TextTestRunner().run(unittest.TestSuite([WithoutDatabase()])).wasSuccessful()
+
     # An iterator stays with its tenant, while other tenants are used.
     with tenant("t-a"):
         for note in Note.objects.iterator(chunk_size=1):
@@ -86,3 +113,12 @@ def check():
     with pytest.raises(OperationalError), tenant("t-typo"), transaction.atomic():
         Note.objects.create(text="lost")
     assert list_tenants() == NAMES
+
+    # A tenant that is dropped while all are migrated does not come back.
+    def drop(**_):
+        if current_tenant() == "t-b" and "t-b" in list_tenants():
+            drop_tenant("t-b")
+
+    pre_migrate.connect(drop)
+    call_command("migrate_tenants")
+    assert list_tenants() == ["t-a"]

@@ -81,7 +81,7 @@ def test_example_signs_up_serves_migrates_and_deletes_tenants(
                 assert reply.status_code == 404
             assert client.list() == ("main", "main-template", "t-acme", "t-b")
 
-            assert "All 2 tenants are migrated" in here.follow(MIGRATES)
+            assert "Done. Tenants: 2." in here.follow(MIGRATES)
             assert here.follow(OPENS_SHELL) == "text,is_done\nWelcome,0\nHello,0\n"
             # The new model has a column that the running server does not know, so it only reads.
             assert len(http.get("/notes", headers={"Host": "b.localhost"}).json()) == 1
@@ -118,7 +118,8 @@ def test_killed_migration_is_resumed_and_one_failing_tenant_stops_no_other(
     assert failed.returncode == 1
     client.database("t-b").execute("INSERT INTO notes_note (text, is_done) VALUES ('a', 1)")
     client.database("t-a").execute("DROP TABLE new__notes_note")
-    assert "t-a: 1 migrations\nt-b: 0 migrations" in here.follow(SETS_UP)
+    here.follow(SETS_UP)
+    assert "is_done" in client.database("t-a").schema()["notes_note"].columns
     assert client.database("t-b").query("SELECT is_done FROM notes_note").rows == ((1,),)
 
 
@@ -131,3 +132,16 @@ def test_pytest_fixtures_start_a_node_or_use_the_given_cluster(
     given = {f"TORPOR_TEST_{name}": here.environment[f"TORPOR_{name}"] for name in ("URL", "KEY")}
     assert "2 passed" in here.run(block.text, **given)
     assert client.list() == ()
+
+
+def test_history_finds_a_delete_after_the_many_reads_and_savepoints_of_an_orm(
+    client: Client,
+) -> None:
+    database = client.database("t-a")
+    database.execute("CREATE TABLE t (a); INSERT INTO t VALUES (1)")
+    with database.begin(immediate=True) as transaction:
+        transaction.run(f"SELECT {n}; SAVEPOINT s{n}" for n in range(70))
+        transaction.execute("DELETE FROM t")
+        transaction.run(f"INSERT INTO t VALUES ({n})" for n in range(70))
+    (entry,) = database.history(grep="DELETE FROM t").entries
+    assert entry.statements[-1] == "… and more statements"

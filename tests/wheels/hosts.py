@@ -231,6 +231,7 @@ def compose(root: Path) -> None:
     def up(*started: Host) -> None:
         for host in started:
             host.start(command(host))
+        for host in started:
             host.printed("serving")
             host.run(shlex.join(services[host.name]["healthcheck"]["test"][1:]))
 
@@ -239,7 +240,6 @@ def compose(root: Path) -> None:
         variable, _, token = first.run(f"{makes_token}; cat .env").strip().partition("=")
         for host in nodes:
             host.environment[variable] = token
-        assert "start db1" in second.run(f"! {command(second)} 2>&1"), "only the first may found"
         up(*nodes)
         formed(*nodes)
         key, pin = (
@@ -258,15 +258,19 @@ def compose(root: Path) -> None:
         assert "a row" in first.run(f"{sql} 'SELECT a FROM t'")
 
         # After the loss of its volume, the first machine joins, and founds no second cluster.
-        first.stop()
+        for host in nodes:
+            host.stop()
         shutil.rmtree(first.home / "data")
-        up(first)
-        first.printed()
+        first.start(command(first))
+        first.printed("waiting for the other machines")
+        up(*nodes[1:])
+        assert "joined the cluster" in first.printed()
         assert "a row" in first.run(f"{sql} 'SELECT a FROM t'")
 
         # A rotation ends the token, and repeating the command does not renew it.
         rpc.request(second.home / "data", "secret rotate")
-        second.run(f"{command(second)} --no-start")
+        for given in ("another-" + token, token):
+            second.run(f"{variable}={given} {command(second)} --no-start")
         preshared = Token.parse(token)
         assert preshared is not None
         with pytest.raises(NotJoined, match="rotation"):

@@ -31,7 +31,7 @@ from runtime.gateway.routing.executor import Executor
 from runtime.requests.calls import Call
 from runtime.requests.problems import ApiError
 from runtime.sql import lexer
-from runtime.sql.messages import Failure, Outcome, Request, Statement, Step, encode
+from runtime.sql.messages import Failure, Outcome, Request, Statement, Step, encode, writes
 
 PENDING: Final = "pending~"
 """The token of a pending transaction begins with this."""
@@ -45,7 +45,8 @@ _FINAL: Final = ("sql-error", "sql-refused", "forbidden")
 """A write that fails with one of these in the rehearsal would fail on the new database too."""
 _CONFLICT: Final = Failure(
     "conflict",
-    "another client has created the database since this transaction read it: run it again",
+    "this transaction has read the database before it was created, and now gets other results: "
+    "run it again",
     "SQLITE_BUSY_SNAPSHOT",
 )
 
@@ -92,23 +93,37 @@ async def execute(executor: Executor, call: Call, request: Request) -> Outcome:
     if not request.statements:
         return _answer(request, Outcome([], state=request.state), earlier)
 
-    is_copied = request.statements[0].verb == lexer.PAGES
-    if is_copied and executor.schema_gate.target(call, request.database):
+    verbs = [statement.verb for statement in request.statements]
+    # A step that only ends its transaction need not care whether the database exists by now.
+    only_ends = lexer.ENDS.issuperset(verbs)
+    if earlier and not only_ends and await _exists(executor, call, request.database):
+        commits = writes(request.statements) and not {"commit", "release"}.isdisjoint(verbs)
+        if commits and not request.form.hrana:
+            # The clients of sessions repeat a step whose response was lost. No node remembers a
+            # pending transaction, so the first try of this commit may have created the database.
+            detail = "the database was created meanwhile, perhaps by this commit: check the data"
+            raise ApiError("may-have-committed", detail, may_have_committed=True)
+        return await _create(executor, call, request, earlier)
+    has_tables = executor.schema_gate.target(call, request.database) > 0
+    if has_tables and verbs[0] == lexer.PAGES:
         # A local copy keeps the pages that it gets, so they must be those of a real database.
         return await _create(executor, call, request, earlier)
 
     # Reads have left nothing behind, so only BEGIN and the savepoints are repeated here. Nothing
     # after the first write is rehearsed, because its success already decides.
     control = [s for done in earlier for s in done.statements if s.verb in lexer.CONTROL]
-    writes = [n for n, statement in enumerate(request.statements) if statement.verb in _CREATING]
-    statements = request.statements[: writes[0] + 1] if writes else request.statements
+    first_write = next((n for n, verb in enumerate(verbs) if verb in _CREATING), len(verbs))
+    statements = request.statements[: first_write + 1]
     rehearsal = replace(request, statements=[*control, *statements], step=None, key="", fetch=0)
     outcome = await executor.rehearse(call, rehearsal)
     del outcome.results[: len(control)]
 
     has_failed = len(outcome.results) < len(statements)
-    if writes and not (has_failed and outcome.error and outcome.error.type in _FINAL):
-        return await _create(executor, call, request, earlier)
+    if first_write < len(verbs):
+        is_final = has_failed and outcome.error is not None and outcome.error.type in _FINAL
+        is_last_dml = first_write == len(verbs) - 1 and verbs[-1] in lexer.DML and not has_failed
+        if not (is_final or (is_last_dml and _changed_no_row(request, outcome))):
+            return await _create(executor, call, request, earlier)
     if step is None:
         return outcome
     # A sandbox reports a transaction that is left open as an error after the last statement.
@@ -118,9 +133,28 @@ async def execute(executor: Executor, call: Call, request: Request) -> Outcome:
     if not is_open:
         return _answer(request, outcome, [])
     steps = [*earlier, _Rehearsed(statements[: len(outcome.results) + 1], _digest(outcome))]
-    if len(steps) > _STEPS or len(encode(steps)) > _TOKEN_BYTES:
+    # A client that has requested the write lock relies on the rows that it reads, and may not be
+    # prepared for a conflict. Only a real database has a lock.
+    holds_lock = "begin immediate" in (*verbs, *(statement.verb for statement in control))
+    needs_lock = holds_lock and has_tables and "select" in verbs[: len(outcome.results)]
+    if needs_lock or len(steps) > _STEPS or len(encode(steps)) > _TOKEN_BYTES:
         return await _create(executor, call, request, earlier)
     return _answer(request, outcome, steps)
+
+
+async def _exists(executor: Executor, call: Call, name: str) -> bool:
+    try:
+        await executor.queues.describe(call.app, name, call.deadline)
+    except ApiError as problem:
+        if problem.type != "no-such-database":
+            raise
+        return False
+    return True
+
+
+def _changed_no_row(request: Request, outcome: Outcome) -> bool:
+    before, after = request.state, outcome.state
+    return before is not None and after is not None and before.total_changes == after.total_changes
 
 
 def _answer(request: Request, outcome: Outcome, steps: list[_Rehearsed]) -> Outcome:
@@ -140,18 +174,6 @@ async def _create(
     call = replace(call, creates=True)
     if request.step is None or not earlier:
         return await executor.execute(call, request)
-    commits = any(statement.verb in ("commit", "release") for statement in request.statements)
-    if commits and not request.form.hrana:
-        # The clients of sessions repeat a step whose response was lost. No node remembers a pending
-        # transaction, so the first try of this commit may be what has created the database.
-        try:
-            await executor.queues.describe(call.app, request.database, call.deadline)
-        except ApiError as problem:
-            if problem.type != "no-such-database":
-                raise
-        else:
-            detail = "the database was created meanwhile, perhaps by this commit: check the data"
-            raise ApiError("may-have-committed", detail, may_have_committed=True)
 
     session = ""
     repeating = replace(call, writes=False)

@@ -44,7 +44,7 @@ from runtime.sql.messages import (
     writes,
 )
 from runtime.sql.sandboxes import Crashed, Sandbox, restrict
-from runtime.sql.write_lock import ORIGIN_STATEMENTS, Services, effect_of, origin
+from runtime.sql.write_lock import ORIGIN_CHARACTERS, ORIGIN_STATEMENTS, Services, effect_of, origin
 
 HOLDING_S: Final = 5.0
 IDLE_S: Final = 30.0
@@ -59,6 +59,9 @@ _ENDED: Final = 10_000
 _ENDED_BYTES: Final = 4096
 _WINDOW: Final = 16
 """The minimum number of a step's statements that are sent to its sandbox at a time."""
+_UNLISTED: Final = lexer.READS | {"savepoint", "release"}
+"""The history leaves out a transaction's statements with these verbs. An ORM sends so many that
+they would take the places of the writes, for which an operator searches."""
 _TOKEN: Final = re.compile(
     r"([0-9A-Za-z]+)\.([0-9a-f]{16})\.([0-9a-f]{8,9}-[0-9a-f]{32}-[0-9a-f]{24})\.([a-z0-9_-]+)"
 )
@@ -304,10 +307,10 @@ class Sessions:
                 session.locked_at = self._clock()
                 continue
             for statement in done if session.locked_at is not None else ():
-                if len(session.written) < ORIGIN_STATEMENTS:
-                    session.written[statement.sql] = Statement(
-                        statement.sql, "", entry=statement.entry
-                    )
+                # One statement beyond the limit is kept, so that the history shows that it is cut.
+                if statement.verb not in _UNLISTED and len(session.written) <= ORIGIN_STATEMENTS:
+                    text = statement.sql[:ORIGIN_CHARACTERS]
+                    session.written[text] = Statement(text, "", entry=statement.entry)
             if session.locked_at is not None and not reply.in_transaction:
                 rolled_back = not reply.changes and bool(done) and done[-1].verb == "rollback"
                 if reply.status == "done" and not rolled_back:

@@ -28,8 +28,8 @@ class NotJoined(Exception):
     """This machine has not joined. The text is one line: the cause and what to do."""
 
 
-class NoResponse(NotJoined):
-    """No node responds at the URL."""
+class NotYet(NotJoined):
+    """No node at the URL can admit a machine now, but one may later."""
 
 
 def request(url: str, token: Token) -> tuple[Welcome, str]:
@@ -58,9 +58,9 @@ def request(url: str, token: Token) -> tuple[Welcome, str]:
             f"({error.verify_message}); check the URL, and the clocks of both machines"
         ) from None
     except (ssl.SSLError, http.client.HTTPException, ValueError):
-        raise NotJoined(f"{url} is not a node's port for joining; {_WHICH_URL}") from None
+        raise NotYet(f"{url} is not a node's port for joining; {_WHICH_URL}") from None
     except OSError as error:
-        raise NoResponse(
+        raise NotYet(
             f"{url} is not reachable ({error.strerror or 'timed out'}); check that its node "
             f"runs, and that port {port} is open to this machine"
         ) from None
@@ -98,7 +98,8 @@ def _exchange(url: str, host: str, port: int, authority: str, token: Token) -> t
         raise NotJoined(f"{url} is a gateway for clients; {_WHICH_URL}")
     if response.status != HTTPStatus.OK:
         reason = "".join(filter(str.isprintable, body[:300].decode(errors="replace")))
-        raise NotJoined(f"{url} has rejected this machine: {reason}")
+        kind = NotYet if response.status == HTTPStatus.SERVICE_UNAVAILABLE else NotJoined
+        raise kind(f"{url} has rejected this machine: {reason}")
     if not hmac.compare_digest(proof.encode(), token.response_proof(certificate, body).encode()):
         raise NotJoined(
             f"{url} does not have the cluster's current secret, and may be a retired machine; "

@@ -77,24 +77,34 @@ class Token:
 
 
 def keep(data_dir: Path, token: Token, cluster_secret: bytes) -> None:
-    """Have the node accept a preshared token for as long as this is the cluster's secret. A token
-    that it has already is not renewed: a container repeats its command, and would otherwise let a
-    retired machine back in after a rotation. Raises OSError."""
-    if _read(data_dir)[:16] != token.secret:
-        content = token.secret + hmac.digest(cluster_secret, token.secret, "sha256")
-        write_atomic(data_dir / DIRECTORY / _FILE, content, durable=True, private=True)
+    """Have the node accept a preshared token, in place of any earlier one. Raises OSError.
+
+    The token is bound to the cluster's secret of the time when the node first got it. A container
+    repeats its command, and a deployment may be rolled back. Neither may let a retired machine back
+    in after a rotation."""
+    bindings = _read(data_dir)
+    binding = bindings.pop(token.secret, hmac.digest(cluster_secret, token.secret, "sha256"))
+    bindings[token.secret] = binding
+    content = "".join(f"{secret.hex()} {bound.hex()}\n" for secret, bound in bindings.items())
+    write_atomic(data_dir / DIRECTORY / _FILE, content.encode(), durable=True, private=True)
 
 
 def kept(data_dir: Path, cluster_secret: bytes) -> Token | None:
     """Return the preshared token that the node accepts, if any. Raises OSError."""
-    content = _read(data_dir)
-    secret, binding = content[:16], content[16:]
+    if not (bindings := _read(data_dir)):
+        return None
+    secret, binding = bindings.popitem()
     is_current = hmac.compare_digest(binding, hmac.digest(cluster_secret, secret, "sha256"))
     return Token("", 0, secret) if is_current else None
 
 
-def _read(data_dir: Path) -> bytes:
+def _read(data_dir: Path) -> dict[bytes, bytes]:
+    """Return the binding of each token that the node has had, by its secret, with the newest
+    last."""
     try:
-        return (data_dir / DIRECTORY / _FILE).read_bytes()
+        words = [*map(bytes.fromhex, (data_dir / DIRECTORY / _FILE).read_text("ascii").split())]
+        return dict(zip(words[::2], words[1::2], strict=True))
     except FileNotFoundError:
-        return b""
+        return {}
+    except ValueError:
+        raise OSError(f"{_FILE} is damaged: delete it, and choose a new token") from None

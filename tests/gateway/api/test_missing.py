@@ -6,6 +6,7 @@ from __future__ import annotations
 import base64
 import sqlite3
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -95,7 +96,7 @@ def test_transaction_that_has_read_the_missing_database_conflicts_with_its_creat
         with pytest.raises(dbapi.OperationalError, match="run it again"):
             reader.execute("CREATE TABLE only_if_empty (a)")
         reader.rollback()
-        blind.execute("CREATE TABLE second (a)")
+        blind.execute("CREATE TABLE second AS SELECT * FROM first")
         blind.commit()
     assert [table.name for table in client.database("new").schema().tables] == ["first", "second"]
 
@@ -167,10 +168,22 @@ def test_missing_database_of_a_migration_set_has_its_tables_and_a_first_insert_c
                 assert client.list() == ()
             script = ["INSERT INTO t VALUES (0)", "BEGIN", READS[1]]
             assert outcomes(connection, script) == ["IntegrityError", False, [], True, [(0,)], True]
+            assert connection.execute("DELETE FROM t WHERE a = 7").rowcount == 0
             assert client.list() == ()
             connection.execute("INSERT INTO t VALUES (1)")
             connection.commit()
         assert client.database("t-1").query(READS[1]).rows == ((0,), (1,))
+
+        def count_up(_number: int) -> None:
+            with connect(node, "t-2") as connection:
+                connection.execute("BEGIN IMMEDIATE")
+                (highest,) = connection.execute("SELECT max(a) FROM t").fetchone()
+                connection.execute("INSERT INTO t VALUES (?)", [highest + 1])
+                connection.commit()
+
+        with ThreadPoolExecutor(4) as pool:
+            list(pool.map(count_up, range(4)))
+        assert client.database("t-2").query("SELECT max(a) FROM t").scalar() == 4
 
         # Django would apply such a migration a second time.
         client.database("django").execute("CREATE TABLE django_migrations (name)")
@@ -217,6 +230,8 @@ def test_requests_of_dbeavers_jdbc_driver_are_answered(http: httpx.Client, clien
         "results": {"columns": [], "rows": [], "rows_written": 2}
     }
     assert "no such table" in post(CREATES[1], "DELETE FROM u")["error"]
+    assert "no such table" in post(f"{CREATES[1]}; DELETE FROM u")["error"]
+    assert "results" in post("SELECT 1e999")[0]
     assert "error" in post("BEGIN"), "the next statements would commit one by one"
     (read,) = post({"q": "SELECT a FROM t WHERE a IS NOT :a", "params": {"a": None}})
     assert (read["results"]["columns"], read["results"]["rows"]) == (["a"], [[2**62], ["é"]])

@@ -187,7 +187,7 @@ def decommission(admin: Admin, peer: str | None, *, undo: bool) -> None:
 )
 @pass_admin
 def wait(admin: Admin, timeout: str) -> None:
-    """Wait until any one node can be stopped without a failed request.
+    """Wait until any one node can be stopped while all databases stay available.
 
     Run it before you stop a node for a restart or an upgrade. It checks that all nodes are up, and
     that all replicas have caught up. It wakes hibernating databases whose replicas are behind."""

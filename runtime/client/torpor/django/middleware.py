@@ -5,7 +5,10 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator, Iterator
+from contextvars import Context, copy_context
+from functools import partial
 from typing import Any
 
 from asgiref.sync import iscoroutinefunction, markcoroutinefunction, sync_to_async
@@ -46,7 +49,7 @@ class TenantMiddleware:
         if not exists(name):
             return _not_found()
         with tenant(name):
-            return _streaming_in(name, self._get_response(request))
+            return _keep_context(self._get_response(request))
 
     async def _call_async(self, request: Any) -> Any:
         name = await sync_to_async(self._tenant_of)(request)
@@ -55,7 +58,7 @@ class TenantMiddleware:
         if not await sync_to_async(exists)(name):
             return _not_found()
         with tenant(name):
-            return _streaming_in(name, await self._get_response(request))
+            return _keep_context(await self._get_response(request))
 
 
 def _not_found() -> HttpResponseNotFound:
@@ -63,29 +66,31 @@ def _not_found() -> HttpResponseNotFound:
     return HttpResponseNotFound("There is no such tenant.\n", content_type="text/plain")
 
 
-def _streaming_in(name: str, response: Any) -> Any:
-    """Keep a streaming response in its tenant. The server reads it after the middleware has
-    returned, so its queries would go to the database in ``NAME``."""
+def _keep_context(response: Any) -> Any:
+    """Keep a streaming response in the current tenant. The server reads and closes it after the
+    middleware has returned, so its queries would go to the database in ``NAME``."""
     if response.streaming and getattr(response, "file_to_stream", None) is None:
-        wrap = _chunks_async if response.is_async else _chunks
-        response.streaming_content = wrap(name, response.streaming_content)
+        context = copy_context()
+        if response.is_async:
+            response.streaming_content = _chunks_async(context, response._iterator)
+        else:
+            response.streaming_content = _chunks(context, response.streaming_content)
+        response.close = partial(context.run, response.close)
     return response
 
 
-def _chunks(name: str, content: Iterator[bytes]) -> Iterator[bytes]:
-    while True:
-        # The block ends before each yield, or the server's thread would stay in this tenant.
-        with tenant(name):
-            chunk = next(content, None)
-        if chunk is None:
-            return
+def _chunks(context: Context, content: Iterator[bytes]) -> Iterator[bytes]:
+    while (chunk := context.run(next, content, None)) is not None:
         yield chunk
 
 
-async def _chunks_async(name: str, content: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-    while True:
-        with tenant(name):
-            chunk = await anext(content, None)
-        if chunk is None:
-            return
-        yield chunk
+async def _chunks_async(context: Context, content: Any) -> AsyncIterator[Any]:
+    async def next_chunk() -> Any:
+        return await anext(content, None)
+
+    try:
+        while (chunk := await asyncio.create_task(next_chunk(), context=context)) is not None:
+            yield chunk
+    finally:
+        if hasattr(content, "aclose"):
+            await asyncio.create_task(content.aclose(), context=context)

@@ -52,7 +52,7 @@ def drop_tenant(name: str, *, using: str = DEFAULT_DB_ALIAS) -> None:
 
 def list_tenants(*, using: str = DEFAULT_DB_ALIAS) -> list[str]:
     """Return the names of all tenants, in ascending order. This wakes none of them."""
-    connection: Any = connections[using]
+    connection = _connection(using)
     prefix = connection.database_of("")
     databases = connection.torpor.list(prefix=prefix + _pattern().partition("*")[0])
     names = (database.removeprefix(prefix) for database in databases)
@@ -61,7 +61,7 @@ def list_tenants(*, using: str = DEFAULT_DB_ALIAS) -> list[str]:
 
 def exists(name: str, *, using: str = DEFAULT_DB_ALIAS) -> bool:
     """Return whether there is a tenant of this name, which may be any text. This wakes nothing."""
-    connection: Any = connections[using]
+    connection = _connection(using)
     if not _is_tenant(name, connection):
         return False
     try:
@@ -74,6 +74,14 @@ def exists(name: str, *, using: str = DEFAULT_DB_ALIAS) -> bool:
 def template_of(connection: Any) -> str:
     """Return the name with which :func:`tenant` reaches the template."""
     return "template" if connection.database_of("") else f"{connection.address.database}-template"
+
+
+def _connection(using: str) -> Any:
+    """Return an alias's connection, if the running code may use it. A test that has no test
+    database still has the real settings, and Django stops it only when it opens a cursor."""
+    connection = connections[using]
+    connection.cursor().close()
+    return connection
 
 
 def _pattern() -> str:
@@ -93,7 +101,7 @@ def _is_tenant(name: str, connection: Any) -> bool:
 
 
 def _checked(name: str, using: str) -> Any:
-    connection = connections[using]
+    connection = _connection(using)
     if not _is_tenant(name, connection):
         raise ValueError(
             f"{name[:64]!r} cannot be a tenant: it must match {_pattern()!r}, and {NAME_RULE}"

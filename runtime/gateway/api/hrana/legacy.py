@@ -6,10 +6,10 @@ transaction. The specification is ``docs/http_api.md`` in libSQL's repository.
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
-import orjson
-from msgspec import Struct
+import msgspec
+from msgspec import Raw, Struct
 
 from runtime import __version__
 from runtime.gateway.api import bodies, statements
@@ -31,6 +31,15 @@ class _Batch(Struct):
     statements: list[str | _Query]
 
 
+class _Result(Struct):
+    """The members of Torpor's own result that this API has. The driver reports ``rows_written`` as
+    a statement's count of changed rows."""
+
+    columns: list[str] = []
+    rows: list[Raw] = []
+    rows_affected: int = 0
+
+
 async def answer(runs: Runs, call: Call, database: str) -> bytes:
     """Run the statements in the body of ``call``, and return the response. Raises
     :class:`ApiError`, also for the error of a statement."""
@@ -44,23 +53,20 @@ async def answer(runs: Runs, call: Call, database: str) -> bytes:
         return b"[]"
     # This API has no sessions. After a BEGIN that seemed to succeed, each write would commit alone.
     statements.check_closed(parsed)
-    wraps = len(texts) > 1 and lexer.CONTROL.isdisjoint(statement.verb for statement in parsed)
+    wraps = len(parsed) > 1 and lexer.CONTROL.isdisjoint(statement.verb for statement in parsed)
     if wraps:
         parsed = statements.in_transaction(parsed)
     request = Request(parsed, _FORM, implicit=wraps, database=database, wake=None)
     outcome = await runs.execute(call, request, commits=writes(parsed))
     statements.check(parsed, outcome)
-    results = map(orjson.loads, statements.answers(parsed, outcome))
-    return orjson.dumps([{"results": _shown(result)} for result in results])
-
-
-def _shown(result: dict[str, Any]) -> dict[str, Any]:
-    """The driver reports ``rows_written`` as a statement's count of changed rows."""
-    return {
-        "columns": result.get("columns", []),
-        "rows": result.get("rows", []),
-        "rows_written": result.get("rows_affected", 0),
-    }
+    results = (
+        msgspec.json.decode(text, type=_Result) for text in statements.answers(parsed, outcome)
+    )
+    shown = [
+        {"columns": result.columns, "rows": result.rows, "rows_written": result.rows_affected}
+        for result in results
+    ]
+    return msgspec.json.encode([{"results": result} for result in shown])
 
 
 async def version(exchange: Exchange) -> None:

@@ -16,6 +16,7 @@ def tenant_of(request):
     return f"t-{label}" if dot else None
 
 
+@transaction.non_atomic_requests
 @require_POST
 def sign_up(_request, name):
     try:
@@ -40,6 +41,7 @@ def notes(request):
     return JsonResponse(list(Note.objects.order_by("id").values()), safe=False)
 
 
+@transaction.non_atomic_requests
 @require_POST
 def close_account(_request):
     drop_tenant(current_tenant() or "")

@@ -10,6 +10,7 @@ command again resumes it.
 from __future__ import annotations
 
 from contextlib import ExitStack, nullcontext
+from functools import partial
 from typing import Any
 
 from django.core.management import BaseCommand, CommandError, call_command
@@ -32,7 +33,6 @@ class _AtomicMigrate(migrate.Command):
 
     def handle(self, *args: Any, **options: Any) -> None:
         self._using = options["database"]
-        self.applied = 0
         with ExitStack() as self._transaction:
             super().handle(*args, **options)
 
@@ -44,14 +44,22 @@ class _AtomicMigrate(migrate.Command):
             # SQLite can switch foreign keys off only outside a transaction.
             self._transaction.enter_context(connection.constraint_checks_disabled())
             self._transaction.enter_context(transaction.atomic(self._using))
-            records = MigrationRecorder(connection).migration_qs
-            is_applied = records.filter(app=migration.app_label, name=migration.name).exists()
-            if is_applied and action == "apply_start":
-                raise CommandError(f"another process has applied {migration} meanwhile")
+            records = set(MigrationRecorder(connection).migration_qs.values_list("app", "name"))
+            own = migration.replaces or [(migration.app_label, migration.name)]
+            is_applied = any(tuple(key) in records for key in own)
+            if is_applied == (action == "apply_start"):
+                raise CommandError(f"another process has run {migration} meanwhile")
         elif action in ("apply_success", "unapply_success"):
             self._transaction.close()
-            self.applied += 1
         super().migration_progress_callback(action, migration, fake)
+
+
+def _unless_dropped(name: str, using: str, execute: Any, sql: str, *rest: Any) -> Any:
+    """Keep Django from creating a tenant again that was dropped during the run. It would do so with
+    its table of records, which every migration reads first."""
+    if sql.startswith('CREATE TABLE "django_migrations"') and not exists(name, using=using):
+        raise CommandError(f"{name} was dropped")
+    return execute(sql, *rest)
 
 
 class Command(BaseCommand):
@@ -80,29 +88,33 @@ class Command(BaseCommand):
             tried.update(names)
             for name in names:
                 try:
-                    # Migrating a tenant that was dropped meanwhile would create it again.
-                    if exists(name, using=using):
+                    with connections[using].execute_wrapper(partial(_unless_dropped, name, using)):
                         self._migrate(name, options)
                 except Exception as error:  # noqa: BLE001 (a migration may raise anything)
-                    failed.append(name)
-                    self.stderr.write(f"{name}: {type(error).__name__}: {error}")
+                    if exists(name, using=using):
+                        failed.append(name)
+                        self.stderr.write(f"{name}: {type(error).__name__}: {error}")
         if failed:
             raise CommandError(
                 f"{len(failed)} of {len(tried)} tenants have failed. Fix them, and run this again"
             )
-        self.stdout.write(f"All {len(tried)} tenants are migrated.")
+        self.stdout.write(f"Done. Tenants: {len(tried)}.")
 
     def _migrate(self, name: str | None, options: dict[str, Any]) -> None:
-        using, command = options["database"], _AtomicMigrate()
+        using = options["database"]
         target = filter(None, (options["app_label"], options["migration_name"]))
         verbosity = max(0, options["verbosity"] - 1)
+        if options["verbosity"]:
+            self.stdout.write(f"Migrating {name or connections[using].address.database}")
+            self.stdout.flush()
         with nullcontext() if name is None else tenant(name, using=using):
             try:
                 call_command(
-                    command, *target, database=using, interactive=False, verbosity=verbosity
+                    _AtomicMigrate(),
+                    *target,
+                    database=using,
+                    interactive=False,
+                    verbosity=verbosity,
                 )
             finally:
                 connections[using].close()
-        if options["verbosity"]:
-            shown = name or connections[using].address.database
-            self.stdout.write(f"{shown}: {command.applied} migrations")
