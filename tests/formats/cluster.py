@@ -103,6 +103,9 @@ async def _work(place: Path, nodes: list[Node]) -> dict[str, object]:
     async with AsyncAdmin([first.gateway], key) as admin:
         await admin.revoke_key(revoked["id"])
         await admin.push_migrations(place / "migrations", "t-*")
+        with trio.fail_after(60):
+            while (await admin.list_migrations())[0].state != "done":  # noqa: ASYNC110
+                await trio.sleep(POLL_INTERVAL)
 
     async with AsyncClient(APP, [first.gateway], key, retry_timeout=60) as client:
         for name in ("t-asleep", "t-awake", "t-restored", "t-dropped"):
