@@ -246,7 +246,7 @@ _CLAIMS = '"aud":"torpor","app":"a","scope":"read","database":"d","database_id":
 ANONYMOUS = Parser(
     "anonymous",
     {
-        "path": lambda data: http.serves(data.decode(errors="replace")),
+        "path": lambda data: http.serves("POST", data.decode(errors="replace")),
         "host": lambda data: http.database_of(None, {b"host": data}, "example.com"),
         "bearer": lambda data: authentication.presented({b"authorization": data}),
         "token": _token,
