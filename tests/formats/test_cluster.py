@@ -75,8 +75,9 @@ async def test_upgraded_cluster_keeps_its_data_history_credentials_and_backup(
         # A file of 0.3.0 may have deleted values, so it gets local copies only after a VACUUM.
         nodes[0].keys[APP] = notes["key"]
         async with nodes[0].client() as http:
-            assert "run VACUUM" in (await http.post("/db/t-awake/pull-updates")).text
-            await http.post("/v1/database/exec", json={"database": "t-awake", "sql": "VACUUM"})
+            if release.name == "0.3.0":
+                assert "run VACUUM" in (await http.post("/db/t-awake/pull-updates")).text
+                await http.post("/v1/database/exec", json={"database": "t-awake", "sql": "VACUUM"})
             assert (await http.post("/db/t-awake/pull-updates")).status_code == 200
 
         await cluster.backed_up(nodes)

@@ -18,7 +18,7 @@ from runtime.pages.outer import Damaged, OuterFile, opened
 from runtime.sql.sandbox import limits
 from runtime.sql.sandbox.dump import dump
 from runtime.sql.sandbox.framing import READY, TOO_LARGE, send
-from runtime.sql.sandbox.sqlite_file import connected
+from runtime.sql.sandbox.sqlite_file import connected, uri
 
 _MEMORY: Final = 1 << 30
 
@@ -34,7 +34,7 @@ def export(outer: OuterFile, into: Path) -> None:
         with connected(inner) as database:
             database.execute("PRAGMA trusted_schema = OFF; PRAGMA synchronous = OFF")
             # Unlike VACUUM, this keeps all row ids.
-            database.execute("VACUUM INTO ?", [f"{into.absolute().as_uri()}?reserve=0"])
+            database.execute("VACUUM INTO ?", [f"{uri(into)}?reserve=0"])
     finally:
         inner.unlink(missing_ok=True)
     convert.append_trailer(into, metadata)

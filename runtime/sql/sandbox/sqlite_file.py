@@ -9,6 +9,7 @@ from collections.abc import Iterable, Sequence
 from contextlib import AbstractContextManager, closing
 from pathlib import Path
 from typing import Any, Final, Protocol
+from urllib.parse import quote
 
 import apsw
 
@@ -37,9 +38,15 @@ def connected(file: Path | str = ":memory:") -> AbstractContextManager[Database]
     return closing(connection)
 
 
+def uri(file: Path) -> str:
+    """Return a file's URI. Since Python 3.13, ``Path.as_uri`` imports a module when it is called,
+    which a confined sandbox cannot do."""
+    return f"file://{quote(bytes(file.absolute()))}"
+
+
 def immutable(file: Path) -> str:
     """The URI with which SQLite reads this file without locks, and writes nothing beside it."""
-    return f"{file.absolute().as_uri()}?immutable=1"
+    return f"{uri(file)}?immutable=1"
 
 
 def count(database: Database, table: str) -> int:
