@@ -58,7 +58,7 @@ from typing import Final, Literal, NamedTuple
 
 
 class Operation(NamedTuple):
-    """``path`` is below ``/v1/admin/``. The result is a list, in pages, if ``many`` is true."""
+    """``path`` is that of its endpoint, if any. With ``many``, the result is a list in pages."""
 
     method: Literal["GET", "POST"]
     path: str
@@ -90,7 +90,7 @@ def operations(target: Path) -> str:
     for name, declared in OPERATIONS.items():
         flags = ", many=True" * declared.many + ", only_on_node=True" * (declared.access == "node")
         fields = f"{declared.method!r}, {declared.path!r}, {declared.timeout_s}{flags}"
-        rows += f"{name!r}: Operation({fields}),\n" if declared.access != "database" else ""
+        rows += f"{name!r}: Operation({fields}),\n"
     return ruff(f"{_OPERATIONS_HEAD}{{\n{rows}}}\n", target, "format")
 
 

@@ -7,7 +7,7 @@ from typing import Final, Literal, NamedTuple
 
 
 class Operation(NamedTuple):
-    """``path`` is below ``/v1/admin/``. The result is a list, in pages, if ``many`` is true."""
+    """``path`` is that of its endpoint, if any. With ``many``, the result is a list in pages."""
 
     method: Literal["GET", "POST"]
     path: str
@@ -50,6 +50,15 @@ OPERATIONS: Final = {
     "secret rotate": Operation("POST", "secret/rotate", 30.0),
     "audit": Operation("GET", "audit", 30.0),
     "top": Operation("GET", "top", 30.0),
+    "history": Operation("GET", "history", 3600.0),
+    "resolve": Operation("GET", "resolve", 3600.0),
+    "bookmark": Operation("POST", "bookmark", 3600.0),
+    "bookmarks": Operation("GET", "bookmarks", 3600.0),
+    "fork": Operation("POST", "fork", 3600.0),
+    "restore": Operation("POST", "restore", 3600.0),
+    "bookmark delete": Operation("POST", "delete-bookmark", 3600.0),
+    "present": Operation("GET", "", 3600.0),
+    "materialize": Operation("GET", "", 3600.0),
     "dropped": Operation("GET", "database/dropped", 30.0, many=True),
     "undrop": Operation("POST", "database/undrop", 3600.0),
     "erase": Operation("POST", "database/erase", 60.0),
@@ -59,6 +68,9 @@ OPERATIONS: Final = {
     "import": Operation("POST", "", 3600.0, only_on_node=True),
     "import end": Operation("GET", "", 30.0, only_on_node=True),
     "create new": Operation("POST", "", 30.0, only_on_node=True),
+    "history rows": Operation("GET", "history-rows", 3600.0),
+    "log for revert": Operation("GET", "", 3600.0),
+    "changes": Operation("GET", "changes", 3600.0),
     "changed": Operation("GET", "database/changed", 330.0),
     "query all": Operation("POST", "database/query-all", 3600.0),
     "migrate check": Operation("POST", "migration/check", 3600.0),
