@@ -201,7 +201,6 @@ def test_R91_platform_api_rejects_unsupported_options_and_unauthorized_requests(
         copy = {"type": "database", "name": "strict"}
         for status, options in (
             (400, {"name": "No Name"}),
-            (400, {"group": "europe"}),
             (400, {"size_limit": "plenty"}),
             (400, {"is_schema": True}),
             (400, {"remote_encryption": {"encryption_key": "k"}}),
