@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any, Final, Literal
+from typing import Annotated, Final
 
 from msgspec import Meta, Raw, Struct, field
 
 from runtime.requests.operations import PAGE, OfApp, Operation, Text
+from runtime.requests.values import Argument, BigIntegers
 
 
 class QueryAll(OfApp, frozen=True, kw_only=True):
@@ -16,8 +17,8 @@ class QueryAll(OfApp, frozen=True, kw_only=True):
 
     match: Text = "*"
     sql: Annotated[str, Meta(min_length=1, max_length=64 << 10)]
-    args: list[Any] | dict[str, Any] = field(default_factory=list[Any])
-    big_integers: Literal["number", "text"] = "number"
+    args: list[Argument] | dict[str, Argument] = field(default_factory=list[Argument])
+    big_integers: BigIntegers = "number"
     timeout: Annotated[float, Meta(gt=0, le=60)] = 5.0
     cursor: Text = ""
     limit: Annotated[int, Meta(ge=1, le=PAGE)] = PAGE

@@ -121,7 +121,7 @@ class FleetQuery(Service):
             plan = migrations.plan if migrations.target else Plan()
             query = Query(
                 given.sql,
-                given.args,
+                msgspec.to_builtins(given.args),
                 plan,
                 migrations.target,
                 given.timeout,

@@ -458,7 +458,7 @@ def test_R70_management_api_conforms_to_its_openapi_document(
         def run(case: schemathesis.Case, headers: Any) -> None:
             case.headers.clear()
             reply = case.call(base_url=three.urls[0], headers=headers, verify=str(ca))
-            assert reply.status_code < 500
+            assert reply.status_code < 500, reply.text
             case.validate_response(reply, checks=wanted)
 
         run(headers=headers)

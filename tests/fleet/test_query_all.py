@@ -109,6 +109,18 @@ def test_big_integers_are_sent_as_text_on_request(nodes: list[Node], client: Cli
     assert response.json()["items"][0]["rows"] == [[1, str(1 << 60)]]
 
 
+def test_arguments_are_those_of_a_query(nodes: list[Node], client: Client) -> None:
+    tenant(client, "arguments", 0)
+    values = (None, -(2**63), 0.5, float("inf"), "é", b"\x00\xff")
+    (found,) = client.query_all("SELECT ?, ?, ?, ?, ?, ?", values, match="arguments")
+    assert found.rows.rows == (values,)
+    url = f"{nodes[0].gateway}/v1/admin/database/query-all"
+    for invalid in (2**63, 2**64, [1], {"text": "a"}):
+        body = {"match": "arguments", "sql": "SELECT ?", "args": [invalid]}
+        response = httpx.post(url, json=body, headers={"X-API-Key": nodes[0].key}, timeout=30)
+        assert response.status_code == 400, response.text
+
+
 def test_second_query_compares_as_the_databases_do_and_converts_no_value(
     nodes: list[Node], client: Client
 ) -> None:

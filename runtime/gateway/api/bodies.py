@@ -19,25 +19,14 @@ from runtime.changes.operations import Preview
 from runtime.history.operations import Point
 from runtime.requests.operations import Name, Named, RowLimit, Text
 from runtime.requests.problems import ApiError
+from runtime.requests.values import Argument, BigIntegers, Integer, Typed
 from runtime.sql.messages import Failure, State
 
-Integer = Annotated[int, Meta(ge=-(2**63), le=2**63 - 1)]
-
-
-class Typed(Struct, frozen=True, gc=False, forbid_unknown_fields=True):
-    """Bytes as ``base64``. In an argument also an infinite number, as ``real``."""
-
-    base64: bytes | msgspec.UnsetType = msgspec.UNSET
-    real: Literal["Infinity", "-Infinity"] | msgspec.UnsetType = msgspec.UNSET
-
-
-Argument = None | bool | Integer | float | str | Typed
 Arguments = list[Argument] | dict[str, Argument] | None
 """An array for ``?``, an object for ``:name``."""
 
 Consistency = Literal["weak", "strong", "none"]
 Format = Literal["items", "rows"]
-BigIntegers = Literal["number", "text"]
 
 
 Reading = Annotated[str, Meta(extra_json_schema={"minLength": 1, "examples": ["SELECT 1 AS x"]})]

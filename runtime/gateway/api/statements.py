@@ -16,6 +16,7 @@ from runtime.gateway.api import bodies
 from runtime.gateway.callers.scheduler import Scheduler
 from runtime.requests.calls import Call
 from runtime.requests.problems import ApiError
+from runtime.requests.values import Argument, Typed
 from runtime.sql import lexer
 from runtime.sql.messages import Failure, Form, Outcome, Request, Result, Statement
 
@@ -42,8 +43,8 @@ def all_given(queries: Sequence[str | bodies.Statement], config: WorkerConfig) -
     ]
 
 
-def _value(value: bodies.Argument) -> Any:
-    if not isinstance(value, bodies.Typed):
+def _value(value: Argument) -> Any:
+    if not isinstance(value, Typed):
         return value
     if (value.base64 is msgspec.UNSET) == (value.real is msgspec.UNSET):
         raise ApiError(

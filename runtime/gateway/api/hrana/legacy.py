@@ -16,6 +16,7 @@ from runtime.gateway.api import bodies, statements
 from runtime.gateway.api.hrana.runs import Runs
 from runtime.gateway.edge.exchange import Exchange
 from runtime.requests.calls import Call
+from runtime.requests.values import Argument
 from runtime.sql import lexer
 from runtime.sql.messages import Form, Request, writes
 
@@ -24,7 +25,7 @@ _FORM: Final = Form(rows=True)
 
 class _Query(Struct):
     q: str
-    params: list[bodies.Argument] | dict[str, bodies.Argument] | None = None
+    params: list[Argument] | dict[str, Argument] | None = None
 
 
 class _Batch(Struct):
