@@ -136,7 +136,7 @@ class InnerFile(File):
         count, stored_count = self._count, self._stored_count
         first = self._page(1)
         assert not count or (first[16:21], layout.page_count(first)) == (_LAYOUT, count)
-        trunks, free, was_free = self._freelists()
+        free, was_free = self._freelists()
         rows = 0  # This counts how many more rows the outer file will have.
         for number in sorted({*free, *range(count + 1, stored_count + 1)} - was_free):
             if number <= stored_count and number != layout.LOCK_BYTE_PAGE:
@@ -151,7 +151,7 @@ class InnerFile(File):
             if old is FREE and not allocated:
                 continue
             rows += allocated
-            new = _normalized(number, self._page(number), is_trunk=number in trunks)
+            new = _normalized(number, self._page(number))
             if allocated or new != old[:USABLE]:
                 yield _difference(number, old, new)
         # A page that is in use without a row would make every replica look damaged.
@@ -159,24 +159,23 @@ class InnerFile(File):
             len(free) - len(was_free)
         )
 
-    def _freelists(self) -> tuple[set[int], set[int], set[int]]:
+    def _freelists(self) -> tuple[set[int], set[int]]:
         """Compare the new freelist with the stored one. SQLite only changes its beginning, so both
         are read up to the first trunk page that was not written.
 
         Returns:
-            The trunk pages and the leaves of that part of the new list, and the leaves of that part
-            of the stored list."""
-        trunks, free, was_free = set[int](), set[int](), set[int]()
+            The leaves of that part of the new list, and those of the stored list."""
+        free = set[int]()
+        was_free = set[int]()
         common = layout.first_trunk(self._page(1)) if self._count else 0
         while common in self._offsets:
-            trunks.add(common)
             common, leaves = layout.read_trunk(self._page(common))
             free.update(leaves)
         trunk = layout.first_trunk(self.outer.page(1))
         while trunk not in (0, common):
             trunk, leaves = layout.read_trunk(self.outer.page(trunk))
             was_free.update(leaves)
-        return trunks, free, was_free
+        return free, was_free
 
     # The methods of apsw.VFSFile.
 
@@ -235,13 +234,10 @@ def _with_counters(first_page: bytes, counter: int) -> bytes:
     return b"".join((first_page[:24], value, first_page[28:92], value, first_page[96:]))
 
 
-def _normalized(number: int, page: bytes, *, is_trunk: bool) -> bytes:
+def _normalized(number: int, page: bytes) -> bytes:
     """Return the bytes of a page that are stored."""
     if number == 1:  # Without its counters, most commits leave the first page unchanged.
         page = _with_counters(page, 0)
-    elif is_trunk:
-        # After its list of leaves, a trunk still has the deleted rows from before it was freed.
-        page = page[: 8 + 4 * len(layout.read_trunk(page)[1])].ljust(USABLE, b"\0")
     return page[:USABLE]
 
 

@@ -87,7 +87,9 @@ MISTAKES = {
     "only one trunk page is read": Mistake(
         inner, "while common in self._offsets:", "if common in self._offsets:", 1
     ),
-    "trunk page keeps deleted rows": Mistake(inner, "elif is_trunk:", "elif False:"),
+    "trunk page keeps deleted rows": Mistake(
+        connection, "PRAGMA secure_delete = ON", "PRAGMA secure_delete = OFF"
+    ),
     "page of zeros gets no row": Mistake(inner, "if allocated or new !=", "if new !="),
     "range is one byte short": Mistake(inner, "new[begin:end]", "new[begin : end - 1]"),
     "spill loses what was in memory": Mistake(
