@@ -28,7 +28,6 @@ from tests.bench.failover import failover
 from tests.bench.figures import BenchFailed, Figure
 from tests.bench.fleet import fleet
 from tests.bench.followed import followed
-from tests.bench.idle import idle
 from tests.bench.lifecycle import lifecycle
 from tests.bench.neighbours import neighbours
 from tests.bench.query import CASES, query
@@ -140,10 +139,6 @@ def _parsed(arguments: Sequence[str] | None) -> Any:
     command = commands.add_parser("failover", help="how long a write waits when its leader fails")
     command.add_argument("--runs", type=_at_least(1), default=7, help="of each fault (default: 7)")
     command.set_defaults(run=_failover, shown=("runs",), beside="")
-
-    command = commands.add_parser("idle", help="CPU time of replicas that are awake and unused")
-    command.add_argument("--seconds", type=_at_least(1), default=15, help="(default: 15)")
-    command.set_defaults(run=_idle, shown=("seconds",), beside="")
 
     command = commands.add_parser("followed", help="files and CPU time after many followed writes")
     command.add_argument("--writes", type=_at_least(1), default=50_000, help="(default: 50000)")
@@ -271,10 +266,6 @@ async def _lifecycle(directory: Path, given: Any, console: Console) -> list[Figu
 
 async def _failover(directory: Path, given: Any, console: Console) -> list[Figure]:
     return await failover(directory, given.runs, console)
-
-
-async def _idle(directory: Path, given: Any, console: Console) -> list[Figure]:
-    return await idle(directory, given.seconds, console)
 
 
 async def _followed(directory: Path, given: Any, console: Console) -> list[Figure]:

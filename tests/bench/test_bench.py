@@ -151,11 +151,8 @@ def test_port_blocks_of_one_machine_never_share_a_port() -> None:
 
 @pytest.mark.real
 @pytest.mark.long
-@pytest.mark.parametrize("arguments", ["failover --runs 1", "idle --seconds 1"])
-async def test_benchmarks_behind_the_readmes_other_figures_run(
-    tmp_path: Path, arguments: str
-) -> None:
-    code, report = await bench(tmp_path, *arguments.split())
+async def test_failover_benchmark_reports_its_figures(tmp_path: Path) -> None:
+    code, report = await bench(tmp_path, "failover", "--runs", "1")
     assert code == 0, report
     assert all(figure["value"] > 0 for figure in report["figures"].values())
 
