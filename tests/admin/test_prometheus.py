@@ -38,6 +38,9 @@ def test_failing_writes_of_a_libsql_client_fire_an_alert_and_constraints_do_not(
     (tmp_path / "prometheus.yml").write_text(yaml.safe_dump(config))
     shutil.copy(CONFIGS / "alerts.yaml", tmp_path)
     program = shutil.which("prometheus") or Path(sys.prefix) / "bin/prometheus"
+    # Debian's build has its own defaults for both paths, in /etc and /var.
+    options = ["--config.file=prometheus.yml", "--storage.tsdb.path=data"]
+    options.append(f"--web.listen-address=127.0.0.1:{web}")
 
     def query(expression: str) -> list[object]:
         with suppress(httpx.HTTPError):
@@ -47,16 +50,15 @@ def test_failing_writes_of_a_libsql_client_fire_an_alert_and_constraints_do_not(
 
     async def until(expression: str) -> None:
         with trio.fail_after(360):  # The rule waits for two minutes.
-            while not query(expression):  # noqa: ASYNC110
+            while not query(expression):
+                assert server.poll() is None, "Prometheus has exited"
                 await trio.sleep(1)
 
     each = [{"metrics": {"listen": f"127.0.0.1:{metrics}"}}, {}, {}]
     with (
         blocking_cluster(tmp_path / "nodes", each=each) as (first, *others),
         project(tmp_path / "project", first).start(WRITES) as writer,
-        subprocess.Popen(
-            [program, f"--web.listen-address=127.0.0.1:{web}"], cwd=tmp_path
-        ) as server,
+        subprocess.Popen([program, *options], cwd=tmp_path) as server,
     ):
         try:
             assert writer.stdout.readline() == "created\n", writer.stderr.read()

@@ -3,12 +3,13 @@
 import asyncio
 import unittest
 from concurrent.futures import ThreadPoolExecutor
+from io import StringIO
 from itertools import islice
 
 import pytest
 from asgiref.sync import sync_to_async
 from django.contrib.contenttypes.models import ContentType
-from django.core.management import call_command
+from django.core.management import CommandError, call_command
 from django.db import IntegrityError, OperationalError, transaction
 from django.db.models.signals import pre_migrate
 from django.http import StreamingHttpResponse
@@ -120,5 +121,17 @@ def check():
             drop_tenant("t-b")
 
     pre_migrate.connect(drop)
-    call_command("migrate_tenants")
+    call_command("migrate_tenants", stdout=(output := StringIO()))
     assert list_tenants() == ["t-a"]
+    assert "Done. Tenants: 1." in output.getvalue()
+
+    # Another process reverses a migration, after this one has planned to do the same.
+    def reverse_first(**_):
+        if current_tenant() == "t-a":
+            pre_migrate.disconnect(reverse_first)
+            call_command("migrate", "notes", "zero", verbosity=0)
+
+    pre_migrate.connect(reverse_first)
+    with pytest.raises(CommandError, match="1 of 1 tenants"):
+        call_command("migrate_tenants", "notes", "zero", stderr=(output := StringIO()))
+    assert "another process has run notes." in output.getvalue()

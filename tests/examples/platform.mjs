@@ -26,7 +26,10 @@ await assert.rejects(databases.create(template.name), { status: 409, message: /a
 const original = await open(template);
 await original.batch(["CREATE TABLE users (name)", "INSERT INTO users VALUES ('Ada')"], "write");
 
+// A program may name any group of its account at Turso, but must not get all databases for it.
+await assert.rejects(databases.list({ group: "europe" }), { message: /cannot list the group/ });
 const tenant = await databases.create("platform-tenant", {
+  group: "europe",
   seed: { type: "database", name: template.name },
 });
 const writer = await open(tenant, { expiration: "2w" });

@@ -244,7 +244,7 @@ class Objects:
                 raise Missing(f"the object {name} is missing") from None
             cause = " ".join(str(error).partition("Debug source")[0].split())[:400]
             # Without a key, the client falls back to the metadata service of an EC2 machine.
-            if "169.254.169.254" in cause and not os.environ.get("AWS_ACCESS_KEY_ID"):
+            if "/latest/api/token" in cause and not os.environ.get("AWS_ACCESS_KEY_ID"):
                 cause = (
                     "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY are not set in the node's "
                     "environment, and this machine has no instance role"

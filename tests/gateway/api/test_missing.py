@@ -199,6 +199,19 @@ def test_missing_database_of_a_migration_set_has_its_tables_and_a_first_insert_c
     assert listed(app="torpor-system") == {"torpor-system"}
 
 
+def test_operators_read_of_a_missing_database_is_audited(three: list[Node]) -> None:
+    node = three[0]
+    key = blocking(node_rpc, node, "key create", scope="operator")["key"]
+    address = f"torpor://:{key}@{node.gateway.removeprefix('http://')}/{node.app}/guessed"
+    with closing(dbapi.connect(address, isolation_level=None)) as connection:
+        assert connection.execute(READS[0]).fetchall() == [(0,)]
+    with Admin([node.gateway], key) as admin:
+        entries = admin.audit(app=node.app).entries
+    assert ("guessed", "no-such-database") in [
+        (entry.arguments.get("name"), entry.outcome) for entry in entries
+    ]
+
+
 def test_commit_of_a_pending_transaction_is_not_applied_twice(
     http: httpx.Client, client: Client
 ) -> None:

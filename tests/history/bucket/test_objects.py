@@ -15,6 +15,7 @@ from runtime.history.bucket.objects import Missing, Objects, Unavailable
 from runtime.network import identity
 from runtime.settings.load import SettingsError, load
 from tests.history.bucket.seaweed import Seaweed
+from tests.ports import free_port
 
 SECRET, OTHER = Secret(b"a" * 32), Secret(b"b" * 32)
 CLUSTER = "c" * 32
@@ -116,6 +117,15 @@ def test_s3_server_that_hangs_or_rejects_the_key_gives_a_clear_error(
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "wrong")
     with pytest.raises(Unavailable, match=r"403|SignatureDoesNotMatch"):
         Objects(s3, CLUSTER, SECRET).put("x", [b""])
+
+
+def test_missing_credentials_are_named_in_the_error(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in [name for name in os.environ if name.startswith("AWS_")]:
+        monkeypatch.delenv(name)
+    for name in ("AWS_METADATA_ENDPOINT", "AWS_ENDPOINT_URL"):
+        monkeypatch.setenv(name, f"http://127.0.0.1:{free_port()}")
+    with pytest.raises(Unavailable, match="AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY are not"):
+        Objects("s3://backups/torpor", CLUSTER, SECRET).put("x", [b""])
 
 
 def test_obstore_is_loaded_before_a_thread_can_make_the_first_request() -> None:

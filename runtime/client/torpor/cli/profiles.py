@@ -12,7 +12,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from attrs import Factory, asdict, define, evolve, field, frozen
-from attrs.validators import instance_of
+from attrs.validators import deep_iterable, deep_mapping, instance_of
 
 from torpor.cli.errors import Unusable
 
@@ -24,11 +24,16 @@ class Profile:
     url: str = field(validator=instance_of(str))
     """The first URL of the login. A profile of 0.3.0 has no other."""
     key: str = field(validator=instance_of(str), repr=False)
-    ca: str = ""
+    ca: str = field(default="", validator=instance_of(str))
     """PEM of the certificates to trust; empty for the system's."""
-    more_urls: tuple[str, ...] = field(default=(), converter=tuple[str, ...])
+    more_urls: tuple[str, ...] = field(
+        default=(), converter=tuple[str, ...], validator=deep_iterable(instance_of(str))
+    )
     """The other URLs of the login."""
-    reported: dict[str, str] = field(factory=dict[str, str], validator=instance_of(dict))
+    reported: dict[str, str] = field(
+        factory=dict[str, str],
+        validator=deep_mapping(instance_of(str), instance_of(str), instance_of(dict)),
+    )
     """The gateways that the cluster has reported, by the peer id of their node."""
 
     @property
@@ -65,7 +70,7 @@ class Profile:
 
 @define
 class Profiles:
-    current: str = ""
+    current: str = field(default="", validator=instance_of(str))
     profiles: dict[str, Profile] = Factory(dict[str, Profile])
 
     def named(self, name: str) -> Profile:

@@ -153,7 +153,11 @@ class DatabaseWrapper(sqlite.DatabaseWrapper):
         self._tenant, self.connected_to = scope.current_tenant(self.alias), self.current_database()
         conn_params = conn_params | {"client_factory": lambda *_, **__: self.torpor}
         # The key is not among the parameters, because error reports show local variables.
-        connection = dbapi.connect(key=self.settings_dict["PASSWORD"], **conn_params)
+        try:
+            connection = dbapi.connect(key=self.settings_dict["PASSWORD"], **conn_params)
+        except dbapi.InterfaceError as error:
+            # Django expects a DatabaseError for any wrong password, also for a malformed one.
+            raise dbapi.OperationalError(str(error)) from None
         for command in filter(str.strip, self.init_commands):
             connection.execute(command)
         return connection

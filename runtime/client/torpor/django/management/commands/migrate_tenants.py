@@ -94,11 +94,13 @@ class Command(BaseCommand):
                     if exists(name, using=using):
                         failed.append(name)
                         self.stderr.write(f"{name}: {type(error).__name__}: {error}")
+        # Tenants that were dropped meanwhile do not count.
+        total = len(tried.intersection(list_tenants(using=using)))
         if failed:
             raise CommandError(
-                f"{len(failed)} of {len(tried)} tenants have failed. Fix them, and run this again"
+                f"{len(failed)} of {total} tenants have failed. Fix them, and run this again"
             )
-        self.stdout.write(f"Done. Tenants: {len(tried)}.")
+        self.stdout.write(f"Done. Tenants: {total}.")
 
     def _migrate(self, name: str | None, options: dict[str, Any]) -> None:
         using = options["database"]
