@@ -95,6 +95,7 @@ async def test_R68_node_wait_names_a_follower_that_runs_but_is_behind(three: lis
 
 
 @pytest.mark.long
+@pytest.mark.alone
 async def test_R68_rolling_restart_with_60_tenants_fails_no_request(tmp_path: Path) -> None:
     """Five requests a second go to the nodes that are ready, as behind a load balancer. They have
     no idempotency key, and are not retried."""

@@ -27,7 +27,7 @@ from tests.node.command import node as run_node
 from tests.ports import free_port
 from torpor import AsyncClient
 
-pytestmark = [pytest.mark.real, pytest.mark.long]
+pytestmark = [pytest.mark.real, pytest.mark.long, pytest.mark.alone]
 
 
 @define

@@ -11,7 +11,7 @@ import trio
 
 from runtime.machine.directories import Directories
 from tests.cli.command import torpor
-from tests.launcher import APP, Node, single_node
+from tests.launcher import APP, POLL_INTERVAL, Node, single_node
 
 pytestmark = pytest.mark.real
 
@@ -45,7 +45,8 @@ async def test_R51_unknown_replica_directory_is_kept_until_an_operator_drops_it(
         assert other.exists()
         assert (await torpor(w, *command.split()[1:], "--yes"))[0] == 0
         with trio.fail_after(20):
-            await w.until(lambda line: not other.exists())
+            while other.exists():  # noqa: ASYNC110
+                await trio.sleep(POLL_INTERVAL)
         undrop = ("undrop", f"{APP}/orders", "--into", "found")
         code, text = await torpor(w, *undrop)
         assert (code, "may lack writes" in text) == (1, True), text

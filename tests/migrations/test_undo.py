@@ -503,7 +503,10 @@ def dump(query: Callable[[str], Any]) -> list[Any]:
 
 def plain_dump(*statements: str) -> list[Any]:
     with closing(sqlite3.connect(":memory:")) as database:
-        database.executescript(";".join(("PRAGMA foreign_keys = ON", *statements)))
+        for sql in statements:
+            # In Torpor, DROP TABLE runs as if foreign keys were off (specs/reference/sql.md).
+            database.execute(f"PRAGMA foreign_keys = {int(not sql.startswith('DROP TABLE'))}")
+            database.executescript(sql)
         return dump(lambda sql: database.execute(sql).fetchall())
 
 
