@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import os
+import sqlite3
 import subprocess
 from collections import Counter
 from collections.abc import Generator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from itertools import count
 from pathlib import Path
 
@@ -15,7 +17,8 @@ import pytest
 import trio
 
 from runtime.spawned.cluster import node_rpc
-from tests.launcher import POLL_INTERVAL, Node, cluster, event
+from tests.cluster.actions import import_file
+from tests.launcher import POLL_INTERVAL, Node, cluster, event, single_node
 from tests.syscalls import frozen
 from tests.waits import own_rows, until_asleep, until_leader, until_rows
 
@@ -46,13 +49,17 @@ async def read(client: httpx.AsyncClient, consistency: str) -> Counter[int]:
 
 
 @contextmanager
-def faulty_disk(process: psutil.Process, fault: str) -> Generator[None]:
-    """Inject a fault into every fsync of the process, with the strace that ``make test-tools``
-    provides."""
-    calls = ["-e", "trace=fdatasync,fsync", "-e", f"inject=fdatasync,fsync:{fault}"]
-    command = ["strace", "-f", "-q", "-p", str(process.pid), *calls]
-    with subprocess.Popen(command, stderr=subprocess.DEVNULL) as tracer:
+def faulty_disk(
+    process: psutil.Process, fault: str, calls: str = "fdatasync,fsync"
+) -> Generator[None]:
+    """Inject a fault into these system calls of the process, with the strace that
+    ``make test-tools`` provides."""
+    options = ["-e", f"trace={calls}", "-e", f"inject={calls}:{fault}", "-o", os.devnull]
+    command = ["strace", "-f", "-p", str(process.pid), *options]
+    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as tracer:
         try:
+            assert tracer.stderr is not None
+            assert "attached" in tracer.stderr.readline()
             yield
         finally:
             tracer.kill()
@@ -178,3 +185,15 @@ async def test_follower_catches_up_after_a_failed_write_has_deadlocked_its_leade
                     break
             await follower.until(event("follower stuck"), since=since, within=40)
             await until_rows(follower, range(await write_for(0) + 1))
+
+
+@pytest.mark.tools
+async def test_import_succeeds_although_the_deletion_of_its_upload_is_slow(tmp_path: Path) -> None:
+    """Deleting gigabytes can take longer than a worker's lease from its node, which is 5 s."""
+    with closing(sqlite3.connect(tmp_path / "users.db")) as file:
+        file.executescript("CREATE TABLE t AS SELECT 1 AS n")
+    async with single_node(tmp_path / "node") as node:
+        (worker,) = node.workers()
+        with faulty_disk(worker, "delay_enter=6s:when=1", calls="unlinkat"):
+            await import_file(node, tmp_path / "users.db", within=60)
+        assert await node.rows("users", "SELECT n FROM t") == [{"n": 1}]

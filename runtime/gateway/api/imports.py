@@ -17,8 +17,8 @@ from __future__ import annotations
 
 import asyncio
 import shutil
-from collections.abc import AsyncIterator
-from contextlib import suppress
+from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import ExitStack, asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -66,7 +66,7 @@ class Imports:
             raise ApiError("storage-low", "this node is short of disk: import through another one")
         self.sql.storage.check_quota(call.app)
         try:
-            with uploads.place(Path(self.sql.config.uploads)) as place:
+            async with _upload_directory(Path(self.sql.config.uploads)) as place:
                 await self._receive(upload, place / uploads.UPLOADED)
                 now = asyncio.get_running_loop().time()
                 call = msgspec.structs.replace(call, deadline=now + call.timeout_s)
@@ -216,6 +216,17 @@ class Imports:
         as_node = msgspec.structs.replace(call, caller=NODE_ITSELF)
         arguments = orjson.dumps({"app": call.app, "name": name} | given)
         return await self.sql.queues.operate(operation, as_node, arguments)
+
+
+@asynccontextmanager
+async def _upload_directory(parent: Path) -> AsyncGenerator[Path]:
+    """Like :func:`uploads.place`, but delete the files in a thread. For gigabytes that takes
+    seconds, in which the worker would serve nobody, and lose its lease from the node."""
+    stack = ExitStack()
+    try:
+        yield stack.enter_context(uploads.place(parent))
+    finally:
+        await asyncio.to_thread(stack.close)
 
 
 def _derived(call: Call, endpoint: str, **body: object) -> Call:
