@@ -214,7 +214,22 @@ def _retry_delay(turn: Turn, replica: Replica) -> int:
     return limits.ELECTION_RETRY + _jitter(turn, replica)
 
 
+def _has_to_wait(turn: Turn) -> bool:
+    """Return whether this node lags, and already holds as many rounds as it may.
+
+    When a node stops, all its databases need a leader at once. Their rounds would delay each
+    other's responses beyond the deadline, and their repetitions would keep it so."""
+    if not overload.lags(turn.state):
+        return False
+    elections = (turn.state.replicas[awake].process.election for awake in turn.state.awake)
+    rounds = sum(election is not None and election.candidate == turn.me for election in elections)
+    return rounds >= overload.start_slots(turn.state)
+
+
 def _request_votes(turn: Turn, replica: Replica, election: Election) -> None:
+    if _has_to_wait(turn):
+        turn.after("election", replica.incarnation, _retry_delay(turn, replica))
+        return
     if election.suspects or not election.leader:
         election.rounds += 1
     if election.rounds >= limits.PRE_VOTE_ROUNDS:

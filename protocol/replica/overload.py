@@ -5,8 +5,8 @@ runs takes CPU time even while nobody uses it, and a slow one takes more, for el
 So beyond some number of running databases, a machine would never recover
 (``specs/design/overload.md#short-of-cpu-time``).
 
-- A node that *lags* puts off what can wait. It runs fewer starts at a time, and lets paused
-  databases stay awake.
+- A node that *lags* puts off what can wait. It runs fewer starts and pre-votes at a time, and lets
+  paused databases stay awake.
 - A node is *strained* if it lags more, and many databases run. Then it rejects wakes and creations,
   its gateway workers shed load, and it rarely checks a leader for a slow query. All that ends as
   soon as enough databases have paused."""

@@ -264,8 +264,12 @@ async def confirms_leadership(run: Run, address: str, seconds: float) -> bool:
 
     async def ask(scope: trio.CancelScope) -> None:
         nonlocal confirmed
-        while not await _leads(run, address):  # noqa: ASYNC110 (another process)
-            await trio.sleep(seconds / _STEPS)
+        # Try only twice. Each try is a TLS handshake, and when a node stops, the followers of all
+        # its databases check at once. More tries would delay the pre-votes that they wait for.
+        if not await _leads(run, address):
+            await trio.sleep(seconds / 2)
+            if not await _leads(run, address):
+                return
         confirmed = True
         scope.cancel()
 

@@ -6,7 +6,7 @@ from typing import Final
 
 from protocol.config import Config
 from protocol.hibernate import current
-from protocol.replica import admission, overload
+from protocol.replica import admission, election, overload
 from protocol.state.node import NodeState
 from protocol.state.replica import Replica
 from protocol.turn import Turn
@@ -44,6 +44,12 @@ OVERLOAD: Final[tuple[Ablation, ...]] = (
         "a node that lags runs as many starts as ever",
         replaced(overload, "start_slots", all_starts),
         UnitTest("replica/test_overload", "test_node_that_lags_runs_one_start_at_a_time"),
+    ),
+    Ablation(
+        "start-limit",
+        "a node that lags holds the pre-votes of all its databases at once",
+        replaced(election, "_has_to_wait", nothing),
+        UnitTest("replica/test_overload", "test_node_that_lags_holds_one_pre_vote_at_a_time"),
     ),
     Ablation(
         "running-limit",
