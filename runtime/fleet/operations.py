@@ -6,8 +6,7 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Raw, Struct, field
 
-from runtime.requests.operations import PAGE, OfApp, Operation, Text
-from runtime.requests.values import Argument, BigIntegers
+from runtime.requests.operations import PAGE, Argument, BigIntegers, OfApp, Operation, Text
 
 
 class QueryAll(OfApp, frozen=True, kw_only=True):

@@ -5,6 +5,5 @@ The gateway, the node and the command line all use these declarations.
 - ``operations`` says how a feature declares an operation, and ``registry`` collects them all.
 - ``calls`` describes a request while it is served: its caller, its limits and its fate.
 - ``problems`` lists the ways in which a request can fail.
-- ``values`` describes SQL values in JSON.
 - ``rates`` limits how many requests a client or a peer may send.
 """

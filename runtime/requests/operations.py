@@ -52,6 +52,18 @@ Name = Annotated[
     ),
 ]
 """This only describes a name. :mod:`runtime.requests.calls` checks it."""
+Integer = Annotated[int, Meta(ge=-(2**63), le=2**63 - 1)]
+
+
+class Typed(Struct, frozen=True, gc=False, forbid_unknown_fields=True):
+    """Bytes as ``base64``. In an argument also an infinite number, as ``real``."""
+
+    base64: bytes | msgspec.UnsetType = msgspec.UNSET
+    real: Literal["Infinity", "-Infinity"] | msgspec.UnsetType = msgspec.UNSET
+
+
+Argument = None | bool | Integer | float | str | Typed
+BigIntegers = Literal["number", "text"]
 
 
 class Rejected(Exception):

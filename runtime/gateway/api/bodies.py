@@ -17,9 +17,17 @@ from msgspec import Meta, Struct
 
 from runtime.changes.operations import Preview
 from runtime.history.operations import Point
-from runtime.requests.operations import Name, Named, RowLimit, Text
+from runtime.requests.operations import (
+    Argument,
+    BigIntegers,
+    Integer,
+    Name,
+    Named,
+    RowLimit,
+    Text,
+    Typed,
+)
 from runtime.requests.problems import ApiError
-from runtime.requests.values import Argument, BigIntegers, Integer, Typed
 from runtime.sql.messages import Failure, State
 
 Arguments = list[Argument] | dict[str, Argument] | None

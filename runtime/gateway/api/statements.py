@@ -15,8 +15,8 @@ from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.api import bodies
 from runtime.gateway.callers.scheduler import Scheduler
 from runtime.requests.calls import Call
+from runtime.requests.operations import Argument, Typed
 from runtime.requests.problems import ApiError
-from runtime.requests.values import Argument, Typed
 from runtime.sql import lexer
 from runtime.sql.messages import Failure, Form, Outcome, Request, Result, Statement
 

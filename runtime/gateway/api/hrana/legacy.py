@@ -16,7 +16,7 @@ from runtime.gateway.api import bodies, statements
 from runtime.gateway.api.hrana.runs import Runs
 from runtime.gateway.edge.exchange import Exchange
 from runtime.requests.calls import Call
-from runtime.requests.values import Argument
+from runtime.requests.operations import Argument
 from runtime.sql import lexer
 from runtime.sql.messages import Form, Request, writes
 
