@@ -5,7 +5,7 @@ See ``specs/design/hibernation.md#elections``."""
 from __future__ import annotations
 
 import random
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import ExitStack, asynccontextmanager, suppress
 from pathlib import Path
 
@@ -158,7 +158,8 @@ async def test_P80_quiet_databases_fail_over_and_no_default_read_is_stale(
             assert len(await node.rows(name, "SELECT n FROM t")) >= rows
 
 
-# Faults of one port. The three stories share a cluster, since it needs a network of its own.
+# Faults of one port. Each story has a cluster of its own, because a node that was cut off may
+# still become unhealthy, and restart its replica, after the cut has ended.
 
 
 def cut_off(service: Service, node: Node, others: list[Node]) -> ExitStack:
@@ -190,10 +191,10 @@ async def leader_without_its_raft_port_releases_a_write(nodes: list[Node]) -> No
     leader, followers = await roles(nodes)
     leader.forget_log()
     with cut_off("raft", leader, followers):
-        await leader.execute("users", INSERT, [6])
+        await leader.execute("users", INSERT, [1])
         await leader.until(event("leader steps down"))
         await until_leader(followers)
-    await until_rows(leader, range(1, 7))
+    await until_rows(leader, [1])
 
 
 async def survivors_elect_without_messages_between_their_nodes(nodes: list[Node]) -> None:
@@ -202,22 +203,30 @@ async def survivors_elect_without_messages_between_their_nodes(nodes: list[Node]
         node.forget_log()
     with cut_off("libp2p", survivors[0], survivors[1:]):
         await leader.killed()
-        await survivors[0].execute("users", INSERT, [7])
+        await survivors[0].execute("users", INSERT, [1])
         deposed = event(
             "election started", because="a majority has no leader, and their nodes are silent"
         )
         assert sum(node.count(deposed) for node in survivors)
         for node in survivors:
-            assert len(await node.rows("users", "SELECT n FROM t")) == 7
+            assert len(await node.rows("users", "SELECT n FROM t")) == 1
 
 
 @pytest.mark.private_network
-async def test_P81_database_recovers_when_only_raft_or_only_libp2p_is_cut(tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    "story",
+    [
+        follower_catches_up_without_a_query,
+        leader_without_its_raft_port_releases_a_write,
+        survivors_elect_without_messages_between_their_nodes,
+    ],
+)
+async def test_P81_database_recovers_when_only_raft_or_only_libp2p_is_cut(
+    tmp_path: Path, story: Callable[[list[Node]], Awaitable[None]]
+) -> None:
     switch()
     with ExitStack() as stack:
         cables = [stack.enter_context(cable(number)) for number in (1, 2, 3)]
         async with cluster(tmp_path, cables=cables, hibernation_timeout="0") as nodes:
             await nodes[0].execute("users", CREATE)
-            await follower_catches_up_without_a_query(nodes)
-            await leader_without_its_raft_port_releases_a_write(nodes)
-            await survivors_elect_without_messages_between_their_nodes(nodes)
+            await story(nodes)

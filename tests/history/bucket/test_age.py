@@ -10,6 +10,7 @@ import pytest
 
 from runtime.history.bucket.restore_test import SCRATCH
 from runtime.history.bucket.service import DIRECTORY
+from runtime.machine.directories import matching
 from runtime.spawned.cluster import node_rpc
 from tests.cli.command import torpor
 from tests.clocks import DAY, WallClocks, wall_clocks
@@ -40,7 +41,7 @@ def files_with(text: bytes, nodes: list[Node]) -> set[str]:
     """Return the names of the replicas' files that contain this text."""
     names = set[str]()
     for node in nodes:
-        for file in node.data.glob(f"{node.app}_users/**/*"):
+        for file in matching(node.data, f"{node.app}_users/**/*"):
             with suppress(FileNotFoundError, IsADirectoryError):
                 if text in file.read_bytes():
                     names.add(file.name)
