@@ -112,14 +112,9 @@ def _check_quoted_names(connection: _Connection, sql: str) -> None:
 
 
 def _arguments(given: list[Any] | dict[str, Any]) -> list[Any] | dict[str, Any]:
-    try:
-        if isinstance(given, dict):
-            return {name: from_json(value) for name, value in given.items()}
-        return [*map(from_json, given)]
-    except (KeyError, TypeError, ValueError):
-        raise Failed(
-            "bad-request", "an argument that is an object has either base64 or real"
-        ) from None
+    if isinstance(given, dict):
+        return {name: from_json(value) for name, value in given.items()}
+    return [*map(from_json, given)]
 
 
 def _explained(error: Failed, seconds: float) -> Failed:

@@ -61,6 +61,10 @@ class Typed(Struct, frozen=True, gc=False, forbid_unknown_fields=True):
     base64: bytes | msgspec.UnsetType = msgspec.UNSET
     real: Literal["Infinity", "-Infinity"] | msgspec.UnsetType = msgspec.UNSET
 
+    def __post_init__(self) -> None:
+        if (self.base64 is msgspec.UNSET) == (self.real is msgspec.UNSET):
+            raise ValueError("an argument that is an object must have either base64 or real")
+
 
 Argument = None | bool | Integer | float | str | Typed
 BigIntegers = Literal["number", "text"]

@@ -115,7 +115,7 @@ def test_arguments_are_those_of_a_query(nodes: list[Node], client: Client) -> No
     (found,) = client.query_all("SELECT ?, ?, ?, ?, ?, ?", values, match="arguments")
     assert found.rows.rows == (values,)
     url = f"{nodes[0].gateway}/v1/admin/database/query-all"
-    for invalid in (2**63, 2**64, [1], {"text": "a"}):
+    for invalid in (2**63, 2**64, [1], {"text": "a"}, {}, {"base64": "", "real": "Infinity"}):
         body = {"match": "arguments", "sql": "SELECT ?", "args": [invalid]}
         response = httpx.post(url, json=body, headers={"X-API-Key": nodes[0].key}, timeout=30)
         assert response.status_code == 400, response.text

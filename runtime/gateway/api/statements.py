@@ -46,10 +46,6 @@ def all_given(queries: Sequence[str | bodies.Statement], config: WorkerConfig) -
 def _value(value: Argument) -> Any:
     if not isinstance(value, Typed):
         return value
-    if (value.base64 is msgspec.UNSET) == (value.real is msgspec.UNSET):
-        raise ApiError(
-            "bad-request", "an argument that is an object must have either base64 or real"
-        )
     return {"Infinity": math.inf, "-Infinity": -math.inf}.get(value.real or "", value.base64)
 
 

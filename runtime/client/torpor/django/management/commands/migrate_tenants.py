@@ -84,7 +84,8 @@ class Command(BaseCommand):
 
         # List the tenants again at the end, because one may have been forked from the old template.
         tried, failed = set[str](), list[str]()
-        while names := [name for name in list_tenants(using=using) if name not in tried]:
+        while not tried.issuperset(tenants := list_tenants(using=using)):
+            names = [name for name in tenants if name not in tried]
             tried.update(names)
             for name in names:
                 try:
@@ -94,8 +95,7 @@ class Command(BaseCommand):
                     if exists(name, using=using):
                         failed.append(name)
                         self.stderr.write(f"{name}: {type(error).__name__}: {error}")
-        # Tenants that were dropped meanwhile do not count.
-        total = len(tried.intersection(list_tenants(using=using)))
+        total = len(tenants)  # Those that were dropped meanwhile do not count.
         if failed:
             raise CommandError(
                 f"{len(failed)} of {total} tenants have failed. Fix them, and run this again"
