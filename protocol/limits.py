@@ -158,6 +158,9 @@ PRE_VOTE_ROUNDS: Final = 4
 """How many pre-votes a member holds in quick succession when it has lost its leader."""
 ELECTION_RETRY: Final = 1 * SECOND
 """Further pre-votes, and any after a campaign, follow after once to twice this time."""
+CAMPAIGN_DELAY: Final = 1 * SECOND
+"""How long after its pre-vote a campaign may begin. A busy node needs a large part of this time to
+connect to its rqlited, and a campaign that misses it wastes the pre-vote."""
 CAMPAIGN_DOUBLINGS: Final = 2
 """That time doubles with each campaign of the member, but only this often."""
 YIELDED_ROUNDS: Final = 8
@@ -178,7 +181,7 @@ READ_LEASE: Final = 350 * MILLISECOND
 different speeds."""
 LEASE_SHARED: Final = 10 * MILLISECOND
 """A node sends another one at most one request for a lease within this time."""
-SUPPORT_BINDS: Final = 2 * SECOND
+SUPPORT_BINDS: Final = 2 * SECOND + CAMPAIGN_DELAY
 """A member that has supported a candidate vouches for no other node for this long."""
 LEADERS_PAGE: Final = 400
 """How many databases one message about leases or leaders names."""
@@ -377,7 +380,7 @@ assert KNOWN_NODES * (PEER_BYTES + 30) < MESSAGE_BYTES / 2, (
 assert OFFER_WINDOW + CREATION_RETRY < CREATION_DEADLINE
 assert OFFER_WINDOW + REBUILD_WINDOW <= OFFERED_SPACE
 assert WAKE_REPEAT < WAKE_DEADLINE
-assert READ_LEASE < LEASE_PROMISE < SUPPORT_BINDS <= LEASE
+assert READ_LEASE < LEASE_PROMISE < min(SUPPORT_BINDS, LEASE)
 assert DRAIN_WINDOW < VOTE_WINDOW
 assert SEAL_WINDOW < VOTE_WINDOW
 assert COMPARE_WINDOW < VOTE_WINDOW, "a vote is void after that"

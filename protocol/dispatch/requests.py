@@ -62,6 +62,8 @@ def on_request(turn: Turn, query: DatabaseRequest) -> None:
     elsewhere = query.elsewhere or (query.disk_short and health.dispensable(turn, record))
     if replica is not None and replica.starting and _is_bypassed(turn, replica):
         elsewhere = True
+    if replica is not None and not query.forwarded and _is_too_busy_to_start(turn, replica):
+        elsewhere = True
     if query.passive and _is_falling_asleep(record, replica):
         turn.answer(query.request, "busy", f"{label_of(internal)} is falling asleep: retry")
     elif replica is None or _lost(replica) or (elsewhere and routing.serves(turn, record)):
@@ -78,6 +80,15 @@ def on_request(turn: Turn, query: DatabaseRequest) -> None:
             "instance-failed",
             f"{label_of(internal)} is {replica.state}: {replica.error}",
         )
+
+
+def _is_too_busy_to_start(turn: Turn, replica: Replica) -> bool:
+    """Return whether admission control would reject the wake of this replica as ``busy``. The
+    database may still be awake on the other members, if this node has just restarted."""
+    if replica.state != "hibernating" or replica.record.phase != "active":
+        return False
+    error = admission.start_error(turn, replica.record.creation.app)
+    return error is not None and error[0] == "busy"
 
 
 def _is_falling_asleep(record: Record, replica: Replica | None) -> bool:

@@ -214,20 +214,26 @@ def _retry_delay(turn: Turn, replica: Replica) -> int:
     return limits.ELECTION_RETRY + _jitter(turn, replica)
 
 
-def _has_to_wait(turn: Turn) -> bool:
+def _is_requested(turn: Turn, election: Election) -> bool:
+    """Return whether a client's request may be waiting for this database's leader."""
+    return election.suspected_at > 0 and turn.now < election.suspected_at + limits.STRAINED_CHECK
+
+
+def _has_to_wait(turn: Turn, election: Election) -> bool:
     """Return whether this node lags, and already holds as many rounds as it may.
 
     When a node stops, all its databases need a leader at once. Their rounds would delay each
-    other's responses beyond the deadline, and their repetitions would keep it so."""
-    if not overload.lags(turn.state):
+    other's responses beyond the deadline, and their repetitions would keep it so. So they take
+    turns, except for those that clients are waiting for."""
+    if not overload.lags(turn.state) or _is_requested(turn, election):
         return False
     elections = (turn.state.replicas[awake].process.election for awake in turn.state.awake)
-    rounds = sum(election is not None and election.candidate == turn.me for election in elections)
+    rounds = sum(other is not None and other.candidate == turn.me for other in elections)
     return rounds >= overload.start_slots(turn.state)
 
 
 def _request_votes(turn: Turn, replica: Replica, election: Election) -> None:
-    if _has_to_wait(turn):
+    if _has_to_wait(turn, election):
         turn.after("election", replica.incarnation, _retry_delay(turn, replica))
         return
     if election.suspects or not election.leader:
@@ -269,9 +275,10 @@ def on_response(turn: Turn, sender: Peer, response: PreVoteResponse) -> None:
         return
     if not _is_current(turn, election, response):
         if sender == election.leader and not election.candidate:
-            # This member's leader has stepped down.
+            # This member's leader has stepped down. Its node repeats that with each heartbeat, so
+            # the backoff still applies.
             election.suspects = True
-            _request_votes(turn, replica, election)
+            _continue(turn, replica, election)
         return
     election.responses[sender] = response
     if _has_majority(turn, replica, election):
@@ -312,7 +319,7 @@ def _campaign(
     election.next_round_at = turn.now + backoff
     lease.note_support(turn, replica, turn.me)
     turn.decide("election started", replica, because, rule)
-    deadline = turn.now + limits.PRE_VOTE_WINDOW
+    deadline = turn.now + limits.CAMPAIGN_DELAY
     turn.act(Campaign(replica.incarnation, replica.process.run, deadline, election.leader))
 
 

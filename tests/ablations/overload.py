@@ -52,6 +52,14 @@ OVERLOAD: Final[tuple[Ablation, ...]] = (
         UnitTest("replica/test_overload", "test_node_that_lags_holds_one_pre_vote_at_a_time"),
     ),
     Ablation(
+        "start-limit",
+        "a pre-vote for which a client waits takes turns with all others",
+        replaced(election, "_is_requested", nothing),
+        UnitTest(
+            "replica/test_overload", "test_pre_vote_for_which_a_client_waits_does_not_take_turns"
+        ),
+    ),
+    Ablation(
         "running-limit",
         "a strained node wakes further databases",
         replaced(overload, "strained", nothing),

@@ -415,7 +415,8 @@ class Router:
                 failed_tries=tries,
             )
         except ApiError as problem:
-            if call.awake and problem.type in NODE:
+            # The sender knows that the database is awake, so another member may serve it.
+            if call.awake and (problem.type in NODE or problem.type == "busy"):
                 raise ApiError("not-leading", problem.detail) from None
             if problem.type != "no-such-database":
                 raise

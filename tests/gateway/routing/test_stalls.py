@@ -111,6 +111,24 @@ async def test_read_goes_to_another_member_when_rqlited_stalls(
         assert await values(client, consistency=consistency) == ["own"]
 
 
+async def test_R68_search_for_the_leader_passes_a_member_that_is_too_busy_to_start(
+    tmp_path: Path,
+) -> None:
+    """The node of that member has just restarted, and its queue of starts is full."""
+    async with (
+        members(tmp_path) as two,
+        gateway(certificate=certificate(tmp_path, "restarted")) as restarted,
+        two.own.client() as client,
+    ):
+        assert two.own.certificate is not None
+        restarted.host.send(None, TrustGateways(None, (two.own.certificate.fingerprint,)))
+        restarted.engine.refuse = Problem("busy", "6 databases wait for their start here already")
+        two.own.engine.others[USERS] = (restarted.hop, two.other.hop)
+        two.stalled.signal(signal.SIGKILL)
+        assert await values(client, consistency="strong") == ["other"]
+        assert restarted.engine.ways()
+
+
 async def test_write_to_a_stalled_rqlited_is_not_resent_but_later_writes_go_to_another_member(
     tmp_path: Path,
 ) -> None:

@@ -118,6 +118,17 @@ def test_clients_of_a_restarted_node_do_not_wait_for_its_queue_of_starts() -> No
     assert (world.problem(forwarded), world.hops(forwarded)) == (None, [])
 
 
+def test_R68_restarted_node_that_is_too_busy_to_start_routes_its_clients() -> None:
+    """The node does not know yet that the other members run all of these databases."""
+    world = restarted()
+    world.lose = lambda _from, _to, message: isinstance(message, ReplicaStatus)
+    run_until(world, lambda: not world.state("p2").syncing)
+    names = [replica.record.creation.name for replica in world.state("p2").replicas.values()]
+    requests = [world.query("p2", name) for name in names]
+    world.run(2 * SECOND)
+    assert [world.problem(request) for request in requests] == [None] * len(names)
+
+
 def test_R68_no_request_waits_for_a_restarted_replica_while_another_member_serves() -> None:
     world = restarted()
     state = world.state("p2")

@@ -107,6 +107,19 @@ def test_P80_member_that_has_supported_a_candidate_does_not_vouch_for_another() 
     assert world.vouches("p2")
 
 
+def test_repeated_notice_of_a_former_leader_does_not_end_the_backoff() -> None:
+    """The campaign has no effect, as if rqlited were too slow to take it."""
+    world = Led()
+    campaigns = watch(world, fx.Campaign)
+    world.lose = lambda sender, _, message: sender != "p2" and isinstance(message, PreVoteRequest)
+    world.log_leader("p1", "")
+    notice = PreVoteResponse(world.incarnation, 0, votes=False)
+    world.step("p2", ip.Received, sender="p1", message=notice)
+    world.run(limits.ELECTION_RETRY - 10 * MILLISECOND)
+    assert [peer for peer, _ in campaigns] == ["p2"]
+    assert world.responses("p2", "p1", notice) == []
+
+
 def test_P80_former_leader_responds_only_when_its_workers_have_no_lease() -> None:
     world = Led()
     assert world.gets_lease()
