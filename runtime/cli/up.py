@@ -106,7 +106,7 @@ async def _serve(
     key = _key(directory)
     async with AsyncExitStack() as stack:
         nodes: list[SpawnedNode] = []
-        for number, block in enumerate(_blocks(directory, count), 1):
+        for number, block in enumerate(_blocks(directory, count, options.listen), 1):
             place = directory / f"node{number}"
             if block is not None:
                 _write(place, block, key, nodes, count)
@@ -174,10 +174,14 @@ def _key(directory: Path) -> str:
     return key
 
 
-def _blocks(directory: Path, count: int) -> Sequence[PortBlock | None]:
-    """Ports for each node, or None for one that has its settings already."""
+def _blocks(directory: Path, count: int, listen: str | None) -> Sequence[PortBlock | None]:
+    """Return the ports for each node, or None for one that has its settings already. The port of
+    the address ``listen`` is left for the gateway."""
+    port = (listen or "").rpartition(":")[2]
+    reserved = int(port) if port.isdecimal() else 0  # The node reports a malformed address.
     places = [directory / f"node{number}" / "node.yaml" for number in range(1, count + 1)]
-    new = iter(port_blocks(sum(not place.exists() for place in places), _PORTS, _PORTS))
+    missing = sum(not place.exists() for place in places)
+    new = iter(port_blocks(missing, _PORTS, _PORTS, reserved=reserved))
     return [None if place.exists() else next(new) for place in places]
 
 

@@ -53,7 +53,9 @@ class PortBlock:
     """The node's address."""
 
 
-def port_blocks(count: int, http: int = _BLOCK, raft: int = _BLOCK) -> list[PortBlock]:
+def port_blocks(
+    count: int, http: int = _BLOCK, raft: int = _BLOCK, *, reserved: int = 0
+) -> list[PortBlock]:
     """Choose disjoint, mostly free port ranges for several nodes of one machine.
 
     Only every eighth port is probed here, and the nodes' Raft ports. Each node skips those of the
@@ -63,6 +65,7 @@ def port_blocks(count: int, http: int = _BLOCK, raft: int = _BLOCK) -> list[Port
         count: The number of nodes.
         http: HTTP ports for each node.
         raft: Raft ports for each node.
+        reserved: A port that no range may contain, although nothing listens on it yet.
 
     Raises:
         NodeDidNotStart: No free range is large enough.
@@ -70,6 +73,8 @@ def port_blocks(count: int, http: int = _BLOCK, raft: int = _BLOCK) -> list[Port
     size = count * (http + raft)
     for _ in range(100 if _LOWEST + size <= _HIGHEST else 0):
         first = random.randrange(_LOWEST, _HIGHEST - size + 1)
+        if first <= reserved < first + size:
+            continue
         firsts = range(first, first + size, http + raft)
         probed = (*range(first, first + size, 8), *(start + http for start in firsts))
         if all(can_bind("127.0.0.1", port) for port in probed):

@@ -149,6 +149,13 @@ def test_port_blocks_of_one_machine_never_share_a_port() -> None:
         port_blocks(3, raft=6_000)
 
 
+def test_port_blocks_leave_out_a_reserved_port() -> None:
+    """``torpor up --listen`` reserves its port. A third of all blocks of this size contain it."""
+    for _ in range(30):
+        (block,) = port_blocks(1, http=2_000, raft=2_000, reserved=23_000)
+        assert not block.http[0] <= 23_000 <= block.raft[1]
+
+
 @pytest.mark.real
 @pytest.mark.long
 async def test_failover_benchmark_reports_its_figures(tmp_path: Path) -> None:
