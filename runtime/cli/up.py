@@ -106,6 +106,7 @@ async def _serve(
     key = _key(directory)
     async with AsyncExitStack() as stack:
         nodes: list[SpawnedNode] = []
+        restarts: dict[Path, str] = {}
         for number, block in enumerate(_blocks(directory, count, options.listen), 1):
             place = directory / f"node{number}"
             if block is not None:
@@ -113,6 +114,8 @@ async def _serve(
             _check_place(place)
             founds = not nodes and not (place / "data" / DIRECTORY / SECRET).exists()
             arguments = [f"--set={change}" for change in _changes(place, options, first=not nodes)]
+            config = str(place / "node.yaml")
+            restarts[place] = shlex.join(["torpor", "start", "--config", config, *arguments])
             arguments += ["--found"] if founds else []
             start = partial(spawned, place / "node.yaml", *arguments)
             nodes.append(await stack.enter_async_context(start(data=place / "data", stderr=None)))
@@ -124,7 +127,7 @@ async def _serve(
             say(json.dumps(facts))
         else:
             _greet(directory, len(nodes), access, key, say, stays=stays)
-        await _until_all_ended(nodes, say)
+        await _until_all_ended(nodes, restarts, say)
 
 
 def _changes(place: Path, options: Options, *, first: bool) -> list[str]:
@@ -139,9 +142,12 @@ def _changes(place: Path, options: Options, *, first: bool) -> list[str]:
     return changes
 
 
-async def _until_all_ended(nodes: list[SpawnedNode], say: Callable[[str], None]) -> None:
+async def _until_all_ended(
+    nodes: list[SpawnedNode], restarts: dict[Path, str], say: Callable[[str], None]
+) -> None:
     """Report each node that exits, and raise :class:`NodeDidNotStart` after the last. The others
-    keep running, because a user who kills a node wants to see a failover."""
+    keep running, because a user who kills a node wants to see a failover. ``restarts`` has, for
+    each node's directory, the command that starts it with the address and the key of this run."""
     while True:
         node = nodes.pop(await first_ended(nodes))
         place, code = node.data.parent, node.process.returncode
@@ -149,7 +155,7 @@ async def _until_all_ended(nodes: list[SpawnedNode], say: Callable[[str], None])
         if not nodes:
             raise NodeDidNotStart(ended)
         say(f"\n{ended}\nThe others go on: {' '.join(other.gateway for other in nodes)}")
-        say(f"To bring it back: torpor start --config {shlex.quote(str(place / 'node.yaml'))}")
+        say(f"To bring it back: {restarts[place]}")
 
 
 def _check_place(place: Path) -> None:

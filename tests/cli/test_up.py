@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import fcntl
 import os
+import shlex
 import signal
 import subprocess
 import sys
@@ -12,11 +13,13 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+import httpx
 import pytest
 
 from runtime.node.store import FILE
 from runtime.settings.load import load
 from runtime.spawned.node import children
+from tests.ports import free_port
 from torpor import Client
 
 TORPOR = [str(Path(sys.executable).parent / "torpor")]
@@ -129,17 +132,33 @@ def error_of_command(*arguments: str | Path, **options: Any) -> str:
     return line
 
 
+def check_restart(arguments: str, address: str, key: str) -> None:
+    """Check that the command with these arguments starts a node that has this address and key."""
+    command = [*TORPOR, *shlex.split(arguments)]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as node:
+        try:
+            assert node.stdout is not None
+            assert any("serving" in line for line in node.stdout)
+            response = httpx.get(f"http://{address}/v1/database/list", headers={"X-API-Key": key})
+            assert response.status_code == 200, response.text
+        finally:
+            node.terminate()
+
+
 @pytest.mark.long
 def test_nodes_of_up_survive_the_death_of_another_node_but_stop_on_sighup(tmp_path: Path) -> None:
-    command = ["env", "--default-signal=HUP", *TORPOR, "up", "--dir", tmp_path, "--nodes", "2"]
+    address = f"127.0.0.1:{free_port()}"
+    up = [*TORPOR, "up", "--dir", tmp_path, "--nodes", "2", "--listen", address]
+    command = ["env", "--default-signal=HUP", "TORPOR_KEY=given", *up]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         try:
             assert process.stdout is not None
             assert any("Ctrl-C" in line for line in process.stdout)
             killed, other = children(process.pid, "runtime.node")
             killed.kill()
-            assert any("To bring it back" in line for line in process.stdout)
+            advice = next(line for line in process.stdout if "To bring it back" in line)
             assert other.is_running()
+            check_restart(advice.partition(": torpor ")[2], address, "given")
         finally:
             process.send_signal(signal.SIGHUP)
             process.wait(60)
