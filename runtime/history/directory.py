@@ -266,8 +266,9 @@ class History:
         checkpoint, if the origin still suffices, or if rqlited changes the snapshot meanwhile. It
         never reads the live file (P36). A base older than ``cutoff`` (Unix nanoseconds) gets no
         more children, so that deleted rows leave with it. A damaged snapshot is not stored, because
-        history is what repairs it. It is marked as suspect, and the result is None."""
-        if (source := snapshot_file(files)) is None:
+        history is what repairs it. It is marked as suspect, and the result is None. One that may be
+        torn is not stored either."""
+        if (source := snapshot_file(files)) is None or verification.may_be_torn(files):
             return None
         position = Position(generation, int(source.name.split("-")[1]))
         timeline, latest = self.timeline(), clock.now_ns()

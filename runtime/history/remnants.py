@@ -37,6 +37,7 @@ from runtime.requests.problems import ApiError
 from runtime.rqlited import boltdb, log_check
 from runtime.rqlited.snapshot_files import snapshot_end, snapshot_file
 from runtime.rqlited.supervisor import Supervisor
+from runtime.rqlited.verification import may_be_torn
 from runtime.services.local_node import LocalNode
 from runtime.services.service import Service
 from runtime.sql.messages import EXPIRE_KEYS, ExpireKeys
@@ -170,7 +171,7 @@ class Remnants(Service):
         if not (is_old or (is_large and sealed)):
             return
         # The entries may go only if both the snapshot and history have them (H2).
-        if snapshot_file(files) is None or files.suspect.exists():
+        if snapshot_file(files) is None or files.suspect.exists() or may_be_torn(files):
             return
         term, index = snapshot_end(files)
         if any(entry.write() for entry in boltdb.between(files.raft_log, index + 1, 1 << 62)):

@@ -104,6 +104,18 @@ class ReplicaFiles:
         :mod:`runtime.rqlited.verification`."""
         return self.path / "suspect"
 
+    @property
+    def unsynced(self) -> Path:
+        """An empty file that exists from before the snapshot is changed in place until it has been
+        synced; see :mod:`runtime.rqlited.verification`."""
+        return self.path / "unsynced"
+
+    @property
+    def witness(self) -> Path:
+        """Names the last snapshot that was known to be complete and durable; see
+        :mod:`runtime.rqlited.verification`."""
+        return self.path / "witness.json"
+
     @cached_property
     def rqlite(self) -> Path:
         return self.path / "rqlite"
@@ -245,8 +257,8 @@ class Directories:
         self, name: str, incarnation: str, node_id: str, generation: int = 1
     ) -> ReplicaFiles:
         """Create a replica's directory and marker. ``node_id`` includes the join stamp, so a
-        replica that rejoined does not match an older marker (P54). rqlited may start at once, but
-        the caller must call :func:`make_durable` before anything is acknowledged."""
+        replica that rejoined does not match an older marker (P54). The caller must call
+        :func:`make_durable` before rqlited starts."""
         files = self.replica(name, incarnation)
         files.rqlite.mkdir(parents=True, exist_ok=True)
         fields = {"incarnation": incarnation, "node_id": node_id, "generation": generation}
@@ -415,6 +427,12 @@ def make_durable(files: ReplicaFiles) -> None:
         os.fsync(file.fileno())
     for directory in (files.path, files.path.parent, files.path.parent.parent):
         sync_directory(directory)
+
+
+def sync_file(path: Path) -> None:
+    """Force the contents of a file to the disk. Raises OSError."""
+    with path.open("rb") as file:
+        os.fsync(file.fileno())
 
 
 def sync_directory(path: Path) -> None:

@@ -35,7 +35,7 @@ from runtime.machine.ports import Ports, PortsExhausted
 from runtime.machine.quota import AppLimits
 from runtime.node.driver import monotonic
 from runtime.rqlited import contents, sealed_files
-from runtime.rqlited.bootstrap import OriginMissing
+from runtime.rqlited.outcomes import OriginMissing
 from runtime.rqlited.running import Run
 from runtime.rqlited.supervisor import Exit, Ready, StartSpec, Supervisor
 from runtime.rqlited.tls import server_name
@@ -347,6 +347,9 @@ class Executor:
     async def _from_history(self, action: effects.Start, index: int, path: Path) -> None:
         """Write the database as of this Raft index of the start's generation to ``path``."""
         at = Position(action.generation.number, index)
+        # The last writes of an interrupted snapshot are still only in the log.
+        with suppress(HistoryError):
+            await self._histories.archive(action.internal, action.incarnation, *at)
         try:
             await self._histories.materialize(action.incarnation, at, path, sources=action.sources)
         except HistoryError as error:

@@ -16,7 +16,6 @@ These facts about rqlited 8.26 shape it:
 from __future__ import annotations
 
 import json
-import os
 import shutil
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -24,9 +23,15 @@ from pathlib import Path
 from typing import Final
 
 from runtime.machine import threads
-from runtime.machine.directories import Directories, ReplicaFiles, make_durable
+from runtime.machine.directories import (
+    Directories,
+    ReplicaFiles,
+    make_durable,
+    sync_directory,
+    sync_file,
+)
 from runtime.pages.layout import empty_file
-from runtime.rqlited import boltdb
+from runtime.rqlited import boltdb, verification
 from runtime.rqlited.preparation import StartSpec
 
 Materialize = Callable[[Path], Awaitable[None]]
@@ -36,10 +41,6 @@ OSError."""
 _TERM: Final = 1
 LOWEST_INDEX: Final = 2
 """The index of a new database's snapshot. No entry up to it is a write."""
-
-
-class OriginMissing(Exception):
-    """Nobody has supplied the origin. The text is one line with the cause."""
 
 
 async def write(directories: Directories, spec: StartSpec, materialize: Materialize | None) -> None:
@@ -101,12 +102,10 @@ def _finish(directories: Directories, spec: StartSpec, database: Path, empty: bo
     }
     (snapshot / "meta.json").write_text(json.dumps(meta))
     files.raft_log.write_bytes(boltdb.new_file(_TERM, _index(spec)))
-    written = database, snapshot / "meta.json", files.raft_log
-    for path in (*written, snapshot, snapshot.parent, files.rqlite):
-        descriptor = os.open(path, os.O_RDONLY)
-        try:
-            os.fsync(descriptor)
-        finally:
-            os.close(descriptor)
+    sync_file(snapshot / "meta.json")
+    sync_file(files.raft_log)
+    sync_directory(snapshot)
+    sync_directory(files.rqlite)
+    verification.store_witness(files, verification.sync(files))
     directories.create(spec.name, spec.incarnation, spec.node_id, spec.generation)
     make_durable(files)

@@ -1,8 +1,8 @@
 """Runs one rqlited process, from preparing its files to reaping it.
 
-- It is ready only after a strong read has passed, and its marker is durable.
+- It starts only once its marker is durable, and is ready only after a strong read has passed.
 - Cancellation kills and reaps the process before it propagates.
-- No replica of several starts on a snapshot that is known to be damaged.
+- No replica starts on a snapshot that may lack writes, and none of several on a damaged one.
 - No rqlited starts without its database's TLS identity (:mod:`runtime.rqlited.tls`).
 
 Starts are event-driven: rqlited logs on stderr when it knows a leader, and that line triggers the
@@ -13,6 +13,7 @@ Unmonitored, it could miss statements on a full disk, and go on leading."""
 
 from __future__ import annotations
 
+import itertools
 import os
 import re
 import subprocess
@@ -34,7 +35,8 @@ from runtime.rqlited import bootstrap, credentials, orphans, verification
 from runtime.rqlited.binary import Binary
 from runtime.rqlited.confinement import confinement
 from runtime.rqlited.http import RqliteError, Store
-from runtime.rqlited.outcomes import DETAIL, Cause, Exit, Ready, cause_of
+from runtime.rqlited.log_check import LacksWrites
+from runtime.rqlited.outcomes import DETAIL, Cause, Exit, OriginMissing, Ready, cause_of
 from runtime.rqlited.preparation import (
     JOIN_WITHIN,
     DataMissing,
@@ -50,7 +52,6 @@ from runtime.rqlited.relay_server import Route
 from runtime.rqlited.running import Run
 from runtime.rqlited.snapshot_files import (
     incoming_bytes,
-    is_unfinished,
     newest_snapshot,
     snapshot_end,
 )
@@ -181,7 +182,7 @@ async def _write_directory(
             with run.preparing, reserve.guard(tasks, 0.5) if shortage else nullcontext():
                 await bootstrap.write(config.directories, run.spec, materialize)
                 cause = "bootstrapped"
-    except bootstrap.OriginMissing as error:
+    except OriginMissing as error:
         cause, detail = "origin_missing", str(error)
     except OSError as error:
         cause, detail = "disk", _describe(error)
@@ -198,9 +199,9 @@ async def _supervise(
     on_progress: Callable[[], None],
 ) -> Exit:
     try:
-        _prepare(run, config)
-        if run.files.suspect.exists() or is_unfinished(run.files):
-            await _repair_snapshot(run, config, from_history, on_progress)
+        await _prepare(run, config)
+        if not verification.is_trusted(run.files):
+            await _repair_snapshot(run, from_history, on_progress)
         if run.settles_through and config.replay is not None:
             await _settle(run, config, config.replay, on_progress)
         _admit(run, config, stack)
@@ -236,6 +237,11 @@ async def _supervise(
                 run.process.kill()
             await run.process.wait()
             await stderr.aclose()
+            if run.unsynced:
+                # Only now is it certain that no power cut has torn an interrupted snapshot.
+                with suppress(OSError):
+                    async with run.snapshot_lock:
+                        await run.sync_snapshot()
         orphans.erase(run.files)
     ended = _exit(run, run.process.returncode)
     if run.abort_reason and ended.cause == "disk" and run.spec.replicated:
@@ -254,7 +260,7 @@ def _exit(run: Run, code: int | None) -> Exit:
 # --- before there is a process --------------------------------------------------------------------
 
 
-def _prepare(run: Run, config: ProcessConfig) -> None:
+async def _prepare(run: Run, config: ProcessConfig) -> None:
     """Make the replica's directory fit for a start. Raises _NotStarted if it must not start."""
     spec, files = run.spec, run.files
     try:
@@ -265,6 +271,8 @@ def _prepare(run: Run, config: ProcessConfig) -> None:
                 "crashed", f"refused: process {others[0].pid} already runs on this directory"
             )
         prepare(config.directories, spec)
+        if spec.mode == "join":
+            await threads.run(make_durable, files)
     except DataMissing as error:
         raise _NotStarted(error.cause, str(error)) from error
     except OSError as error:
@@ -285,7 +293,6 @@ def _disk_error(run: Run, reserve: DiskReserve) -> str:
 
 async def _repair_snapshot(
     run: Run,
-    config: ProcessConfig,
     from_history: verification.FromHistory | None,
     on_progress: Callable[[], None],
 ) -> None:
@@ -293,14 +300,14 @@ async def _repair_snapshot(
     stop interrupts that. Raises _NotStarted if the process must not start."""
     failure: _NotStarted | None = None
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(_monitor_progress, run, on_progress, partial(_last_change, run, config))
+        # A verification changes no file, and would only begin again if its start timed out. So it
+        # counts as progress for as long as it runs.
+        nursery.start_soon(_monitor_progress, run, on_progress, itertools.count(1).__next__)
         try:
             with run.preparing:
-                if is_unfinished(run.files):
-                    await threads.run(verification.finish, run.files)
                 await verification.repair(run.files, from_history)
         except outer.Damaged as damage:
-            if run.spec.replicated:
+            if run.spec.replicated or isinstance(damage, LacksWrites):
                 failure = _NotStarted("data_damaged", f"its snapshot is damaged: {damage}")
             else:
                 # The only replica has nobody to pass its damage to, and serves its intact pages.
@@ -460,18 +467,15 @@ async def _await_ready(run: Run, config: ProcessConfig, on_ready: Callable[[Read
     """Report that the process is ready, and from then on whether it is in use."""
     assert run.process is not None
     spec, files = run.spec, run.files
-    async with trio.open_nursery() as nursery:
-        if spec.mode == "join":
-            nursery.start_soon(_sync_files, run)
-        eager = 0
-        with trio.move_on_after(_POLL):
+    eager = 0
+    with trio.move_on_after(_POLL):
+        await run.leader_logged.wait()
+    while (state := await _ready_state(run)) is None:
+        with trio.move_on_after(_POLL_AFTER_LINE if eager > 0 else _POLL):
             await run.leader_logged.wait()
-        while (state := await _ready_state(run)) is None:
-            with trio.move_on_after(_POLL_AFTER_LINE if eager > 0 else _POLL):
-                await run.leader_logged.wait()
-            eager -= 1
-            if run.leader_logged.is_set():
-                run.leader_logged, eager = trio.Event(), _EAGER
+        eager -= 1
+        if run.leader_logged.is_set():
+            run.leader_logged, eager = trio.Event(), _EAGER
     store, batches = state
     # The kernel does not change the priority of a thread that is just being created, and Go creates
     # several in the moment after the spawn.
@@ -499,7 +503,8 @@ async def _ready_state(run: Run) -> tuple[Store, int] | None:
     try:
         batches = await run.http.strong_read(_READ_TIMEOUT)
         store = await run.http.store(_READ_TIMEOUT)
-    except RqliteError:
+        await run.sync_received()
+    except (RqliteError, OSError):
         return None
     known = store.addresses if run.spec.votes else store.copying
     arrived = not run.spec.join or known.get(run.spec.node_id) == run.spec.raft_address
@@ -527,15 +532,6 @@ async def _monitor_progress(
             if written != before:
                 before, run.progressed = written, trio.current_time()
                 on_progress()
-
-
-async def _sync_files(run: Run) -> None:
-    try:
-        await threads.run(make_durable, run.files)
-    except OSError as error:
-        run.abort("disk", _describe(error))
-        # The run never becomes ready, because its process is about to end.
-        await trio.sleep_forever()
 
 
 async def _bound_join(run: Run) -> None:

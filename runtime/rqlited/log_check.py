@@ -69,6 +69,10 @@ class Unknown(Exception):
     """The files cannot be compared now, for example because rqlited is replacing them."""
 
 
+class LacksWrites(outer.Damaged):
+    """A snapshot may lack writes. Unlike a damaged page, that would make no query fail."""
+
+
 class _Disconnected(Exception):
     """The log does not continue from an anchor, because entries were cut off or replaced."""
 
@@ -130,7 +134,7 @@ class LogCheck:
             for anchor in _anchors(self._files, self._anchor):
                 with suppress(_Disconnected):
                     return self._compare(anchor, _entries(self._files, anchor))
-            anchor = _snapshot_anchor(self._files)
+            anchor = snapshot_anchor(self._files)
             return self._compare(anchor, _consecutive(self._files, anchor.at + 1, _END))
         except _UNREADABLE as error:
             raise Unknown(f"its file cannot be compared with its log: {error!r}") from None
@@ -166,9 +170,9 @@ class LogCheck:
         return Comparison(actual, None)
 
     def store(self) -> None:
-        """Write the anchor of the last comparison to ``anchor.json``. Raises OSError."""
-        if self._anchor is not None:
-            store(self._files, self._anchor)
+        """:func:`store` the anchor of the last comparison that had a row. Raises OSError."""
+        assert self._anchor is not None
+        store(self._files, self._anchor)
 
 
 def row_of(*paths: Path) -> Row:
@@ -210,16 +214,15 @@ def _integer(varint: bytes) -> int:
 
 
 def store(files: ReplicaFiles, anchor: Anchor) -> None:
-    """Replace ``anchor.json``. It is not synced, because the snapshot takes its place if it is
-    lost. Raises OSError."""
-    write_atomic(files.anchor, msgspec.json.encode(anchor))
+    """Replace ``anchor.json``. This syncs the file and the replica's directory. Raises OSError."""
+    write_atomic(files.anchor, msgspec.json.encode(anchor), durable=True)
 
 
 def verify_snapshot(files: ReplicaFiles) -> None:
-    """Raise :class:`outer.Damaged` if the log shows that the newest snapshot has missed an entry.
-    This blocks. Raises OSError too."""
+    """Raise :class:`LacksWrites` if the log shows that the newest snapshot has missed an entry.
+    This blocks. Raises :class:`outer.Damaged` and OSError too."""
     with suppress(_Disconnected, ViewLost, *_MALFORMED):
-        snapshot = _snapshot_anchor(files)
+        snapshot = snapshot_anchor(files)
         for anchor in _anchors(files, None):
             # If the anchor is the later one, the log cannot say what the snapshot should have.
             if anchor.at <= snapshot.at:
@@ -227,7 +230,7 @@ def verify_snapshot(files: ReplicaFiles) -> None:
                 for entry in _entries(files, anchor, snapshot.at):
                     row = row_after(row, entry.write())
                 if row != snapshot.row:
-                    raise outer.Damaged("it has missed an entry of the log")
+                    raise LacksWrites("it has missed an entry of the log")
 
 
 def _anchors(files: ReplicaFiles, latest: Anchor | None) -> list[Anchor]:
@@ -244,8 +247,9 @@ def _anchors(files: ReplicaFiles, latest: Anchor | None) -> list[Anchor]:
     return sorted(anchors, key=lambda anchor: anchor.at, reverse=True)
 
 
-def _snapshot_anchor(files: ReplicaFiles) -> Anchor:
-    """Raises :class:`ViewLost` while rqlited changes the snapshot."""
+def snapshot_anchor(files: ReplicaFiles) -> Anchor:
+    """Return the position of the newest snapshot, and the row in its file. Raises :class:`ViewLost`
+    while rqlited changes the snapshot, :class:`outer.Damaged` and OSError."""
     term, index = snapshot_end(files)
     if (snapshot := newest_snapshot(files)) is None or is_unfinished(files):
         raise ViewLost

@@ -15,6 +15,10 @@ from attrs import field, frozen
 from protocol.inputs import Cause
 
 
+class OriginMissing(Exception):
+    """Nobody has supplied the origin. The text is one line with the cause."""
+
+
 @frozen
 class Ready:
     """A process is ready, because a strong read has passed. On a follower the leader answered that

@@ -18,12 +18,12 @@ from attrs import Factory, define, field
 
 from protocol import limits
 from runtime.machine import threads
-from runtime.machine.directories import ReplicaFiles, WalState
+from runtime.machine.directories import ReplicaFiles, WalState, sync_directory
 from runtime.pages import outer
 from runtime.rqlited import raft_log, verification
 from runtime.rqlited.http import RqliteError, RqliteHttp
 from runtime.rqlited.installs import Installs
-from runtime.rqlited.log_check import Comparison, LogCheck, Unknown
+from runtime.rqlited.log_check import Anchor, Comparison, LogCheck, Unknown
 from runtime.rqlited.outcomes import Cause, Probe, Snapshot
 from runtime.rqlited.preparation import StartSpec
 from runtime.rqlited.snapshot_files import is_unfinished, require_full_snapshot
@@ -94,6 +94,8 @@ class Run:
     """Serializes probes, so that ``applied`` never goes back."""
     snapshot_lock: trio.Lock = field(factory=trio.Lock)
     """Held during a snapshot, and by whoever needs the files to stay as they are."""
+    unsynced: bool = False
+    """Whether this run has set the mark ``unsynced``, which :meth:`sync_snapshot` has to remove."""
     applied: int | None = None
     """The applied index that the last probe of its status saw."""
     known_committed: int = 0
@@ -161,11 +163,12 @@ class Run:
                 if strong:
                     await self.http.strong_read(_left(deadline))
                 store = await self.http.store(_left(deadline))
+                await self.sync_received()
             finally:
                 self.probe_lock.release()
         except trio.TooSlowError:
             return Probe(ok=False, error=f"an earlier probe still waits after {within:g} s")
-        except RqliteError as error:
+        except (RqliteError, OSError) as error:
             return Probe(ok=False, error=str(error))
         self.applied = store.fsm_index
         seen = store.fsm_index, store.leads, store.voters
@@ -226,7 +229,8 @@ class Run:
                     kept = await self.archiver.before_snapshot(self, kept)
             # A snapshot would make a missed entry permanent.
             await self.verify(_left(deadline))
-            await threads.run(self.log_check.store)
+            self.unsynced = True
+            await threads.run(self._store_evidence)
             in_doubt = True
             await self.http.snapshot(kept, _left(deadline))
             if is_unfinished(self.files):
@@ -234,9 +238,11 @@ class Run:
                 self.end_damaged("crashed", because)
                 raise RqliteError(because)
             in_doubt = False
+            synced = await self.sync_snapshot()
             store = await self.http.store(_left(deadline))
             # An entry may have failed since the first check. Then nothing may use this snapshot.
             await self.verify(_left(deadline))
+            await threads.run(verification.store_witness, self.files, synced)
         except (RqliteError, OSError) as error:
             return Snapshot(ok=False, error=str(error))
         finally:
@@ -248,6 +254,37 @@ class Run:
             with suppress(OSError):
                 self.archiver.after_snapshot(self)
         return Snapshot(True, store.fsm_index)
+
+    def _store_evidence(self) -> None:
+        """Store what exposes the next snapshot if it is torn, or has missed an entry."""
+        self.files.unsynced.touch()
+        self.log_check.store()  # This syncs the directory, and so makes the mark durable too.
+
+    async def sync_snapshot(self) -> Anchor | None:
+        """Run :func:`verification.sync`, and remove the mark ``unsynced``. The caller holds
+        :attr:`snapshot_lock`, and rqlited has finished the snapshot or has ended. Raises
+        OSError."""
+        snapshot = await self._sync()
+        if self.unsynced:
+            self.files.unsynced.unlink(missing_ok=True)
+            self.unsynced = False
+        return snapshot
+
+    async def sync_received(self) -> None:
+        """Sync a snapshot that a leader may have sent. The engine must not learn the applied index
+        before that, because it then removes the member that this one replaces. Raises OSError."""
+        if self.files.suspect.exists() and not verification.has_witness(self.files):
+            await self._sync()
+            # rqlited creates the log and the folder of snapshots without syncing their names.
+            await threads.run(sync_directory, self.files.rqlite)
+
+    async def _sync(self) -> Anchor | None:
+        try:
+            return await threads.run(verification.sync, self.files)
+        except verification.SyncFailed as error:
+            self.unsynced = False  # The mark has to stay, so that the snapshot is replaced.
+            self.end_damaged("crashed", str(error))
+            raise
 
     @property
     def snapshot_extra_s(self) -> float:

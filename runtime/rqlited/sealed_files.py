@@ -22,7 +22,7 @@ from attrs import asdict, astuple, define, evolve, field, frozen
 
 from protocol.wire.records import Seal
 from runtime.channel.frames import SealedReplica
-from runtime.machine.directories import ReplicaFiles, write_atomic
+from runtime.machine.directories import ReplicaFiles, sync_file, write_atomic
 from runtime.machine.file_stat import FileStat, is_sealed
 from runtime.rqlited.snapshot_files import snapshot_file
 
@@ -128,9 +128,7 @@ class SealedFiles:
 def store(place: ReplicaFiles, kept: Kept) -> None:
     """Sync the database file, then write ``seal.json``, unless the next run has begun meanwhile.
     Blocks, for seconds if the file is large. Raises OSError."""
-    _sync(place.database)
-    if kept.snapshot and (snapshot := snapshot_file(place)) is not None:
-        _sync(snapshot)
+    sync_file(place.database)
     if is_sealed(str(place.database), kept.stamp):
         write_atomic(place.seal, json.dumps(asdict(kept)).encode())
 
@@ -149,11 +147,6 @@ def _snapshot_stamp(place: ReplicaFiles) -> tuple[int, ...]:
         return _stamp(snapshot_file(place))
     except OSError:
         return ()
-
-
-def _sync(path: Path) -> None:
-    with path.open("rb") as file:
-        os.fsync(file.fileno())
 
 
 def load(place: ReplicaFiles) -> Kept | None:

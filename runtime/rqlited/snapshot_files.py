@@ -66,6 +66,24 @@ def snapshot_file(files: ReplicaFiles) -> Path | None:
     return folder / f"{found[0]}.db"
 
 
+def snapshot_directories(files: ReplicaFiles) -> list[Path]:
+    """Return the directories of the snapshots that rqlited has published, the oldest first."""
+    folders = (path.parent for path in files.rqlite.joinpath(SNAPSHOTS).glob(f"*-*-*/{META}"))
+    ordered = sorted((order, path) for path in folders if (order := _order(path)) is not None)
+    return [path for _, path in ordered]
+
+
+def delete_all_except(directory: Path, file: Path) -> None:
+    """Leave a stopped replica only this snapshot's directory and SQLite file. rqlited would apply
+    a write-ahead log beside them, and fail on a snapshot that was partly deleted. Raises
+    OSError."""
+    for path in {*directory.parent.iterdir()} - {directory, file}:
+        if path.is_dir():
+            shutil.rmtree(path)
+        else:
+            path.unlink()
+
+
 def newest_snapshot(files: ReplicaFiles) -> tuple[Path, Path] | None:
     """The SQLite file of a stopped replica's newest snapshot, and its write-ahead log, which need
     not exist. None if it has no complete snapshot.
@@ -73,9 +91,7 @@ def newest_snapshot(files: ReplicaFiles) -> tuple[Path, Path] | None:
     rqlited publishes an incremental snapshot as a write-ahead log. Then it renames the previous
     snapshot's file, and checkpoints. A crash may have come before either step.
     """
-    folders = (path.parent for path in files.rqlite.joinpath(SNAPSHOTS).glob(f"*-*-*/{META}"))
-    found = sorted((order, path) for path in folders if (order := _order(path)) is not None)
-    databases = [Path(f"{path}.db") for _, path in reversed(found)]
+    databases = [Path(f"{path}.db") for path in reversed(snapshot_directories(files))]
     if not databases:
         return None
     wal = Path(f"{databases[0]}-wal")

@@ -8,7 +8,8 @@ import trio
 from attrs import evolve
 
 from runtime.rqlited.boltdb import backwards
-from runtime.rqlited.bootstrap import Materialize, OriginMissing
+from runtime.rqlited.bootstrap import Materialize
+from runtime.rqlited.outcomes import OriginMissing
 from runtime.rqlited.snapshot_files import snapshot_end
 from runtime.rqlited.supervisor import Exit, StartSpec
 from tests.pages.replica import stored

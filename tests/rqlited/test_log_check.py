@@ -15,7 +15,7 @@ import pytest
 from msgspec.structs import replace
 
 from runtime.pages.layout import PAGE, USABLE
-from runtime.rqlited import lifecycle, running
+from runtime.rqlited import log_check, running, verification
 from runtime.rqlited.http import RqliteError
 from runtime.rqlited.log_check import Comparison, LogCheck, Row, row_of
 from runtime.sql import batch
@@ -115,7 +115,7 @@ async def test_orderly_stop_does_not_make_a_missed_batch_permanent(tmp_path: Pat
 async def test_snapshot_whose_checkpoint_fails_silently_is_completed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, ablated: bool
 ) -> None:
-    for module in (running, lifecycle) if ablated else ():
+    for module in (running, verification, log_check) if ablated else ():
         monkeypatch.setattr(module, "is_unfinished", lambda _: False)
     async with world(tmp_path) as w:
         run = await w.start()

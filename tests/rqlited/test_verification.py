@@ -15,7 +15,7 @@ from attrs import evolve
 
 from runtime.pages import outer
 from runtime.rqlited import contents, verification
-from runtime.rqlited.bootstrap import OriginMissing
+from runtime.rqlited.outcomes import OriginMissing
 from runtime.rqlited.snapshot_files import META, snapshot_file
 from runtime.rqlited.supervisor import Exit, StartSpec
 from tests.pages.replica import stored

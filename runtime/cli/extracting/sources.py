@@ -18,7 +18,7 @@ import apsw
 from attrs import Factory, evolve, frozen
 
 from protocol.wire import codec
-from protocol.wire.records import Origin, Record, by_creation
+from protocol.wire.records import Origin, Position, Record, by_creation
 from runtime.history.bucket import backup
 from runtime.history.bucket.copying import Copier
 from runtime.history.bucket.prefix import Prefix
@@ -30,6 +30,7 @@ from runtime.node import store, version_file
 from runtime.pages import outer
 from runtime.pages.wal_view import FilesReplaced, ViewLost
 from runtime.rqlited.snapshot_files import newest_snapshot, snapshot_index
+from runtime.rqlited.verification import may_be_torn
 
 _ONE_REPLICA: Final = (
     "A replica may lack the last writes, a restore or a drop that the other replicas have. The end "
@@ -172,14 +173,29 @@ def _of_replica(files: ReplicaFiles, generation: int | None, into: Path) -> Buil
     with _stopped(files.raft_log, "an rqlited"):
         if not files.raft_log_bytes or (snapshot := newest_snapshot(files)) is None:
             raise Failed(f"{files.path} lacks its Raft log or its snapshot")
-        _copy(snapshot[0], into, wal=snapshot[1])
+        start = snapshot_index(files)
+        if may_be_torn(files):
+            start = _from_history(files, generation or 0, into)
+        else:
+            _copy(snapshot[0], into, wal=snapshot[1])
         term, index = last_entry(files)
-        replay(into, (write.command for write in log_writes(files, snapshot_index(files), index)))
+        replay(into, (write.command for write in log_writes(files, start, index)))
         with outer.opened(into) as file:
             # The log has no checksums, and no later batch shows that the last one has failed.
             short = file.state.batches < _applied_batches(files)
     end = f"position {generation}.{index}" if generation else f"index {index}"
     return Built(f"{end} in term {term}", "its Raft log has lost writes" if short else "")
+
+
+def _from_history(files: ReplicaFiles, generation: int, into: Path) -> int:
+    """Write the newest state in a replica's history to ``into``, and return its Raft index."""
+    history = History(Directories(files.path.parent.parent).histories / files.incarnation)
+    index = history.timeline().archived(generation)
+    try:
+        history.materialize(Origin(history.id, Position(generation, index)), into)
+    except Gap as gap:
+        raise Failed(f"its snapshot was not synced before a power cut, and {gap}") from None
+    return index
 
 
 def _applied_batches(files: ReplicaFiles) -> int:

@@ -13,7 +13,6 @@ the other members rebuild the replica.
 from __future__ import annotations
 
 import math
-from contextlib import suppress
 from typing import Final
 
 import trio
@@ -66,12 +65,14 @@ class DamageMonitor:
             await trio.sleep(INTERVAL_S)
             for run in self._supervisor.running():
                 try:
-                    with suppress(OSError):  # The mark stays, so the next round tries again.
-                        if run.files.suspect.exists():
-                            async with run.snapshot_lock:
+                    if run.files.suspect.exists():
+                        async with run.snapshot_lock:
+                            if not run.killed:  # Otherwise a sync may have failed.
                                 await verification.verify(run.files)
-                except outer.Damaged as damage:
+                except (outer.Damaged, verification.SyncFailed) as damage:
                     run.end_damaged("crashed", f"its snapshot: {damage}")
+                except OSError:
+                    pass  # The mark stays, so the next round tries again.
 
     async def check(self) -> None:
         checked, self._intact = self._intact, {}
