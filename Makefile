@@ -41,7 +41,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help install dev rqlited test-tools django-tests run test check test-slow newest-python test-newest test-real long lint types format pages client docs console-libraries screenshot fuzz fuzz-parsers mutants seeds lives chaos storm soak bench lock dist clean distclean
+.PHONY: help install dev rqlited disk-tools test-tools django-tests run test check test-slow newest-python test-newest test-real long lint types format pages client docs console-libraries screenshot fuzz fuzz-parsers mutants seeds lives chaos storm soak bench lock dist clean distclean
 
 help: ## This list
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1\t/p' $(firstword $(MAKEFILE_LIST)) | expand -t 18
@@ -139,13 +139,13 @@ seeds: $(VENV)/.run ## Generated scenarios of all kinds in turn (SEEDS=2000 FIRS
 lives: dev ## Generated lives of tenants on the runtime, in virtual time (LIVES=200 FIRST=1 JOBS=2; failures/ gets what breaks, shrunk)
 	$(PY) -m tests.simulation search --lives $(LIVES) --first $(FIRST) --jobs $(JOBS) $(ARGS)
 
-chaos: dev ## Real nodes, 20 ms apart, whose machines fail as a seed says; porcupine checks what clients saw (MINUTES=4 SEED=1)
+chaos: dev disk-tools ## Real nodes, 20 ms apart, whose machines fail as a seed says; porcupine checks what clients saw (MINUTES=4 SEED=1)
 	$(PY) -m tests.harness --minutes $(MINUTES) --seed $(SEED) $(ARGS)
 
 storm: dev ## More databases than the machine can keep awake, then no load; the cluster has to recover (MINUTES=4 SEED=1)
 	$(PY) -m tests.harness.storm --minutes $(MINUTES) --seed $(SEED) $(ARGS)
 
-soak: dev ## 200 tenants with faults, in 45 minutes; nothing may be lost, and resources must level off (ARGS='--minutes 120')
+soak: dev disk-tools ## 200 tenants with faults, in 45 minutes; nothing may be lost, and resources must level off (ARGS='--minutes 120')
 	$(PY) -m tests.harness.soak --seed $(SEED) $(ARGS)
 
 bench: install ## Benchmark against plain rqlited, and the simulator's speed (ARGS=--json: one object each)
@@ -202,7 +202,10 @@ $(VENV)/.docs: $(LOCK)/docs.txt | $(UV)
 rqlited: $(UV)
 	@configs/rqlited/provide.sh $(VENV)
 
-test-tools: $(VENV)/.dev
+disk-tools:
+	@configs/tools/disk-tools.sh
+
+test-tools: $(VENV)/.dev disk-tools
 	@configs/tools/test-tools.sh $(VENV)
 	@configs/tools/example-tools.sh $(VENV)
 

@@ -175,12 +175,17 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 @pytest.hookimpl(tryfirst=True)
 def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
     """Runs a test that is marked ``private_network`` in another pytest, in a network namespace in
-    which it may add links and routes."""
-    if not pyfuncitem.get_closest_marker("private_network") or PRIVATE_NETWORK in os.environ:
+    which it may add links and routes. One that is marked ``disks`` also gets a mount namespace."""
+    has_disks = pyfuncitem.get_closest_marker("disks")
+    if not has_disks and not pyfuncitem.get_closest_marker("private_network"):
+        return None
+    if PRIVATE_NETWORK in os.environ:
+        if has_disks:  # Its nodes need no cables.
+            subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
         return None
     from tests.harness.network import unshare
 
-    private = unshare("--net")
+    private = unshare("--net", "--mount") if has_disks else unshare("--net")
     assert private, "this machine allows no network namespace"
     command = [
         *private,

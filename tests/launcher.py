@@ -4,6 +4,7 @@
   share. Use it unless a test needs other settings, or damages a node for good.
 * :func:`cluster` and :func:`single_node` start nodes for one test, and :func:`blocking_cluster`
   does so for a synchronous test or fixture.
+* :func:`cluster_on_disks` starts nodes that lose their unsynced writes in :func:`cut_power`.
 
 Nodes have Torpor's default timeouts. Only schedules are shorter: nodes send a heartbeat each second,
 and a test may set ``hibernation_timeout`` or ``replace_after``.
@@ -19,8 +20,16 @@ import json
 import os
 import signal
 import traceback
-from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Mapping, Sequence
-from contextlib import asynccontextmanager, contextmanager, suppress
+from collections.abc import (
+    AsyncGenerator,
+    Awaitable,
+    Callable,
+    Generator,
+    Iterable,
+    Mapping,
+    Sequence,
+)
+from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeAlias, TypeVar
@@ -49,6 +58,7 @@ from runtime.spawned.node import (
 from sim.replay import Replay, files
 from tests.fork_server import fork
 from tests.harness import network
+from tests.harness.disks import Disk, disk
 from tests.ports import free_port, port_block
 
 T = TypeVar("T")
@@ -131,6 +141,8 @@ class Node(SpawnedNode):
     """An API key for each application."""
     cable: network.Cable | None = None
     """The node's network namespace, if it has one of its own."""
+    disk: Disk | None = None
+    """The disk of its data directory, if it has one of its own."""
     app: str = APP
     """The application that its methods use by default."""
     peer: str = ""
@@ -168,6 +180,12 @@ class Node(SpawnedNode):
         for section, values in overrides.items():
             self.settings[section] = self.settings.get(section, {}) | values
         write_settings(self.config, self.settings)
+
+    def install(self, own: Disk) -> None:
+        """Put the data directory on this disk, before the first start."""
+        self.disk = own
+        self.data = own.path / "data"
+        self.configure(node={"data_dir": str(self.data)})
 
     # The node's processes.
 
@@ -224,6 +242,16 @@ class Node(SpawnedNode):
             for process, argv in _command_lines()
             if argv[0].endswith("rqlited") and argv[-1].startswith(f"{self.data / internal}/")
         ]
+
+    def processes(self) -> list[psutil.Process]:
+        """All processes of its machine. Without a cable, those are the node and its descendants."""
+        if self.cable:
+            return self.cable.processes()
+        with suppress(psutil.NoSuchProcess):
+            if self.running:
+                node = psutil.Process(self.pid)
+                return [node, *node.children(recursive=True)]
+        return []
 
     def workers(self) -> list[psutil.Process]:
         """Return the processes of the node's gateway workers."""
@@ -393,6 +421,7 @@ def _configure_cluster(
     roomy: bool = False,
     each: Sequence[Settings] = (),
     cables: Sequence[network.Cable] = (),
+    disks: Sequence[Disk] = (),
     **overrides: dict[str, Any],
 ) -> list[Node]:
     replicas = max(count for count in REPLICA_COUNTS if count <= size)
@@ -412,6 +441,8 @@ def _configure_cluster(
         own = each[number] if each else {}
         node = Node.of(directory / f"node{number}", keys, defaults, addresses, overrides, own)
         node.cable = cables[number] if cables else None
+        if disks:
+            node.install(disks[number])
         nodes.append(node)
     return nodes
 
@@ -496,6 +527,7 @@ async def cluster(
         **options: Sections of the settings of all nodes, and the following. ``each``: sections for
             each node. ``hibernation_timeout``. ``roomy``: the first node has the most free slots,
             so it is a member of every database. ``cables``: a network namespace for each node.
+            ``disks``: a disk for each node.
     """
     nodes = _configure_cluster(directory, size, **options)
     try:
@@ -544,6 +576,61 @@ async def single_node(
 def blocking(function: Callable[..., Awaitable[T]], *arguments: Any, **named: Any) -> T:
     """Call an asynchronous function from a synchronous test, and return its result."""
     return trio.run(partial(function, *arguments, **named))
+
+
+# Power cuts.
+
+
+@asynccontextmanager
+async def cluster_on_disks(
+    directory: Path, size: int = 3, **options: Any
+) -> AsyncGenerator[list[Node]]:
+    """A :func:`cluster` whose nodes have a disk each. Mark the test ``disks`` and ``tools``."""
+    with ExitStack() as stack:
+        paths = [directory / f"node{number}" / "disk" for number in range(size)]
+        disks = [stack.enter_context(disk(path)) for path in paths]
+        # A recording cannot be replayed if a cut has taken a part of it.
+        async with cluster(directory, size, replayed=False, disks=disks, **options) as nodes:
+            yield nodes
+
+
+def cut_power(nodes: Sequence[Node], *other_disks: Disk) -> None:
+    """Cut the power of these nodes, and of further disks, at one moment. This blocks until the disks
+    are mounted again, with only what was synced. Cables stay pulled until :func:`power_on`."""
+    disks = [*(node.disk for node in nodes if node.disk), *other_disks]
+    assert len(disks) == len(nodes) + len(other_disks), "each node needs a disk of its own"
+    # All processes stop first, so that none reacts to the end of another or to an error of its disk.
+    stopped = set[psutil.Process]()
+    while running := [each for node in nodes for each in node.processes() if each not in stopped]:
+        send_signal(running, signal.SIGSTOP)
+        stopped.update(running)
+    try:
+        for own in disks:
+            own.cut_power()
+        for node in nodes:
+            if node.cable:
+                node.cable.pull()  # No peer may see the connections close.
+    finally:
+        send_signal(stopped, signal.SIGKILL)
+    for own in disks:
+        own.remount()
+
+
+async def power_on(nodes: Sequence[Node]) -> None:
+    """Start nodes after :func:`cut_power`, and return once each of them serves."""
+    async with trio.open_nursery() as nursery:
+        for node in nodes:
+            await node.process.wait()
+            if node.cable:
+                node.cable.plug()
+            nursery.start_soon(node.start)
+
+
+def send_signal(processes: Iterable[psutil.Process], number: int) -> None:
+    """Send a signal to those of the processes that still exist."""
+    for process in processes:
+        with suppress(psutil.Error):
+            process.send_signal(number)
 
 
 # Handing a cluster from one test to the next.
