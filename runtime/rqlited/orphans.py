@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, cast
 
@@ -57,7 +58,9 @@ def record(files: ReplicaFiles, run: int, executable: str, identity: Identity | 
 
 def erase(files: ReplicaFiles) -> None:
     """Delete ``run.json``. Call this once no process of this node runs on the directory."""
-    files.run.unlink(missing_ok=True)
+    # A record that stays names a process that has ended, which the next sweep ignores.
+    with suppress(OSError):
+        files.run.unlink()
 
 
 def recorded(files: ReplicaFiles) -> RunRecord | None:

@@ -201,6 +201,23 @@ def test_snapshot_that_a_crash_has_interrupted_is_completed(data: Path, tmp_path
     assert extracted(tmp_path / "out") == {f"{APP}_users": EXPECTED["users"]}
 
 
+def test_snapshot_that_was_not_synced_is_extracted_from_history(data: Path, tmp_path: Path) -> None:
+    """A power cut has kept the new snapshot's index, and lost its pages."""
+    files = replica(data, "users")
+    term, index = last_entry(files)
+    previous = snapshot_file(files)
+    files.unsynced.touch()
+    previous.with_suffix("").rename(previous.with_name(f"{term}-{index}-1"))
+    previous.rename(previous.with_name(f"{term}-{index}-1.db"))
+    files.drop_database()
+    assert run("extract", files.path, tmp_path / "out")[0] == 0
+    assert extracted(tmp_path / "out") == {f"{APP}_users": EXPECTED["users"]}
+
+    shutil.rmtree(Directories(data).histories)
+    code, output = run("extract", files.path, tmp_path / "refused")
+    assert (code, "not synced before a power cut" in output) == (1, True), output
+
+
 def test_file_with_its_write_ahead_log_is_extracted(data: Path, tmp_path: Path) -> None:
     files = replica(data, "reused")
     shutil.copy(files.database, tmp_path / "copy.db")
