@@ -47,12 +47,15 @@ Cause = Literal[
     "origin_missing",
     "disk",
     "crashed",
+    "data_diverged",
 ]
 """Why an rqlited ended. ``stopped``: exit 0 after our SIGTERM. It never started if its data is
 absent (``data_missing``, P54) or from another major version of rqlite (``data_foreign``). A
 bootstrap ends with ``bootstrapped``, or with ``origin_missing`` if nobody supplied the origin.
 ``data_damaged``: its node has ended it, because a restart did not repair its pages; or it never
-started, because its snapshot is damaged and history could not replace it."""
+started, because its snapshot is damaged and history could not replace it. ``data_diverged``: it
+never started, because it lacks writes that its history has. It is not rebuilt, since the other
+members probably lack them too."""
 
 
 @frozen

@@ -23,7 +23,7 @@ from protocol.wire.messages import (
     WakeProgress,
 )
 
-PERMANENT = ("binary_missing", "data_missing", "data_foreign", "origin_missing")
+PERMANENT = ("binary_missing", "data_missing", "data_foreign", "data_diverged", "origin_missing")
 """The causes of failure that another try within the wake's deadline will not fix."""
 
 

@@ -549,8 +549,17 @@ def _outnumbered(turn: Turn, replica: Replica) -> Finding | None:
 
 def _damaged(turn: Turn, replica: Replica) -> Finding | None:
     """Report a damaged or missing replica of a database with one or two members. Such a replica is
-    not given up automatically, because no quorum would be left."""
+    not given up automatically, because no quorum would be left. Neither is one that has diverged
+    from its history."""
     record, name = replica.record, replica.record.creation.label
+    if replica.error_cause == "data_diverged":
+        summary = f"{name} lacks writes that its history has, and does not start on this node"
+        then = (
+            f"Copy {replica.internal}/{replica.incarnation} out of the data directory, and save "
+            f"its rows with torpor extract. Then run torpor restore {name} --at POSITION, with the "
+            "position in its error."
+        )
+        return Finding("critical", "damaged", summary, then, databases=1)
     unusable = replica.error_cause in ("crashed", "data_damaged")
     crashes = unusable and replica.process.failures > 1 and len(record.joined) <= 2
     missing = replica.membership.lost == "missing" or replica.incarnation in turn.state.vanished

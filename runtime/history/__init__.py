@@ -9,7 +9,7 @@ To follow a restore or a fork, start with ``handlers/past.py``. The request gets
   ``compaction`` plans how to keep their number bounded.
 - ``commands`` decodes the entries of a Raft log, and ``replay`` applies them to a file.
 - ``directory`` is one history on one disk. ``archiver`` adds to it, and ``retention`` deletes from
-  it.
+  it. ``comparison`` finds the writes that a replica's snapshot lacks.
 - ``peers`` reads the histories of other nodes, ``transfer`` copies their segments, and ``search``
   finds writes in them. ``unarchived`` adds the writes that are still only in a log.
 - ``service`` is the node's interface to all of these. ``errors`` lists its failures, and ``locks``

@@ -27,7 +27,7 @@ import trio
 from attrs import frozen
 
 from runtime.machine import confined_start, priority, processes, threads
-from runtime.machine.directories import Directories, ReplicaFiles, make_durable
+from runtime.machine.directories import Directories, ReplicaFiles, make_durable, sync_directory
 from runtime.machine.ports import LOOPBACK
 from runtime.machine.reserve import DiskReserve
 from runtime.pages import outer
@@ -242,6 +242,7 @@ async def _supervise(
                 with suppress(OSError):
                     async with run.snapshot_lock:
                         await run.sync_snapshot()
+                        await threads.run(sync_directory, run.files.path)
         orphans.erase(run.files)
     ended = _exit(run, run.process.returncode)
     if run.abort_reason and ended.cause == "disk" and run.spec.replicated:
@@ -273,6 +274,13 @@ async def _prepare(run: Run, config: ProcessConfig) -> None:
         prepare(config.directories, spec)
         if spec.mode == "join":
             await threads.run(make_durable, files)
+        elif run.archiver is not None:
+            run.archived = await run.archiver.archived(files)
+        if run.is_behind_history():
+            because = f"its Raft log ends before {spec.generation}.{run.archived} of its history"
+            if not spec.replicated:
+                raise _NotStarted("data_diverged", because)
+            log.warning("replica cannot lead yet", database=files.name, because=because)
     except DataMissing as error:
         raise _NotStarted(error.cause, str(error)) from error
     except OSError as error:
@@ -299,13 +307,16 @@ async def _repair_snapshot(
     """Complete an unfinished snapshot, verify a suspect one, and replace it if it is damaged. A
     stop interrupts that. Raises _NotStarted if the process must not start."""
     failure: _NotStarted | None = None
+    compare = None if run.archiver is None else run.archiver.compare
     async with trio.open_nursery() as nursery:
         # A verification changes no file, and would only begin again if its start timed out. So it
         # counts as progress for as long as it runs.
         nursery.start_soon(_monitor_progress, run, on_progress, itertools.count(1).__next__)
         try:
             with run.preparing:
-                await verification.repair(run.files, from_history)
+                await verification.repair(run.files, from_history, compare)
+        except verification.Diverged as divergence:
+            failure = _NotStarted("data_diverged", str(divergence))
         except outer.Damaged as damage:
             if run.spec.replicated or isinstance(damage, LacksWrites):
                 failure = _NotStarted("data_damaged", f"its snapshot is damaged: {damage}")

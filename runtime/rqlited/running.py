@@ -44,7 +44,15 @@ class Difference(NamedTuple):
 
 
 class Archiver(Protocol):
-    """History's part in each snapshot (H2)."""
+    """History's part in each start, and in each snapshot (H2)."""
+
+    async def archived(self, files: ReplicaFiles) -> int:
+        """Return the highest Raft index that this replica's history has. Raises OSError."""
+        ...
+
+    async def compare(self, files: ReplicaFiles) -> None:
+        """See :data:`verification.Compare`."""
+        ...
 
     async def before_snapshot(self, run: Run, kept: int) -> int:
         """Return how many log entries the snapshot has to keep, in place of the proposed ``kept``.
@@ -101,6 +109,8 @@ class Run:
     known_committed: int = 0
     """The applied index that rqlited has last reported to the archiver. A reader of the history may
     have been given that position."""
+    archived: int = 0
+    """The highest index that its history had at the start, or 0 once its log has reached that."""
     log_check: LogCheck = Factory(lambda self: LogCheck(self.files), takes_self=True)
     damaged: bool = False
     """Whether :meth:`end_damaged` has ended the run."""
@@ -141,6 +151,14 @@ class Run:
         leave the write-ahead log unchanged, so the state of that does not show it."""
         comparison = self.log_check.compare_quickly()
         return comparison is not None and comparison.lacks is None
+
+    def is_behind_history(self) -> bool:
+        """Return whether the log lacks entries that history has, and that are therefore committed.
+        Such a member may follow, but it could win an election only among others that have lost
+        those entries too."""
+        if self.archived and raft_log.end_of(self.files)[1] >= self.archived:
+            self.archived = 0  # The log has caught up, and need not be read again.
+        return self.archived > 0
 
     def keep_connection(self, address: str, stream: trio.SSLStream[trio.SocketStream]) -> None:
         """Add to :attr:`connections`, unless this member has stopped leading meanwhile."""

@@ -236,6 +236,8 @@ class Supervisor:
 
     async def campaign(self, run: Run, within: float, leader: str) -> bool:
         """This deposes any leader, so see :mod:`protocol.replica.election` first."""
+        if run.is_behind_history():
+            return False
         return await raft.campaign(run, trio.current_time() + within, leader)
 
     async def check_leader(self, run: Run, address: str, within: float) -> bool:

@@ -53,11 +53,18 @@ from runtime.rqlited.snapshot_files import (
 FromHistory = Callable[[int, Path], Awaitable[None]]
 """Durably writes the database as of this Raft index to this path. Raises :class:`OriginMissing` and
 OSError."""
+Compare = Callable[[ReplicaFiles], Awaitable[None]]
+"""Compares a stopped replica's snapshot with its history. Raises :class:`LacksWrites`,
+:class:`Diverged` and OSError."""
 Replay = Callable[[Path, Iterable[bytes]], None]
 """Applies these commands to the file, which is alone in its directory. It passes over a batch that
 SQLite rejects, as rqlited does, but raises OSError for any failure of the machine."""
 
 log = structlog.stdlib.get_logger("rqlited")
+
+
+class Diverged(Exception):
+    """A replica lacks writes that its history has, and a repair could lose others."""
 
 
 class SyncFailed(OSError):
@@ -145,10 +152,10 @@ def _mark_torn(files: ReplicaFiles) -> None:
     sync_directory(files.path)
 
 
-async def verify(files: ReplicaFiles) -> None:
+async def verify(files: ReplicaFiles, compare: Compare | None = None) -> None:
     """Verify the snapshot. If it is intact, sync it, store its witness, and remove the mark
-    ``suspect``. rqlited must not take a snapshot meanwhile. Raises :class:`outer.Damaged` and
-    OSError."""
+    ``suspect``. rqlited must not take a snapshot meanwhile. Raises :class:`outer.Damaged`,
+    OSError, and what ``compare`` raises."""
     if (snapshot := newest_snapshot(files)) is None:
         return
     if is_unfinished(files):
@@ -156,15 +163,19 @@ async def verify(files: ReplicaFiles) -> None:
     await threads.run(log_check.verify_snapshot, files, abandon_on_cancel=True)
     await threads.run(outer.verify, snapshot[0], abandon_on_cancel=True)
     if not has_witness(files):
+        if compare is not None:
+            await compare(files)
         await threads.run(store_witness, files, await threads.run(sync, files))
     # A snapshot that the leader has sent meanwhile needs the mark for itself.
     if newest_snapshot(files) == snapshot:
         files.suspect.unlink(missing_ok=True)
 
 
-async def repair(files: ReplicaFiles, from_history: FromHistory | None) -> None:
+async def repair(
+    files: ReplicaFiles, from_history: FromHistory | None, compare: Compare | None
+) -> None:
     """Verify the snapshot of a stopped replica, and replace it if it is damaged or the disk cannot
-    read it. Raises OSError, and :class:`outer.Damaged` if it stays damaged."""
+    read it. Raises OSError, :class:`Diverged`, and :class:`outer.Damaged` if it stays damaged."""
     if not snapshot_directories(files):
         return  # The member is new, and has not received a snapshot yet.
     try:
@@ -174,7 +185,7 @@ async def repair(files: ReplicaFiles, from_history: FromHistory | None) -> None:
         if is_unfinished(files):
             await threads.run(_finish, files)
         if not is_trusted(files):
-            await verify(files)
+            await verify(files, compare)
     except (outer.Damaged, OSError) as damage:
         if from_history is None or (isinstance(damage, OSError) and damage.errno != errno.EIO):
             raise

@@ -1,0 +1,117 @@
+"""Compares a snapshot that has no witness with its replica's own history, before rqlited starts.
+
+Up to Torpor 0.4.0, a power cut could put old contents under a snapshot's new index. History still
+has the lost writes, so it can replace such a snapshot. But the replica may have served since, and
+have acknowledged further writes on top of the old contents. Then it has *diverged*: history lacks
+the later writes, and the replica the earlier ones. Only an operator can choose between the two.
+
+A later checkpoint is a copy of the wrong snapshot, and would agree with it. So the comparison
+follows the writes from the oldest state that history has.
+
+See ``specs/design/rqlite.md#power-cuts``.
+"""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+from protocol.wire.records import Origin, Position
+from runtime.history.directory import History, last_entry, log_writes
+from runtime.history.replay import replay
+from runtime.history.segment import Write
+from runtime.machine.directories import ReplicaFiles
+from runtime.rqlited import contents, verification
+from runtime.rqlited.log_check import LacksWrites, Row, row_after, row_of
+from runtime.rqlited.snapshot_files import newest_snapshot, snapshot_index
+
+
+def compare(
+    history: History, files: ReplicaFiles, generation: int, poll: Callable[[], None]
+) -> None:
+    """Check that the snapshot of a stopped replica has all writes that history has up to its index.
+    This blocks. ``poll`` is called often, and may raise to cancel.
+
+    Raises:
+        LacksWrites: History's state at that index can replace the snapshot without a loss.
+        Diverged: Replacing the snapshot could lose other writes.
+        HistoryError: History lacks that state, or is damaged.
+        OSError: The disk has failed, or has no room for a copy of the database.
+    """
+    snapshot = newest_snapshot(files)
+    assert snapshot is not None
+    actual = row_of(snapshot[0])
+    end = Position(generation, snapshot_index(files))
+    start = _first_position(history, files, end)
+
+    def writes() -> Iterator[Write]:
+        for write in history.between(generation, start.index, end.index):
+            poll()
+            yield write
+
+    with tempfile.TemporaryDirectory(dir=files.temporary) as scratch:
+        copy = Path(scratch, "db.sqlite")
+        history.materialize(Origin(history.id, start), copy, poll)
+        expected = row_of(copy)
+        last_change = start
+        # Whether the snapshot is a state that history has passed through. Without any write after
+        # the start, it cannot be a later one.
+        is_ancestor = actual.head == expected.head or next(writes(), None) is None
+        for write in writes():
+            before = expected
+            expected = row_after(before, write.command)
+            is_ancestor |= actual.head == expected.head
+            if expected.head not in (before.head, None):
+                last_change = Position(generation, write.index)
+        if expected.head != actual.head:
+            # That computation assumes that SQLite has accepted every batch. A replay is exact.
+            replay(copy, (write.command for write in writes()))
+            expected = row_of(copy)
+        copy.unlink()
+
+        history.materialize(Origin(history.id, end), copy, poll)
+        replacement = row_of(copy)
+        can_replace = replacement.head == expected.head and expected.head is not None
+        if actual.head == expected.head and (not can_replace or _are_equal(snapshot[0], copy)):
+            return
+
+    harmless = (actual.head, None, _head_after_log(files, replacement))
+    if can_replace and is_ancestor and _head_after_log(files, actual) in harmless:
+        raise LacksWrites("it lacks writes that its history has")
+    raise verification.Diverged(
+        f"it has lost writes that its history has at {last_change}, and may have taken others since"
+    )
+
+
+def _first_position(history: History, files: ReplicaFiles, end: Position) -> Position:
+    """Return the oldest position from which history has all writes up to ``end``. If an earlier
+    snapshot had a witness, the writes before that one are left out."""
+    timeline = history.timeline()
+    starts = [
+        segment.position
+        for segment in timeline.segments
+        if segment.kind in ("link", "checkpoint")
+        and (segment.history, segment.generation) == (history.id, end.generation)
+        and segment.position <= end
+        and timeline.covers(end.generation, segment.through, end.index)
+        and timeline.holds(Origin(history.id, segment.position))
+    ]
+    witness = verification.witnessed(files)
+    checked = [start for start in starts if witness is not None and start.index <= witness.at]
+    return max(checked) if checked else min(starts, default=end)
+
+
+def _are_equal(snapshot: Path, copy: Path) -> bool:
+    """Compare all pages, because a torn snapshot can have the right head."""
+    try:
+        return contents.digest_of_file(snapshot) == contents.digest_of_file(copy)
+    except contents.Unreadable:
+        return False
+
+
+def _head_after_log(files: ReplicaFiles, row: Row) -> int | None:
+    """Return the head that the replica reaches if it starts from a snapshot with this row."""
+    for write in log_writes(files, snapshot_index(files), last_entry(files)[1]):
+        row = row_after(row, write.command)
+    return row.head
