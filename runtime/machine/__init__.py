@@ -5,6 +5,6 @@
 - Files: ``state_files`` (small files beside the store), ``file_stat`` (whether a file has changed),
   ``memory_files`` (files that never reach a disk).
 - Processes: ``processes`` (identify, measure, kill); ``landlock``, ``seccomp`` and
-  ``confined_start`` (confinement); ``loading`` (the imports of a new process).
+  ``confined_start`` (confinement); ``loading`` (the imports of a new process); ``heap`` (malloc).
 - CPU, network and time: ``cores``, ``priority``, ``saturation``, ``ports``, ``clock``.
 - What a simulation replaces beside the clock: ``threads``, ``randomness``."""

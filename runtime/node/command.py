@@ -27,6 +27,7 @@ from runtime.gateway.node_side.bind import GatewayFailed
 from runtime.history.bucket.encryption import BucketError, Secret
 from runtime.history.handlers.backups import WAIVER
 from runtime.machine.directories import Directories, DirectoryUnusable
+from runtime.machine.heap import use_one_arena
 from runtime.network import identity
 from runtime.network.addresses import CannotListen, advertised_host, check_listen, check_own
 from runtime.network.identity import IdentityUnusable
@@ -183,6 +184,7 @@ def _parser() -> argparse.ArgumentParser:
 
 
 def _run(settings: Settings, config: Path | None, *, founds: bool, invites: bool) -> int:
+    use_one_arena()
     binary, history_secret = _rqlited(settings), _history_secret(settings)
     walls = rqlited_confined.choose(settings.rqlite.confine, binary)
     directories = Directories(settings.node.data_dir)
