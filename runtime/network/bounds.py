@@ -28,7 +28,7 @@ CLOSE_TIMEOUT: Final = 5.0
 """The timeout for closing a connection. py-libp2p's ``close`` can hang for more than 10 s when the
 peer was stopped."""
 GRACEFUL_CLOSE: Final = 0.5
-"""Timeout for closing a stream, or all connections at shutdown. Peers notice anyway."""
+"""The timeout for rejecting a request as busy, and for closing all connections at shutdown."""
 KEEPALIVE: Final = (5, 3, 3)
 """TCP keepalive: seconds idle, seconds between probes, number of probes. By default a hung or
 vanished peer is never noticed."""
@@ -90,7 +90,7 @@ WRITE_TIMEOUT: Final = 4.0
 """The timeout of one write. It is below the 5 s after which yamux itself gives up a stream, so the
 node sees the true cause, which is a peer that accepts no data."""
 REOPEN: Final = 0.2
-"""The pause before a failed direct stream is opened again."""
+"""The pause before a failed direct or gossip stream is opened again."""
 DIRECT_RATE: Final = 2000.0
 DIRECT_BURST: Final = 10_000.0
 """The rate (per second) and the burst size for the direct messages of one peer. Beyond them, its

@@ -7,7 +7,6 @@ its stream is read more slowly, so that it waits and not the others.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from typing import Any, Final
 
 import structlog
@@ -48,8 +47,7 @@ class Direct:
         older = self._inbound.get(sender)
         self._inbound[sender] = stream
         if older is not None:
-            with trio.move_on_after(bounds.GRACEFUL_CLOSE), suppress(Exception):
-                await older.reset()
+            await older.reset()
         frames = Frames(stream, limits.MESSAGE_BYTES)
         try:
             while self._inbound.get(sender) is stream:
@@ -63,12 +61,6 @@ class Direct:
         finally:
             if self._inbound.get(sender) is stream:
                 del self._inbound[sender]
-            with (
-                trio.CancelScope(shield=True),
-                trio.move_on_after(bounds.GRACEFUL_CLOSE),
-                suppress(Exception),
-            ):
-                await stream.reset()  # Neither side needs a stream that has ended or was given up.
 
     def _deliver(self, sender: str, frame: bytes) -> None:
         if self._inbox.banned(sender):
@@ -100,12 +92,7 @@ class Direct:
             except Exception as error:
                 log.debug("direct stream ended", peer=peer, because=repr(error)[:200])
             finally:
-                with (
-                    trio.CancelScope(shield=True),
-                    trio.move_on_after(bounds.GRACEFUL_CLOSE),
-                    suppress(Exception),
-                ):
-                    await stream.reset()
+                await stream.reset()
             await trio.sleep(bounds.REOPEN)
 
     async def _send_batches(self, outbox: Outbox, stream: Any) -> None:

@@ -214,15 +214,15 @@ class Host:
         peer = str(stream.muxed_conn.peer_id)
         if self._streams[peer] >= bounds.STREAMS_PER_PEER or self._inbox.banned(peer):
             self._inbox.count("streams_refused")
-            await _reset(stream)
+            await stream.reset()
             return
         self._streams[peer] += 1
         try:
             await self._on_stream(stream)
         except Exception as error:
             log.debug("stream ended", peer=peer, because=repr(error)[:200])
-            await _reset(stream)
         finally:
+            await stream.reset()  # This does nothing if the handler has closed the stream.
             self._streams[peer] -= 1
             if not self._streams[peer]:
                 del self._streams[peer]
@@ -243,8 +243,13 @@ class Host:
             raise SwarmException(f"{peer} is not connected")
         # libp2p forgets a stream that is given up while it opens. It would keep its slot at both
         # ends for seconds.
-        with trio.fail_after(bounds.WRITE_TIMEOUT, shield=True):
-            stream = await connections[-1].new_stream()
+        try:
+            with trio.fail_after(bounds.WRITE_TIMEOUT, shield=True):
+                stream = await connections[-1].new_stream()
+        except trio.TooSlowError:
+            # The connection is hung, and only closing it frees the half-opened stream.
+            self.close_soon(connections[-1].muxed_conn)
+            raise
         try:
             await self.libp2p.multiselect_client.select_one_of(
                 [TProtocol(protocol)],
@@ -252,8 +257,7 @@ class Host:
                 int(bounds.NEGOTIATION_TIMEOUT),
             )
         except BaseException:
-            with trio.CancelScope(shield=True):
-                await _reset(stream)
+            await stream.reset()
             raise
         stream.set_protocol(TProtocol(protocol))
         return stream
@@ -335,8 +339,3 @@ async def _close(muxed: Any) -> None:
     finally:
         if not muxed.is_closed:
             await muxed.cut()
-
-
-async def _reset(stream: Any) -> None:
-    with trio.move_on_after(bounds.CLOSE_TIMEOUT), suppress(Exception):
-        await stream.reset()

@@ -5,6 +5,7 @@ event loop that delayed messages by seconds, and nodes could no longer agree on 
 
 from __future__ import annotations
 
+import struct
 from contextlib import suppress
 from typing import Any, Final
 
@@ -13,6 +14,7 @@ from libp2p.io.exceptions import ConnectionClosedError
 from libp2p.io.trio import TrioTCPStream
 from libp2p.network.connection import swarm_connection
 from libp2p.network.stream import net_stream
+from libp2p.network.stream.exceptions import StreamReset
 from libp2p.stream_muxer import muxer_multistream
 from libp2p.stream_muxer.rw_lock import ReadWriteLock
 from libp2p.stream_muxer.yamux import yamux
@@ -89,11 +91,33 @@ class Stream(yamux.YamuxStream):
 
 class Wrapped(net_stream.NetStream):
     """The stream that libp2p passes to protocol handlers, with a :class:`Lock` that does not yield
-    when it is free."""
+    when it is free.
+
+    Closing or resetting it ends both directions, and never waits or raises. libp2p frees a stream
+    only after it has sent the last frame, so a caller that was cancelled left it behind."""
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
         self._state_lock: Any = Lock()
+
+    async def write(self, data: bytes) -> None:
+        try:
+            await super().write(data)
+        except StreamReset:
+            await self.reset()  # gossipsub abandons a stream whose first write has failed.
+            raise
+
+    async def close(self) -> None:
+        self._end(yamux.FLAG_FIN)
+
+    async def reset(self) -> None:
+        self._end(yamux.FLAG_RST)
+
+    def _end(self, flag: int) -> None:
+        stream: Any = self.muxed_stream
+        stream.conn.end_stream(stream, flag)
+        if self.swarm_conn is not None:
+            self.swarm_conn.remove_stream(self)
 
 
 class Muxer(yamux.Yamux):
@@ -120,6 +144,25 @@ class Muxer(yamux.Yamux):
         # If the caller's own timeout has passed as well, its cancellation comes first.
         await trio.lowlevel.checkpoint_if_cancelled()
         raise ConnectionClosedError("the peer takes no data")
+
+    def end_stream(self, stream: Stream, flag: int) -> None:
+        """Free a stream at once, and send its last frame, with ``flag``, in the background."""
+        if not stream.closed and self._nursery is not None:
+            # RuntimeError means that the connection has ended, and that its nursery is closed.
+            with suppress(RuntimeError):
+                self._nursery.start_soon(self._write_last_frame, stream.stream_id, flag)
+        stream.closed = True
+        # libp2p discards the event on which the stream's reader waits, and does not set it. The
+        # reader would keep one of `bounds.STREAMS_PER_PEER` for ever.
+        if (arrived := self.stream_events.get(stream.stream_id)) is not None:
+            arrived.set()
+        self.stream_buffers.pop(stream.stream_id, None)
+        self._finalize_stream_locked(stream, fully_closed=True)
+
+    async def _write_last_frame(self, stream_id: int, flag: int) -> None:
+        header = (0, yamux.TYPE_WINDOW_UPDATE, flag, stream_id, 0)
+        with suppress(Exception):  # If the connection has failed, the peer frees all its streams.
+            await self._write_frame(struct.pack(yamux.YAMUX_HEADER_FORMAT, *header))
 
     async def cut(self) -> None:
         """End the connection without a last frame, for which a hung peer would have no room. The

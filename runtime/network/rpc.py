@@ -84,8 +84,7 @@ class Rpc:
             response = await Frames(stream, bounds.REQUEST_BYTES + 1).next()
             complete = True
         finally:
-            with trio.CancelScope(shield=True), trio.move_on_after(bounds.GRACEFUL_CLOSE):
-                await (stream.close() if complete else stream.reset())
+            await (stream.close() if complete else stream.reset())
         return response
 
     async def on_stream(self, sender: str, stream: Any) -> None:
