@@ -14,7 +14,7 @@ import shlex
 import shutil
 import tempfile
 from collections.abc import Callable, Sequence
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -25,9 +25,10 @@ from attrs import field, frozen
 from protocol.limits import REPLICA_COUNTS
 from runtime.gateway.callers.key_ring import digest_of, new_key
 from runtime.machine import cores
-from runtime.machine.directories import write_atomic
+from runtime.machine.directories import make_directory, write_atomic
 from runtime.machine.ports import can_bind
 from runtime.network.identity import DIRECTORY, SECRET
+from runtime.node import command, store
 from runtime.settings.load import SettingsError, load
 from runtime.settings.security import API_KEYS, ApiKey
 from runtime.spawned.cluster import formed, join, node_rpc
@@ -91,7 +92,7 @@ def run(directory: Path | None, options: Options, say: Callable[[str], None]) ->
 
 
 def _count(directory: Path, wanted: int | None) -> int:
-    there = len(list(directory.glob("node[1-9]")))
+    there = max((int(place.name[-1]) for place in directory.glob("node[1-9]")), default=0)
     if there and wanted not in (None, there):
         raise NodeDidNotStart(f"{directory} has {there} nodes, not {wanted}: name another --dir")
     return there or wanted or 1
@@ -101,8 +102,9 @@ async def _serve(
     directory: Path, options: Options, say: Callable[[str], None], *, stays: bool
 ) -> None:
     count = _count(directory, options.nodes)
-    for number in range(1, count + 1):
-        (directory / f"node{number}").mkdir(mode=0o700, parents=True, exist_ok=True)
+    # The last node comes first, so that an interrupted start leaves the right count.
+    for number in range(count, 0, -1):
+        make_directory(directory / f"node{number}", 0o700)
     key = _key(directory)
     async with AsyncExitStack() as stack:
         nodes: list[SpawnedNode] = []
@@ -112,7 +114,7 @@ async def _serve(
             if block is not None:
                 _write(place, block, key, nodes, count)
             _check_place(place)
-            founds = not nodes and not (place / "data" / DIRECTORY / SECRET).exists()
+            founds = not nodes and _needs_founding(place / "data")
             arguments = [f"--set={change}" for change in _changes(place, options, first=not nodes)]
             config = str(place / "node.yaml")
             restarts[place] = shlex.join(["torpor", "start", "--config", config, *arguments])
@@ -128,6 +130,17 @@ async def _serve(
         else:
             _greet(directory, len(nodes), access, key, say, stays=stays)
         await _until_all_ended(nodes, restarts, say)
+
+
+def _needs_founding(data_dir: Path) -> bool:
+    """Return whether the first node is new, or its founding was interrupted. A node that has lost
+    its store must not found its cluster again."""
+    if not (data_dir / DIRECTORY / SECRET).exists():
+        return True
+    # The node reports these errors itself when it starts.
+    with suppress(*command.WILL_NOT_START), command.locked(data_dir):
+        return (data_dir / store.FILE).exists() and not command.has_cluster(data_dir)
+    return False
 
 
 def _changes(place: Path, options: Options, *, first: bool) -> list[str]:
@@ -176,7 +189,7 @@ def _key(directory: Path) -> str:
     key = place.read_text("ascii").strip() if place.exists() else ""
     if not key and not (directory / "node1" / "node.yaml").exists():
         key, _digest = new_key()
-        write_atomic(place, f"{key}\n".encode(), durable=True, private=True)
+        write_atomic(place, f"{key}\n".encode(), private=True)
     return key
 
 

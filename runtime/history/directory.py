@@ -28,7 +28,7 @@ from runtime.history.errors import Damaged, Gap, HistoryError
 from runtime.history.segment import Pages, Segment, Write
 from runtime.history.timeline import Plan, Step, Timeline
 from runtime.machine import clock
-from runtime.machine.directories import ReplicaFiles, sync_directory
+from runtime.machine.directories import ReplicaFiles, sync_directory, sync_file
 from runtime.pages import outer
 from runtime.pages.layout import empty_file
 from runtime.rqlited import boltdb, verification
@@ -465,9 +465,9 @@ class History:
     def materialize(
         self, origin: Origin, path: Path, poll: Callable[[], None] = lambda: None
     ) -> None:
-        """Write the outer file at ``origin`` to ``path``, durably and atomically. Its header says
-        WAL mode. ``poll`` is called often, and may raise to cancel. Raises :class:`Gap`,
-        :class:`Damaged` and :class:`ReplayFailed`."""
+        """Write the outer file at ``origin`` to ``path`` atomically. Its contents are synced, but
+        its name is not. Its header says WAL mode. ``poll`` is called often, and may raise to
+        cancel. Raises :class:`Gap`, :class:`Damaged` and :class:`ReplayFailed`."""
         plan = self.timeline().plan(origin)
         with tempfile.TemporaryDirectory(dir=path.parent, prefix=f".{path.name}.") as scratch:
             file = Path(scratch, "db.sqlite").absolute()
@@ -482,8 +482,7 @@ class History:
             else:
                 file.write_bytes(empty_file())
             replay.replay(file, self._commands(plan, poll))
-            with file.open("rb") as written:
-                os.fsync(written.fileno())
+            sync_file(file)
             file.rename(path)
 
     def _commands(self, plan: Plan, poll: Callable[[], None]) -> Iterator[bytes]:
@@ -500,7 +499,7 @@ class History:
         return {segment: file.stat().st_size for segment, file in files.items()}
 
     def join(self, sources: Sequence[Segment]) -> Segment:
-        """Return a durable and intact segment with all writes of the sources of a
+        """Return an intact segment with all writes of the sources of a
         :class:`runtime.history.compaction.Merge`. Raises :class:`Damaged`."""
         joined = first = sources[0]
 
@@ -516,11 +515,14 @@ class History:
                 self.path, first.history, first.generation, first.after, through, writes()
             )
         segments.verify(self.file(joined), joined)
-        sync_directory(self.path)  # The name of an idle range is not durable by itself.
         return joined
 
     def delete(self, needless: Iterable[Segment]) -> None:
-        """Delete these segments, in this order."""
+        """Delete these segments, in this order. The directory is synced first, because they may be
+        replaced by an idle range, a link or an adopted segment, which are not durable yet."""
+        needless = [*needless]
+        if needless:
+            sync_directory(self.path)
         with _listing_of(self.path).lock:
             for segment in needless:
                 self.file(segment).unlink(missing_ok=True)

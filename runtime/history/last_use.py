@@ -9,6 +9,7 @@ See ``specs/design/backup.md#eviction``.
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final, NamedTuple
 
 import msgspec
@@ -86,8 +87,10 @@ class LastUse(Service):
             for incarnation, due in state.evict_at.items()
             if (version := self._version(incarnation)) is not None
         }
+        # If the file is lost, evictions only come later.
+        save = partial(write_atomic, self._path, msgspec.json.encode(uses), durable=False)
         try:
             async with self._saving:
-                await threads.run(write_atomic, self._path, msgspec.json.encode(uses))
+                await threads.run(save)
         except OSError as error:
             log.warning("times of last use not saved", because=str(error))

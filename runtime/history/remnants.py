@@ -186,7 +186,7 @@ class Remnants(Service):
         if (contents := boltdb.compacted(files.raft_log, term, index)) is not None:
             # A range without writes is not durable by itself, and could not be archived again.
             history.sync()
-            write_atomic(files.raft_log, contents, durable=True, private=True)
+            write_atomic(files.raft_log, contents, private=True)
             files.compacted.touch()
             os.utime(files.compacted, ns=(0, files.raft_log.stat().st_mtime_ns))
             log.info("log compacted", incarnation=files.incarnation)

@@ -36,7 +36,7 @@ from protocol.wire.records import EMPTY, LogEnd, Origin, Position
 from runtime.encoding.compression import decompress
 from runtime.history.errors import Damaged
 from runtime.machine import randomness
-from runtime.machine.directories import sync_directory
+from runtime.machine.directories import sync_directory, sync_file
 from runtime.sql import batch
 
 Kind = Literal["writes", "idle", "tail", "checkpoint", "link", "pin"]
@@ -234,8 +234,7 @@ def draft(directory: Path) -> Generator[Path]:
 
 def publish(path: Path, segment: Segment) -> None:
     """Durably give a complete draft its name."""
-    with path.open("rb") as file:
-        os.fsync(file.fileno())
+    sync_file(path)
     path.rename(path.with_name(segment.name))
     sync_directory(path.parent)
 

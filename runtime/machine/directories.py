@@ -10,6 +10,8 @@ Each replica has ``<data_dir>/<internal name>/<incarnation>/`` (R50); see :class
 from __future__ import annotations
 
 import contextlib
+import ctypes
+import errno
 import glob
 import json
 import os
@@ -231,13 +233,14 @@ class Directories:
         may enter it, whatever it allowed before. Raises :class:`DirectoryUnusable`."""
         probe = self.data_dir / f".writable-{os.getpid()}"
         try:
-            self.data_dir.mkdir(parents=True, exist_ok=True)
+            make_directory(self.data_dir)
             # If the directory belongs to another user, that user decides its mode.
             with contextlib.suppress(PermissionError):
                 self.data_dir.chmod(0o700)
             probe.write_bytes(b"torpor")
             probe.unlink()
             self.scratch.mkdir(exist_ok=True)
+            make_directory(self.histories)
         except OSError as error:
             raise DirectoryUnusable(
                 f"the data directory {self.data_dir} cannot be written "
@@ -263,7 +266,8 @@ class Directories:
         files.rqlite.mkdir(parents=True, exist_ok=True)
         fields = {"incarnation": incarnation, "node_id": node_id, "generation": generation}
         text = json.dumps({"format": _FORMAT, **fields})
-        write_atomic(files.marker, text.encode())
+        # A marker that is lost before `make_durable` costs only a new bootstrap or join.
+        write_atomic(files.marker, text.encode(), durable=False)
         return files
 
     def generation(self, files: ReplicaFiles) -> int | None:
@@ -320,14 +324,18 @@ class Directories:
             and (incarnation not in with_raft_log or _exists(f"{path}/rqlite/raft.db"))
         ]
 
-    def set_aside(self, files: ReplicaFiles) -> Path | None:
+    def set_aside(self, files: ReplicaFiles, *, durable: bool = True) -> Path | None:
         """Move a replica's directory into that of its history, under the time of the move. Returns
-        None if there is no such directory."""
+        None if there is no such directory. Without ``durable``, the directories above its new place
+        are not synced, so a power cut may lose the replica."""
         if not files.path.exists():
             return None
         aside = self.histories / files.incarnation / _ASIDE
         aside.mkdir(parents=True, exist_ok=True)
         target = Path(tempfile.mkdtemp(prefix=f"{int(clock.latest())}-", dir=aside), files.name)
+        if durable:
+            for directory in (aside, aside.parent, self.histories):
+                sync_directory(directory)
         files.path.rename(target)
         self.moves += 1
         sync_directory(target.parent)
@@ -350,6 +358,7 @@ class Directories:
                 shutil.rmtree(files.rqlite)
             shutil.rmtree(files.path)
             _left(files)
+            sync_directory(self.data_dir)
 
 
 def _left(files: ReplicaFiles) -> None:
@@ -397,9 +406,11 @@ def matching(directory: Path, pattern: str) -> list[Path]:
     return [directory / name for name in names]
 
 
-def write_atomic(path: Path, data: bytes, *, durable: bool = False, private: bool = False) -> None:
-    """Replace a file, so that a process crash leaves either the old or the new contents.
-    ``durable`` adds fsyncs, so that this also holds after a power cut. ``private`` creates the file
+def write_atomic(path: Path, data: bytes, *, durable: bool = True, private: bool = False) -> None:
+    """Replace a file, so that a crash or a power cut leaves either the old or the new contents.
+
+    Without ``durable`` nothing is synced, and a power cut may also leave the file empty or torn. A
+    caller that chooses this says in a comment what the loss costs. ``private`` creates the file
     with mode 0600. Raises OSError."""
     draft = path.with_name(path.name + ".new")
     if private:
@@ -423,8 +434,7 @@ def make_durable(files: ReplicaFiles) -> None:
     """Force a replica's marker and the names that lead to it to the disk.
     Otherwise a power cut could leave acknowledged writes in a directory that may not start, because
     its marker is missing (P54)."""
-    with files.marker.open("rb") as file:
-        os.fsync(file.fileno())
+    sync_file(files.marker)
     for directory in (files.path, files.path.parent, files.path.parent.parent):
         sync_directory(directory)
 
@@ -440,5 +450,35 @@ def sync_directory(path: Path) -> None:
     descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
     try:
         os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+def sync_foreign_directory(path: Path) -> None:
+    """Sync a directory that may not be Torpor's own, unless this user may not read it, or its file
+    system is read-only. Raises OSError."""
+    try:
+        sync_directory(path)
+    except OSError as error:
+        if error.errno not in (errno.EACCES, errno.EROFS, errno.EINVAL):
+            raise
+
+
+def make_directory(path: Path, mode: int = 0o777) -> None:
+    """Create a directory and its missing parents durably. Its name is synced even if it exists,
+    because whoever created it may not have done that. Raises OSError."""
+    if not path.parent.exists():
+        make_directory(path.parent)
+    path.mkdir(mode, exist_ok=True)
+    sync_foreign_directory(path.parent)
+
+
+def sync_file_system(directory: Path) -> None:
+    """Force everything on the file system of a directory to the disk. Raises OSError."""
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        if ctypes.CDLL(None, use_errno=True).syncfs(descriptor):
+            number = ctypes.get_errno()
+            raise OSError(number, os.strerror(number))
     finally:
         os.close(descriptor)

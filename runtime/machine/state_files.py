@@ -30,8 +30,10 @@ async def write(path: Path, value: object) -> None:
     """Replace the file with ``value`` as JSON, and ignore disk errors. The write runs in a thread,
     so that a slow disk does not hold up the node."""
     data = msgspec.json.encode(value)
+    # A loss costs only statistics, or names that the other nodes report again.
+    replace = partial(write_atomic, path, data, durable=False)
     with suppress(OSError):
-        await threads.run(write_atomic, path, data, abandon_on_cancel=True)
+        await threads.run(replace, abandon_on_cancel=True)
 
 
 class Durable:
@@ -49,10 +51,9 @@ class Durable:
             if not self.changed:
                 return ""
             self.changed, data = False, msgspec.json.encode(value)
-            write = partial(write_atomic, self.path, data, durable=True)
             try:
                 with trio.CancelScope(shield=True):
-                    await threads.run(write)
+                    await threads.run(write_atomic, self.path, data)
             except OSError as error:
                 self.changed = True
                 return str(error.strerror)

@@ -1,7 +1,7 @@
 """The address book, stored so that a node can rejoin without its bootstrap peers.
 
 A peer is trusted only about its own addresses, and the size is bounded. ``peers.json`` is
-only a cache of what peers send, so it is not synced to disk."""
+synced, because the bootstrap peers may be gone when all nodes return from a power cut."""
 
 from __future__ import annotations
 

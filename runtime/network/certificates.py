@@ -66,7 +66,10 @@ def provide(identity: Path, secret: bytes, peer: str) -> Certificate:
         )
         # This needs no fsync: if a crash loses the file, it is made again.
         write_atomic(
-            file, private + certificate.public_bytes(serialization.Encoding.PEM), private=True
+            file,
+            private + certificate.public_bytes(serialization.Encoding.PEM),
+            durable=False,
+            private=True,
         )
     pem = authority.public_bytes(serialization.Encoding.PEM).decode()
     return Certificate(file, pem, certificate.fingerprint(hashes.SHA256()))

@@ -21,7 +21,7 @@ from typing import Final
 
 from attrs import field, frozen
 
-from runtime.machine.directories import sync_directory, write_atomic
+from runtime.machine.directories import sync_directory, sync_file, write_atomic
 from runtime.network.keyring import Keyring
 
 DIRECTORY: Final = "identity"
@@ -105,7 +105,7 @@ def adopt(data_dir: Path, secret_file: Path | None) -> None:
 
 def store(data_dir: Path, keyring: Keyring) -> None:
     """Replace the cluster's secrets, durably. Raises OSError."""
-    write_atomic(data_dir / DIRECTORY / SECRET, keyring.text(), durable=True, private=True)
+    write_atomic(data_dir / DIRECTORY / SECRET, keyring.text(), private=True)
 
 
 def _write_missing(data_dir: Path, keyring: Keyring) -> None:
@@ -117,10 +117,11 @@ def _write_missing(data_dir: Path, keyring: Keyring) -> None:
     if not (directory / KEY).exists():
         key = Ed25519PrivateKey.generate()
         text = _PRIVATE_HEAD + key.private_bytes_raw() + key.public_key().public_bytes_raw()
-        write_atomic(directory / KEY, text, durable=True, private=True)
+        write_atomic(directory / KEY, text, private=True)
     if not (directory / SECRET).exists():
         store(data_dir, keyring)
-    # Always sync, because an earlier start may have written files and not synced them.
+    # Always sync, because the operator or an earlier start may have left unsynced files.
+    sync_file(directory / SECRET)
     for folder in (directory, data_dir):
         sync_directory(folder)
 

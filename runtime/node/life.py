@@ -255,7 +255,8 @@ def _publish(means: Prerequisites, parts: Parts) -> None:
         "gateway": parts.gateway.url,
         "addresses": parts.node.state.config.addresses,
     }
-    write_atomic(means.directories.data_dir / STATUS, json.dumps(facts).encode())
+    # A loss costs nothing, because the file describes this process, and each start replaces it.
+    write_atomic(means.directories.data_dir / STATUS, json.dumps(facts).encode(), durable=False)
 
 
 async def _hurry(stop: Stop, scope: trio.CancelScope) -> None:

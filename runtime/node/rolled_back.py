@@ -21,7 +21,7 @@ FILE: Final = "rolled-back"
 def mark(data_dir: Path, because: str) -> None:
     """Write the marker. If the disk rejects it, the witnesses stop the next start again."""
     with suppress(OSError):
-        write_atomic(data_dir / FILE, f"{because}\n".encode(), durable=True)
+        write_atomic(data_dir / FILE, f"{because}\n".encode())
 
 
 def evidence(data_dir: Path) -> str | None:

@@ -30,7 +30,7 @@ from runtime.history.handlers import rebuild
 from runtime.history.handlers.backups import WAIVER
 from runtime.history.handlers.past import moment
 from runtime.machine import clock
-from runtime.machine.directories import write_atomic
+from runtime.machine.directories import sync_directory, write_atomic
 from runtime.network import identity
 from runtime.network.addresses import advertised_host, parse
 from runtime.network.cluster_ca import ClusterCa
@@ -271,13 +271,14 @@ class _Founder:
         else:
             # Delete the settings that an interrupted attempt may have saved.
             (data_dir / SAVED).unlink(missing_ok=True)
+            sync_directory(data_dir)
         self.settings = load(self.config, self.changes, saved=True)
         return prefix
 
 
 def _write_secret(file: Path, joined_keys: bytes) -> None:
     lines = joined_keys.hex("\n", KEY_BYTES)
-    write_atomic(file, f"{lines}\n".encode(), durable=True, private=True)
+    write_atomic(file, f"{lines}\n".encode(), private=True)
 
 
 def join(config: Path | None, changes: Sequence[str], url: str, text: str) -> str:
@@ -320,7 +321,7 @@ def _adopt(
         if command.has_cluster(data_dir):
             raise NotJoined(f"another command has set up {data_dir} meanwhile; run `torpor start`")
         keys.mkdir(mode=0o700, exist_ok=True)
-        write_atomic(keys / identity.SECRET, welcome.secret, durable=True, private=True)
+        write_atomic(keys / identity.SECRET, welcome.secret, private=True)
         if welcome.history_secret:
             _write_secret(keys / HISTORY_SECRET, welcome.history_secret)
         _save(settings, data_dir)
@@ -392,4 +393,4 @@ def _ca(who: identity.Identity) -> ClusterCa:
 
 def _save(settings: Settings, data_dir: Path | None = None) -> None:
     path = (data_dir or settings.node.data_dir) / SAVED
-    write_atomic(path, saved.text(settings).encode(), durable=True)
+    write_atomic(path, saved.text(settings).encode())

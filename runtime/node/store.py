@@ -25,6 +25,7 @@ from protocol.cluster import upgrade
 from protocol.effects import Write
 from protocol.wire import codec
 from runtime.machine import threads
+from runtime.machine.directories import make_directory, sync_file_system
 from runtime.node import version_file
 
 FILE: Final = "torpor.db"
@@ -58,7 +59,7 @@ class DirectoryLock:
     def __init__(self, directory: Path) -> None:
         path = directory / LOCK
         try:
-            directory.mkdir(parents=True, exist_ok=True)
+            make_directory(directory)
             self._fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         except OSError as error:
             raise StoreUnusable(
@@ -83,6 +84,19 @@ class DirectoryLock:
         os.close(self._fd)
 
 
+def _sync_after_crash(directory: Path) -> None:
+    """Sync the data directory if its last process did not close the store, which deletes the WAL.
+
+    That process may have been killed between a rename and its sync. This one would find the new
+    file and rely on it, until a power cut brings the old one back. PostgreSQL syncs its data
+    directory after a crash for the same reason."""
+    try:
+        if directory.joinpath(f"{FILE}-wal").exists():
+            sync_file_system(directory)
+    except OSError as error:
+        raise StoreUnusable(f"cannot sync {directory}: {error.strerror}; check its disk") from None
+
+
 class Store:
     """An open store. ``directory`` must be locked by the caller (:class:`DirectoryLock`).
 
@@ -93,6 +107,7 @@ class Store:
         self.path = directory / FILE
         if not create and not self.path.exists():
             raise StoreUnusable(f"{self.path} does not exist")
+        _sync_after_crash(directory)
         try:
             # Commits run in a worker thread, never two at once. The thread check of sqlite3 would
             # refuse the second thread.

@@ -34,7 +34,8 @@ def admit(files: ReplicaFiles) -> str:
         # Keep a file that is already correct. Replacing it would make ext4 flush it at every wake.
         if files.users.read_bytes() == text and not files.users.stat().st_mode & 0o077:
             return password
-    write_atomic(files.users, text, private=True)
+    # A loss costs nothing, because each start compares the file and writes it again.
+    write_atomic(files.users, text, durable=False, private=True)
     return password
 
 

@@ -53,7 +53,8 @@ def record(files: ReplicaFiles, run: int, executable: str, identity: Identity | 
         "pid": identity.pid if identity else 0,
         "started": identity.started if identity else "",
     }
-    write_atomic(files.run, json.dumps(value).encode())
+    # A loss costs nothing, because a power cut also ends the process.
+    write_atomic(files.run, json.dumps(value).encode(), durable=False)
 
 
 def erase(files: ReplicaFiles) -> None:

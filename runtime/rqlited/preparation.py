@@ -162,7 +162,8 @@ def prepare(directories: Directories, spec: StartSpec) -> ReplicaFiles:
                 f"{files.path} has no intact marker and Raft state of {spec.node_id}: "
                 "it does not start by itself"
             )
-        directories.set_aside(files)
+        # This runs on the event loop. The group that this member joins has the data.
+        directories.set_aside(files, durable=False)
         directories.create(spec.name, spec.incarnation, spec.node_id, spec.generation)
     if repaired := repair(files):
         log.warning(
@@ -182,7 +183,8 @@ def identify(files: ReplicaFiles, spec: StartSpec, secret: bytes) -> None:
     with suppress(FileNotFoundError):
         if files.tls.read_bytes() == identity:
             return
-    write_atomic(files.tls, identity, private=True)
+    # A loss costs nothing, because each start compares the file and writes it again.
+    write_atomic(files.tls, identity, durable=False, private=True)
 
 
 def arguments(

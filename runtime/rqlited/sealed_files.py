@@ -130,7 +130,8 @@ def store(place: ReplicaFiles, kept: Kept) -> None:
     Blocks, for seconds if the file is large. Raises OSError."""
     sync_file(place.database)
     if is_sealed(str(place.database), kept.stamp):
-        write_atomic(place.seal, json.dumps(asdict(kept)).encode())
+        # A lost seal costs one wake.
+        write_atomic(place.seal, json.dumps(asdict(kept)).encode(), durable=False)
 
 
 def _stamp(path: Path | None) -> tuple[int, ...]:

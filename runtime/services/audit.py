@@ -193,6 +193,8 @@ class AuditLog(Service):
 
     def _write(self, batch: list[tuple[str, AuditEntry]]) -> None:
         with self._open() as file, file:
+            # Deleting the journal commits the transaction, and only EXTRA syncs that deletion.
+            file.execute("PRAGMA synchronous = EXTRA")
             file.executescript(f"BEGIN IMMEDIATE; {_SCHEMA}")
             (at,) = file.execute("SELECT ifnull(max(at), 0) FROM entries").fetchone()
             for caller, entry in batch:

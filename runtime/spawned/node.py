@@ -21,6 +21,7 @@ import trio
 from attrs import define, frozen
 
 from runtime.encoding.node_names import name_of
+from runtime.machine.directories import write_atomic
 from runtime.machine.loading import same_release
 from runtime.machine.ports import Range, can_bind
 from runtime.node.life import STATUS
@@ -137,7 +138,7 @@ def write_settings(path: Path, settings: Mapping[str, Mapping[str, Any]]) -> Pat
             f"{section}:",
             *(f"  {key}: {json.dumps(value)}" for key, value in values.items()),
         ]
-    path.write_text("\n".join(lines) + "\n", encoding="utf-8")
+    write_atomic(path, ("\n".join(lines) + "\n").encode())
     return path
 
 

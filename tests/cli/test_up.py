@@ -16,7 +16,8 @@ from typing import Any
 import httpx
 import pytest
 
-from runtime.node.store import FILE
+from runtime.network import identity
+from runtime.node.store import FILE, Store
 from runtime.settings.load import load
 from runtime.spawned.node import children
 from tests.ports import free_port
@@ -83,6 +84,21 @@ def test_R66_torpor_up_keeps_its_data_between_runs(tmp_path: Path) -> None:
     assert (place / "key").stat().st_mode & 0o777 == 0o600
     with up(place) as client:
         assert client.database("first").query("SELECT a FROM t").rows == ((1,),)
+
+
+def test_torpor_up_completes_an_interrupted_founding(tmp_path: Path) -> None:
+    (data := tmp_path / "node1" / "data").mkdir(parents=True)
+    Store(data, create=True).close()
+    identity.mint(data)
+    with up(tmp_path) as client:
+        client.database("first").execute("CREATE TABLE t (a)")
+
+
+def test_torpor_up_knows_its_number_of_nodes_from_the_first_directory(tmp_path: Path) -> None:
+    (tmp_path / "node3").mkdir()
+    command = [*TORPOR, "up", "--dir", str(tmp_path), "--nodes", "2"]
+    result = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert "has 3 nodes, not 2" in result.stderr
 
 
 @pytest.mark.long

@@ -23,7 +23,7 @@ from runtime.history.bucket.encryption import Secret
 from runtime.history.bucket.objects import Objects
 from runtime.history.errors import HistoryError
 from runtime.machine import clock
-from runtime.machine.directories import sync_directory
+from runtime.machine.directories import make_directory, sync_directory
 from runtime.node.version_file import WrongRelease
 from runtime.pages.outer import Damaged
 from runtime.requests.operations import Rejected
@@ -81,7 +81,7 @@ def extract(
     if output.resolve().is_relative_to(source.removeprefix("file://")):
         raise click.UsageError("OUTPUT_DIR must be outside SOURCE, which is never changed")
     try:
-        output.mkdir(mode=0o700, parents=True, exist_ok=True)
+        make_directory(output, 0o700)
         with ExitStack() as stack:
             scratch = Path(stack.enter_context(_scratch(output)))
             audit_complete = True
@@ -186,8 +186,7 @@ def _write(build: Callable[[Path], Built | None], output: Path, name: str, parti
             shutil.copyfileobj(plain, draft)
             draft.flush()
             os.fsync(draft.fileno())
-            file.parent.mkdir(mode=0o700, exist_ok=True)
+            make_directory(file.parent, 0o700)
             os.link(draft.name, file)  # Unlike a rename, a link never replaces an existing file.
-    for directory in {file.parent, output}:
-        sync_directory(directory)
+    sync_directory(file.parent)
     return f"{file}: {built.state}" + (built.loss and f"; it may lack writes: {built.loss}")

@@ -12,7 +12,7 @@ import re
 import time
 from collections import Counter
 from collections.abc import Generator, Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import timedelta
 from functools import cached_property
 from itertools import chain, islice
@@ -22,7 +22,13 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from runtime.history import errors
 from runtime.history.bucket.encryption import BLOCK, BucketError, Secret
 from runtime.machine import clock, randomness
-from runtime.machine.directories import sync_directory
+from runtime.machine.directories import (
+    make_directory,
+    matching,
+    sync_directory,
+    sync_file,
+    sync_foreign_directory,
+)
 
 if TYPE_CHECKING:
     from obstore.store import LocalStore, S3Store
@@ -30,6 +36,8 @@ if TYPE_CHECKING:
 TIMEOUT: Final = 30.0
 """Seconds for one request. Large objects are sent and read in parts."""
 _PART: Final = 8 << 20
+_DRAFT: Final = "#1"
+"""Ends the name of an unfinished object in a directory. obstore does not list such files."""
 _CLUSTER: Final = re.compile(r"[0-9a-f]{32}")
 
 
@@ -64,6 +72,23 @@ class Stored(NamedTuple):
 def timestamp() -> str:
     """A name that sorts by time, for people who look into the bucket. No rule relies on it."""
     return time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(clock.now()))
+
+
+def _write_file(bucket: Path, path: str, blocks: Iterable[bytes]) -> None:
+    """Store an object in a directory durably. obstore would name the file without syncing it, so a
+    power cut could leave a torn object, which every listing would count as uploaded."""
+    for folder in reversed(Path(path).parents[:-1]):
+        make_directory(bucket / folder)
+    draft = bucket / f"{path}{_DRAFT}"
+    try:
+        with draft.open("xb") as file:
+            file.writelines(blocks)
+        sync_file(draft)
+        draft.rename(bucket / path)
+    except BaseException:
+        draft.unlink(missing_ok=True)
+        raise
+    sync_directory(draft.parent)
 
 
 class Objects:
@@ -141,18 +166,12 @@ class Objects:
         blocks = map(counted, secret.encrypt(path, chunks))
         first = list(islice(blocks, _PART // BLOCK))
         with self._request("put"):
-            if len(first) < _PART // BLOCK:
+            if self._directory is not None:
+                _write_file(self._directory, path, chain(first, blocks))
+            elif len(first) < _PART // BLOCK:
                 self._store.put(path, b"".join(first), use_multipart=False)
             else:
                 self._store.put(path, chain(first, blocks), chunk_size=_PART, max_concurrency=2)
-            if self._directory is not None:
-                # Sync the file and its directories. obstore does not, and after an eviction this is
-                # the only copy.
-                file = self._directory / path
-                with file.open("rb") as opened:
-                    os.fsync(opened.fileno())
-                for parent in file.parents[: path.count("/") + 1]:
-                    sync_directory(parent)
         return size
 
     def get(self, stored: Stored) -> Iterator[bytes]:
@@ -178,6 +197,9 @@ class Objects:
         with self._request("list"):
             # obstore's types name Arrow, which is not installed.
             found = self._store.list(self._path(folder)).collect()  # pyright: ignore[reportUnknownMemberType]
+            # Another node may have named an object and not synced the name yet, while the caller
+            # deletes older copies because this one is listed.
+            self._sync(folder)
         return sorted(
             Stored(
                 metadata["path"].partition("/")[2],
@@ -196,13 +218,27 @@ class Objects:
         return [name for name in self._folders(None) if _CLUSTER.fullmatch(name)]
 
     def delete(self, names: Iterable[str]) -> None:
-        """Delete these objects. One that is gone already is no error."""
+        """Durably delete these objects. One that is gone already is no error."""
         for name in names:
             try:
                 with self._request("delete", name):
                     self._store.delete(self._path(name))
+                    self._sync(name.rpartition("/")[0])
             except Missing:
                 continue
+
+    def delete_drafts(self, folder: str) -> None:
+        """Durably delete what interrupted puts have left in a folder of a directory."""
+        if self._directory is not None:
+            for draft in matching(self._directory / self._path(folder), f"*{_DRAFT}"):
+                with self._request("delete"):
+                    draft.unlink(missing_ok=True)
+                    self._sync(folder)
+
+    def _sync(self, folder: str) -> None:
+        if self._directory is not None:
+            with suppress(FileNotFoundError):
+                sync_foreign_directory(self._directory / self._path(folder))
 
     def _folders(self, prefix: str | None) -> Sequence[str]:
         with self._request("list"):

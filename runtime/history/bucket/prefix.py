@@ -141,6 +141,7 @@ class Prefix:
     def erase(self, history: str) -> None:
         """Delete all segments of a history."""
         self._delete(stored.name for stored in self.objects.list(f"db/{history}"))
+        self.objects.delete_drafts(f"db/{history}")
         self.growth.forget(history)
 
     # The journal.

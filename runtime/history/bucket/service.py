@@ -799,9 +799,9 @@ class Bucket(Service):
             self._saved, data = True, msgspec.json.encode(self._uploaded)
             try:
                 self._directory.mkdir(mode=0o700, exist_ok=True)
-                await thread(write_atomic, self._file, data)
+                # The file only saves work: if it is lost, these histories are listed once more.
+                await thread(partial(write_atomic, self._file, data, durable=False))
             except OSError:
-                # The file only saves work: after a restart, these histories are listed once more.
                 self._saved = False
 
     # Restore tests.

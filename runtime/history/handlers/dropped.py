@@ -142,7 +142,8 @@ class Dropped(Service):
         except InvalidName:
             name = None
         if name is None or key in self._node.state.records:
-            self._directories.set_aside(files)
+            # This runs on the event loop. The database's members have its data.
+            self._directories.set_aside(files, durable=False)
             return
         if key in self.notes or (key in self._deleted and not files.path.exists()):
             return
@@ -164,6 +165,8 @@ class Dropped(Service):
             )
         self.notes[key] = note
         self._added.set()
+        # This runs on the event loop, so only `_archive` makes the note durable. If it is lost
+        # before that, this member does not count towards the majority that an undrop needs.
         self._write(note, durable=False)
 
     def _write(self, note: Note, *, durable: bool) -> None:
@@ -228,6 +231,7 @@ class Dropped(Service):
             )
         note = replace(note, end=end, archived=True)
         self._write(note, durable=True)
+        history.sync()
         return note
 
     async def delete(self, internal: str, incarnation: str) -> None:

@@ -11,7 +11,8 @@ from runtime.history import operations
 from runtime.history.handlers.dropped import STAGED_FOR
 from runtime.history.handlers.origins import Contents, Origins, explained, internal_of
 from runtime.history.service import Histories
-from runtime.machine import uploads
+from runtime.machine import threads, uploads
+from runtime.machine.directories import write_atomic
 from runtime.migrations.operations import CHECK_IMPORT, CheckImport
 from runtime.services.local_node import LocalNode
 from runtime.services.service import Request, Service, handles
@@ -34,9 +35,8 @@ class Imports(Service):
         with explained():
             size = file.stat().st_size
             origin = await self.histories.stage(file)
-            (self.histories.history(origin.history).path / STAGED_FOR).write_text(
-                internal_of(given.app, given.name)
-            )
+            label = self.histories.history(origin.history).path / STAGED_FOR
+            await threads.run(write_atomic, label, internal_of(given.app, given.name).encode())
         source = self.node.peer
         position = str(origin.position)
         return {"history": origin.history, "position": position, "source": source, "size": size}

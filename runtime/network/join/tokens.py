@@ -86,7 +86,7 @@ def keep(data_dir: Path, token: Token, cluster_secret: bytes) -> None:
     binding = bindings.pop(token.secret, hmac.digest(cluster_secret, token.secret, "sha256"))
     bindings[token.secret] = binding
     content = "".join(f"{secret.hex()} {bound.hex()}\n" for secret, bound in bindings.items())
-    write_atomic(data_dir / DIRECTORY / _FILE, content.encode(), durable=True, private=True)
+    write_atomic(data_dir / DIRECTORY / _FILE, content.encode(), private=True)
 
 
 def kept(data_dir: Path, cluster_secret: bytes) -> Token | None:

@@ -14,5 +14,6 @@ Start with ``main``, which collects the commands. Most are in a file whose name 
 - ``output`` and ``screen`` print text and tables, and escape them. ``webhooks`` posts changes.
 - ``session`` is the SQL shell, ``statements`` splits its input, and ``results`` prints its rows.
 - ``transfers`` exports a database, and ``progress`` draws progress bars.
+- ``files`` syncs what the commands write.
 - ``mcp_server`` has the tools of ``torpor mcp``.
 """

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import threading
 import time
 from collections.abc import Generator
@@ -18,6 +19,7 @@ from torpor.cli import changed_rows, webhooks
 from torpor.cli.admin import Admin, pass_admin
 from torpor.cli.changed_rows import about, members
 from torpor.cli.errors import Failed
+from torpor.cli.files import sync_name
 from torpor.cli.output import echo, line
 from torpor.cli.target import LATE_S, Target, pattern_target, target
 from torpor.cli.webhooks import SECRET
@@ -173,8 +175,12 @@ def _save(file: Path | None, cursors: dict[str, str]) -> None:
     if file is not None:
         part = file.with_name(f".{file.name}.part")
         try:
-            part.write_text(json.dumps(cursors))
+            with part.open("w") as draft:
+                json.dump(cursors, draft)
+                draft.flush()
+                os.fsync(draft.fileno())
             part.replace(file)
+            sync_name(file)
         except OSError as error:
             raise Failed(f"{file}: {error.strerror}") from None
 

@@ -19,6 +19,7 @@ from torpor import TorporError, dbapi
 from torpor.cli.admin import Admin, pass_admin
 from torpor.cli.consoles import standard_output
 from torpor.cli.errors import Failed
+from torpor.cli.files import make_directory
 from torpor.cli.output import echo
 from torpor.cli.results import MODES
 from torpor.cli.session import Quit, Session
@@ -194,7 +195,7 @@ def export_(
     with where.connected() as client:
         names = where.matching(client)
     try:
-        file.mkdir(parents=True, exist_ok=True)
+        make_directory(file)
     except OSError as error:
         raise Failed(f"{file}: {error.strerror}") from None
     for name in names:

@@ -15,6 +15,7 @@ from attrs import Factory, asdict, define, evolve, field, frozen
 from attrs.validators import deep_iterable, deep_mapping, instance_of
 
 from torpor.cli.errors import Unusable
+from torpor.cli.files import make_directory, sync_name
 
 
 @frozen
@@ -131,12 +132,13 @@ def update_gateways(name: str, gateways: dict[str, str | None]) -> None:
 def save(profiles: Profiles) -> None:
     """Replace the file atomically. It has mode 0600 from its creation. Raises :class:`Unusable`."""
     try:
-        path().parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        make_directory(path().parent, 0o700)
         with tempfile.NamedTemporaryFile("w", dir=path().parent, delete=False) as file:
             json.dump(asdict(profiles), file, indent=2)
             file.flush()
             os.fsync(file.fileno())
         Path(file.name).replace(path())
+        sync_name(path())
     except OSError as error:
         raise Unusable(f"{path()}: {error.strerror}") from None
 

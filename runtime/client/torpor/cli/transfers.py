@@ -15,6 +15,7 @@ import httpx
 
 from torpor import calls
 from torpor.cli.errors import Failed, Unusable
+from torpor.cli.files import sync_name
 from torpor.cli.progress import progress
 from torpor.cli.target import Target, failed
 from torpor.errors import error_of
@@ -37,6 +38,7 @@ def export(target: Target, file: Path, at: str | None = None) -> int:
             part.flush()
             os.fsync(part.fileno())
             os.link(part.name, file)  # Unlike a rename, a link never replaces an existing file.
+        sync_name(file)
     except FileExistsError:
         raise Failed(f"{file} already exists: move it away, or name another file") from None
     except OSError as error:
