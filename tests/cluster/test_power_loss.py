@@ -1,20 +1,119 @@
-"""The machine of a database's leader loses its power, so none of its connections ends."""
+"""Machines lose their power: their disks lose what was not synced, and no connection ends."""
 
 from __future__ import annotations
 
-from contextlib import ExitStack
+import json
+from contextlib import ExitStack, suppress
+from functools import partial
 from pathlib import Path
 
 import pytest
 import trio
 
+from runtime.machine.directories import matching
+from runtime.spawned.cluster import formed, node_rpc
 from tests.harness import network
-from tests.launcher import Node, cluster
-from tests.waits import until_leader
+from tests.launcher import WAIT_TIMEOUT, Node, cluster, cluster_on_disks, cut_power, power_on
+from tests.waits import until_asleep, until_leader
 
-pytestmark = [pytest.mark.real, pytest.mark.long, pytest.mark.private_network]
+pytestmark = pytest.mark.real
+
+ROW_BYTES = {
+    "first-small": 10,
+    "first-large": 50_000,
+    "first-midway": 50_000,
+    "second-small": 10,
+    "second-large": 50_000,
+    "second-midway": 50_000,
+}
+"""The databases, which the cut meets after their first or second hibernation, or midway through it."""
 
 
+async def hibernate(nodes: list[Node], databases: list[str]) -> None:
+    for database in databases:
+        await node_rpc(nodes[0], "sleep", app=nodes[0].app, name=database)
+    for database in databases:
+        await until_asleep(nodes, database, sealed=True)
+
+
+def finished_snapshots(nodes: list[Node], database: str) -> set[Path]:
+    """rqlited notes the size of a snapshot once it has moved the new pages into the snapshot's file."""
+    finished = set[Path]()
+    for node in nodes:
+        for meta in matching(node.data, f"{node.app}_{database}/*/rqlite/rsnapshots/*/meta.json"):
+            with suppress(OSError, ValueError):  # rqlited is writing or moving the file.
+                if json.loads(meta.read_bytes())["Size"]:
+                    finished.add(meta)
+    return finished
+
+
+@pytest.mark.tools
+@pytest.mark.disks
+@pytest.mark.parametrize(
+    ("size", "keep"),
+    [(3, "7d"), (1, "7d"), (3, "0")],
+    ids=["three-replicas", "only-replica", "no-history"],
+)
+async def test_power_cut_of_all_nodes_after_a_hibernation_loses_no_write(
+    tmp_path: Path, size: int, keep: str
+) -> None:
+    """rqlited syncs the new index of a snapshot, but not its new pages. All members hibernate
+    together, so a cut can take the same writes from each of them."""
+    midway = [database for database in ROW_BYTES if "midway" in database]
+    counts: dict[str, object] = {}
+
+    async def write_five_rows(database: str) -> None:
+        await nodes[0].execute(database, "CREATE TABLE IF NOT EXISTS t (v)")
+        for _ in range(5):
+            insert = "INSERT INTO t VALUES (randomblob(?))"
+            await nodes[0].execute(database, insert, [ROW_BYTES[database]])
+
+    async def write_to_all() -> None:
+        async with trio.open_nursery() as nursery:
+            for database in ROW_BYTES:
+                nursery.start_soon(write_five_rows, database)
+
+    async def count(node: Node, database: str) -> int | str:
+        async with node.client() as client:
+            body = {"database": database, "sql": "SELECT count(v) AS n FROM t"}
+            reply = await client.post("/v1/database/query", json=body)
+        return reply.json()["items"][0]["n"] if reply.is_success else reply.json()["detail"]
+
+    async def count_asleep_and_awake(database: str) -> None:
+        asleep = await count(nodes[0], database)
+        await nodes[0].execute(database, "CREATE TABLE other (v)")
+        counts[database] = {asleep, *[await count(node, database) for node in nodes]}
+
+    async with cluster_on_disks(tmp_path, size, history={"keep": keep}) as nodes:
+        await write_to_all()
+        await hibernate(nodes, [database for database in ROW_BYTES if "second" in database])
+        await write_to_all()
+        for node in nodes:
+            node.disk.sync()  # The kernel does this in the idle minute before a hibernation.
+        await hibernate(nodes, [database for database in ROW_BYTES if database not in midway])
+
+        earlier = {database: finished_snapshots(nodes, database) for database in midway}
+        for node in nodes:
+            node.disk.slow_down(0.05)  # The cut has to come before the node's next sync.
+        async with trio.open_nursery() as nursery:
+            for database in midway:
+                sleep = partial(node_rpc, nodes[0], "sleep", app=nodes[0].app, name=database)
+                nursery.start_soon(sleep)
+        with trio.fail_after(WAIT_TIMEOUT):
+            while all(finished_snapshots(nodes, name) <= earlier[name] for name in midway):  # noqa: ASYNC110
+                await trio.sleep(0.005)
+        cut_power(nodes)
+
+        await power_on(nodes)
+        await formed(nodes)
+        async with trio.open_nursery() as nursery:
+            for database in ROW_BYTES:
+                nursery.start_soon(count_asleep_and_awake, database)
+        assert counts == {database: {10} for database in ROW_BYTES}
+
+
+@pytest.mark.long
+@pytest.mark.private_network
 async def test_requests_succeed_when_the_leaders_machine_loses_its_power(
     tmp_path: Path,
 ) -> None:
