@@ -14,7 +14,7 @@ import sys
 import tempfile
 from contextlib import closing, suppress
 from pathlib import Path
-from typing import Final, NoReturn
+from typing import NoReturn
 
 import trio
 
@@ -23,10 +23,7 @@ from runtime.spawned.node import until_interrupted
 from tests.harness.chaos.checker import CheckerMissing, build
 from tests.harness.chaos.workload import Run
 from tests.harness.journal import Journal
-from tests.harness.network import unshare
-
-UNSHARED: Final = "TORPOR_HARNESS_UNSHARED"
-"""Set in the environment once the harness has restarted itself in private namespaces."""
+from tests.harness.machines import UNSHARED, enter_namespaces
 
 
 class _Parser(argparse.ArgumentParser):
@@ -52,24 +49,18 @@ def _parser() -> _Parser:
     return parser
 
 
-def _restart_in_namespaces(parser: _Parser) -> NoReturn:
-    if not (prefix := unshare("--net", "--mount")):
-        parser.error("this machine gives a process no namespaces of its own (unshare, ip)")
-    with tempfile.TemporaryDirectory() as directory:
-        build(Path(directory))  # fills Go's module cache, which needs this machine's network
-    os.environ[UNSHARED] = "1"
-    os.execvp(prefix[0], [*prefix, sys.executable, "-m", "tests.harness", *sys.argv[1:]])
-
-
 def main() -> int:
     parser = _parser()
     options = parser.parse_args()
     try:
         if UNSHARED not in os.environ:
-            _restart_in_namespaces(parser)
+            if options.directory:  # A wrong argument is reported even on an unsuitable machine.
+                options.directory.mkdir(parents=True)
+            with tempfile.TemporaryDirectory() as scratch:
+                build(Path(scratch))  # fills Go's module cache, which needs this machine's network
+            enter_namespaces(parser.error)
         find_binary()
         directory = options.directory or Path(tempfile.mkdtemp(prefix="torpor-chaos-"))
-        directory.mkdir(parents=True, exist_ok=options.directory is None)
     except (RqlitedMissing, CheckerMissing) as missing:
         parser.error(str(missing))
     except OSError as error:

@@ -1,14 +1,16 @@
-"""A cable with latency, for kernels without netem: ``python delay_line.py DESCRIPTOR SECONDS``.
+"""A cable with latency and loss, without netem: ``python delay_line.py DESCRIPTOR SECONDS``.
 
 It runs in a machine's network namespace, creates the machine's ``eth0`` as a tap device, and copies
 frames between that and the switch's tap device, whose descriptor it inherits. Frames that leave the
-machine wait for ``SECONDS``. It prints ``ready``, and ends when its standard input does.
+machine wait for ``SECONDS``. It prints ``ready``, and ends when its standard input does. Each double
+on that input sets the share of the frames that are lost, in both directions.
 """
 
 from __future__ import annotations
 
 import fcntl
 import os
+import random
 import select
 import struct
 import sys
@@ -40,15 +42,22 @@ def main(switch: int, delay: float) -> None:
     machine = open_tap("eth0")
     os.write(1, b"ready")
     in_flight = deque[tuple[float, bytes]]()
+    loss = 0.0
     while True:
         timeout = max(0.0, in_flight[0][0] - time.monotonic()) if in_flight else None
         readable, _, _ = select.select([0, machine, switch], [], [], timeout)
-        if 0 in readable and not os.read(0, 64):
-            return
+        if 0 in readable:
+            if not (setting := os.read(0, 8)):
+                return
+            (loss,) = struct.unpack("d", setting)
         if machine in readable:
-            in_flight.append((time.monotonic() + delay, os.read(machine, _MAX_FRAME)))
+            frame = os.read(machine, _MAX_FRAME)
+            if random.random() >= loss:
+                in_flight.append((time.monotonic() + delay, frame))
         if switch in readable:
-            _deliver(machine, os.read(switch, _MAX_FRAME))
+            frame = os.read(switch, _MAX_FRAME)
+            if random.random() >= loss:
+                _deliver(machine, frame)
         while in_flight and in_flight[0][0] <= time.monotonic():
             _deliver(switch, in_flight.popleft()[1])
 

@@ -10,8 +10,8 @@ import errno
 import os
 import random
 import signal
-from collections.abc import Iterable, Sequence
-from contextlib import suppress
+from collections.abc import Generator, Iterable, Sequence
+from contextlib import contextmanager, suppress
 from itertools import product
 from typing import Literal, TypeAlias
 
@@ -20,7 +20,7 @@ import trio
 
 from runtime.pages.layout import PAGE, STORED
 from runtime.rqlited import relay_server
-from tests import syscalls
+from tests import launcher, syscalls
 from tests.harness import network
 from tests.harness.machines import Machine
 from tests.launcher import APP
@@ -31,13 +31,6 @@ Target: TypeAlias = Literal["machine", "node", "worker", "relay", "rqlited"]
 def record(machine: Machine, kind: str, description: str) -> None:
     machine.journal.counts[f"fault: {kind}"] += 1
     machine.journal.log(f"node {machine.number}: {description}")
-
-
-def _send(processes: Iterable[psutil.Process], number: int) -> None:
-    """Send a signal to those of the processes that still exist."""
-    for process in processes:
-        with suppress(psutil.Error):
-            process.send_signal(number)
 
 
 def _select(machine: Machine, target: Target) -> list[psutil.Process]:
@@ -59,7 +52,7 @@ def kill(machine: Machine, target: Target, restart_delay: float) -> None:
     machine.restart_delay = restart_delay
     if processes := _select(machine, target):
         record(machine, "kill", f"SIGKILL to the {target}")
-        _send(processes, signal.SIGKILL)
+        launcher.send_signal(processes, signal.SIGKILL)
 
 
 async def freeze(machine: Machine, target: Target, seconds: float) -> None:
@@ -90,26 +83,42 @@ async def shift_clock(machine: Machine, offset: int, seconds: float) -> None:
         machine.clocks.set(machine.node, 0)
 
 
-def _power_off(machine: Machine) -> None:
-    """The cable goes first, so that no peer sees its connections close."""
-    machine.cable.pull()
-    _send(machine.cable.processes(), signal.SIGKILL)
-
-
-async def cut_power(machine: Machine, seconds: float) -> None:
-    record(machine, "power", f"no power for {seconds:.1f} s")
-    machine.restart_delay = seconds
+@contextmanager
+def powered_off(machines: Sequence[Machine]) -> Generator[None]:
+    """Keep the nodes of machines that lose power in the block from starting until it ends."""
+    for machine in machines:
+        machine.powered = False
+        machine.restart_delay = 0
     try:
-        _power_off(machine)
-        await trio.sleep(seconds)
+        yield
     finally:
-        machine.cable.plug()
+        for machine in machines:
+            machine.powered = True
+            machine.restart_delay = 0.5
+            machine.cable.plug()
+
+
+async def cut_power(machines: Sequence[Machine], kind: str, seconds: float) -> None:
+    """The machines lose power at one moment. ``kind``: the name under which that is counted."""
+    record(machines[0], kind, f"no power on {_numbers(machines)} for {seconds:.1f} s")
+    with powered_off(machines):
+        launcher.cut_power([machine.node for machine in machines])
+        await trio.sleep(seconds)
 
 
 def lose_machine(machine: Machine) -> None:
     record(machine, "loss", "lost permanently")
     machine.lost = True
-    _power_off(machine)
+    launcher.cut_power([machine.node])
+
+
+async def lose_packets(machine: Machine, share: float, seconds: float) -> None:
+    record(machine, "lossy", f"its link loses {share:.0%} of the packets for {seconds:.1f} s")
+    try:
+        machine.cable.set_loss(share)
+        await trio.sleep(seconds)
+    finally:
+        machine.cable.set_loss(0)
 
 
 async def partition(side: Sequence[Machine], others: Sequence[Machine], seconds: float) -> None:
@@ -150,11 +159,12 @@ async def fill_disk(machine: Machine, *steps: tuple[int, float]) -> None:
     """Each step leaves so many bytes free, for so many seconds."""
     try:
         for free, seconds in steps:
-            if machine.fill_disk(free) and (free, seconds) == steps[-1]:
+            machine.disk.fill(free)
+            if (free, seconds) == steps[-1]:
                 record(machine, "disk", f"{free >> 10} KB of disk are free for {seconds:.1f} s")
             await trio.sleep(seconds)
     finally:
-        machine.empty_disk()
+        machine.disk.empty()
 
 
 async def fail_call(

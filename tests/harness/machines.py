@@ -1,18 +1,18 @@
-"""The machines of a run. Each has a network namespace, a tmpfs as its disk, and a service manager
-that restarts its node whenever that exits.
+"""The machines of a run. Each has a network namespace, a disk that can lose power, and a service
+manager that restarts its node whenever that exits.
 
-A tmpfs is filled by shrinking it, which costs no memory. The caller needs private namespaces
-(:func:`tests.harness.network.unshare`).
+The caller must be root, in private namespaces (:func:`enter_namespaces`).
 """
 
 from __future__ import annotations
 
+import os
 import shutil
-import subprocess
+import sys
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
 from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NoReturn
 
 import psutil
 import trio
@@ -21,10 +21,27 @@ from attrs import define, field
 from runtime.spawned.node import NodeDidNotStart, children
 from tests.clocks import WallClocks, wall_clocks
 from tests.harness import network
+from tests.harness.disks import Disk, disk, unsuitable
 from tests.harness.journal import Journal
-from tests.launcher import APP, Node, Settings, cluster, joining
+from tests.launcher import APP, POLL_INTERVAL, Node, Settings, cluster, joining
 
-DISK_SIZE: Final = "4g"
+UNSHARED: Final = "TORPOR_HARNESS_UNSHARED"
+"""Set in the environment once a run has restarted itself in private namespaces."""
+SHORT_LOGS: Final = Path(__file__).with_name("short_logs")
+"""Nodes that have this folder in PYTHONPATH take snapshots and truncate their logs early."""
+
+
+def enter_namespaces(fail: Callable[[str], NoReturn]) -> None:
+    """Restart this program in private namespaces, unless it is there already. ``fail`` is called
+    with the reason if this machine is unsuitable."""
+    if UNSHARED in os.environ:
+        return
+    if not (prefix := network.unshare("--net", "--mount")):
+        fail("this machine gives a process no namespaces of its own (unshare, ip)")
+    if problem := unsuitable():
+        fail(problem)
+    os.environ[UNSHARED] = "1"
+    os.execvp(prefix[0], [*prefix, sys.executable, *sys.orig_argv[1:]])
 
 
 @define(eq=False)
@@ -34,9 +51,11 @@ class Machine:
     number: int
     node: Node
     cable: network.Cable
+    disk: Disk
     journal: Journal
     clocks: WallClocks
     restart_delay: float = 0.5
+    powered: bool = True
     lost: bool = False
     """Whether the machine is lost for good, so that it is never restarted."""
 
@@ -48,6 +67,9 @@ class Machine:
     async def supervise(self) -> None:
         """Keep the node running until the machine is lost."""
         while not self.lost:
+            if not self.powered:
+                await trio.sleep(POLL_INTERVAL)
+                continue
             try:
                 if not self.node.running:
                     await self.clocks.start(self.node)
@@ -66,19 +88,6 @@ class Machine:
                 node = psutil.Process(self.node.pid)
                 return [node, *node.children(recursive=True)]
         return []
-
-    def fill_disk(self, free: int) -> bool:
-        """Leave ``free`` bytes. Returns False if the files have outgrown that size meanwhile."""
-        return self._resize(f"{(shutil.disk_usage(self.node.data).used + free) >> 10}k")
-
-    def empty_disk(self) -> None:
-        assert self._resize(DISK_SIZE)
-
-    def _resize(self, size: str) -> bool:
-        # The current options name an owner that a user namespace does not know, so ignore them.
-        mount = ["mount", "--options-mode", "ignore", "-o", f"remount,size={size}", "tmpfs"]
-        done = subprocess.run([*mount, self.node.data], capture_output=True, check=False)
-        return not done.returncode
 
 
 @define
@@ -104,13 +113,13 @@ class Machines:
         """Form a cluster of ``size`` machines, and remove them all when the block ends."""
         network.switch()
         with self._hardware, wall_clocks() as self._clocks:
-            cables = [self._install(number) for number in range(1, size + 1)]
-            # A recording cannot be replayed if its disk was full.
-            options: dict[str, Any] = {"replayed": False, "cables": cables, **self.settings}
-            formed = cluster(self.directory, size, **options)
+            cables, disks = zip(*map(self.install, range(1, size + 1)), strict=True)
+            # A recording cannot be replayed if its disk was full, or lost power.
+            options: dict[str, Any] = {"replayed": False, "cables": cables, "disks": disks}
+            formed = cluster(self.directory, size, **(options | self.settings))
             async with formed as nodes, trio.open_nursery() as self._services:
-                for node, cable in zip(nodes, cables, strict=True):
-                    self._add(node, cable)
+                for node in nodes:
+                    self._add(node)
                 try:
                     yield
                 except Exception as error:
@@ -124,13 +133,15 @@ class Machines:
 
     def join(self, number: int) -> None:
         """Add a machine, whose node gets the cluster's secret and the others' addresses."""
-        cable, first = self._install(number), self.by_number[1].node
+        cable, own_disk = self.install(number)
+        first = self.by_number[1].node
         serving = [machine.node for machine in self.present if machine.node.running]
         keys = {"security": {"api_keys": first.settings["security"]["api_keys"]}}
         own = self.settings, network.settings(cable.host), joining(*serving), keys
         node = Node.of(self._directory_of(number), {}, *own)
         node.cable = cable
-        self._add(node, cable)
+        node.install(own_disk)
+        self._add(node)
 
     def awake(self) -> set[str]:
         """The databases that have an rqlited on some machine. Its command line names them."""
@@ -168,31 +179,36 @@ class Machines:
     def _directory_of(self, number: int) -> Path:
         return self.directory / f"node{number - 1}"  # as the launcher names it
 
-    def _install(self, number: int) -> network.Cable:
-        self._hardware.enter_context(self._disk(self._directory_of(number) / "data"))
-        return self._hardware.enter_context(network.cable(number, delay=self.delay))
+    def install(self, number: int) -> tuple[network.Cable, Disk]:
+        """Create the cable and the disk of a machine, which last until the run ends."""
+        path = self._directory_of(number) / "disk"
+        own_disk = self._hardware.enter_context(kept_disk(path, self.journal))
+        return self._hardware.enter_context(network.cable(number, delay=self.delay)), own_disk
 
-    def _add(self, node: Node, cable: network.Cable) -> None:
-        machine = Machine(cable.number, node, cable, self.journal, self._clocks)
-        self.by_number[cable.number] = machine
+    def _add(self, node: Node) -> None:
+        assert node.cable is not None
+        assert node.disk is not None
+        number = node.cable.number
+        machine = Machine(number, node, node.cable, node.disk, self.journal, self._clocks)
+        self.by_number[number] = machine
         self._services.start_soon(machine.supervise)
 
-    @contextmanager
-    def _disk(self, data: Path) -> Generator[None]:
-        """After a failure the files move to the real disk, where they outlive the run."""
-        data.mkdir(parents=True)
-        options = f"size={DISK_SIZE},mode=700"
-        subprocess.run(["mount", "-t", "tmpfs", "-o", options, "tmpfs", data], check=True)
-        try:
-            yield
-        finally:
-            kept = data.with_name("kept")
-            if self.journal.failures:
-                shutil.copytree(data, kept, symlinks=True, ignore=_sockets)
-            subprocess.run(["umount", "--lazy", data], check=True)
-            if self.journal.failures:
-                data.rmdir()
-                kept.rename(data)
+
+@contextmanager
+def kept_disk(path: Path, journal: Journal) -> Generator[Disk]:
+    """A disk whose files move to the real disk after a failure, where they outlive the run."""
+    kept = path.with_name(f"{path.name}.kept")
+    try:
+        with disk(path) as made:
+            try:
+                yield made
+            finally:
+                journal.counts["unsynced control files lost"] += made.proven_cuts
+                if journal.failures:
+                    shutil.copytree(path, kept, symlinks=True, ignore=_sockets)
+    finally:
+        if kept.exists():
+            kept.replace(path)
 
 
 def _sockets(directory: str, names: list[str]) -> list[str]:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 import shutil
 import statistics
+import struct
 import subprocess
 import sys
 from collections.abc import Generator, Iterable, Mapping, Sequence
@@ -84,6 +85,8 @@ class Cable:
     number: int
     keeper: int
     network: str = _NETWORK
+    delay_line: int | None = None
+    """The descriptor of its delay line's input, if it has a delay."""
 
     @property
     def host(self) -> str:
@@ -99,6 +102,11 @@ class Cable:
 
     def plug(self) -> None:
         _ip("link", "set", f"cable{self.number}", "up")
+
+    def set_loss(self, share: float) -> None:
+        """Drop this share of the packets to and from the machine, at random."""
+        assert self.delay_line is not None, "only a cable with a delay can lose packets"
+        os.write(self.delay_line, struct.pack("d", share))
 
     def lose(self, other: Cable) -> None:
         """Silently drop all that this machine sends to the other one."""
@@ -147,6 +155,8 @@ def cable(number: int, network: str = _NETWORK, *, delay: float = 0.0) -> Genera
         assert keeper.stdout.read(5) == b"ready"
         made = Cable(number, keeper.pid, network)
         if delay:
+            assert keeper.stdin is not None
+            made.delay_line = keeper.stdin.fileno()
             os.close(taps[0])
             _ip("link", "set", name, "mtu", _JUMBO_MTU)
             _ip("link", "set", "eth0", "mtu", _JUMBO_MTU, inside=made.inside)

@@ -40,8 +40,7 @@ from tests.harness.chaos.healing import TIMEOUT, extract, fully_replicated, is_b
 from tests.harness.chaos.schedule import Fault, Injector, transient
 from tests.harness.disk_limits import DiskLimits
 from tests.harness.journal import Journal, conclude
-from tests.harness.machines import Machines, until
-from tests.harness.network import unshare
+from tests.harness.machines import SHORT_LOGS, Machines, enter_namespaces, until
 from tests.launcher import APP, Settings
 from torpor import AsyncAdmin, AsyncClient, Change, SQLError, TorporError
 
@@ -72,7 +71,6 @@ SETTINGS: Final[Settings] = {
 """The defaults of production, except that the flight recorder reaches its limit early."""
 KEEP: Final = "5m"
 """``history.keep``. Disk use can only level off once history has begun to expire."""
-SHORT_LOGS: Final = Path(__file__).with_name("short_logs")
 _PARTS: Final = {
     "Raft logs": "*/*/rqlite/raft.db",
     "WALs": "*/*/rqlite/db.sqlite-wal",
@@ -338,13 +336,8 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.harness.soak", description=__doc__)
     parser.add_argument("--minutes", type=float, default=40.0, help="of load (default: 40)")
     parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--unshared", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
-    if not options.unshared:
-        if not (prefix := unshare("--net", "--mount")):
-            parser.error("this machine gives a process no namespaces of its own (unshare, ip)")
-        again = [sys.executable, "-m", "tests.harness.soak", "--unshared", *sys.argv[1:]]
-        os.execvp(prefix[0], [*prefix, *again])
+    enter_namespaces(parser.error)
     os.environ["PYTHONPATH"] = str(SHORT_LOGS)
     directory = Path(tempfile.mkdtemp(prefix="torpor-soak-"))
     with closing(Journal(directory / "journal.jsonl")) as journal:

@@ -27,6 +27,7 @@ def harness(*arguments: object, path: str = os.environ["PATH"]) -> subprocess.Co
 
 
 @pytest.mark.real
+@pytest.mark.tools
 @pytest.mark.long
 def test_ctrl_c_stops_all_processes_of_the_harness_and_removes_its_files(tmp_path: Path) -> None:
     environment = os.environ | {"TMPDIR": str(tmp_path)}

@@ -1,12 +1,14 @@
 """Derives the faults of a run from its seed, and injects them.
 
 No schedule exceeds what the cluster promises to survive. At most two machines are disturbed at a
-time, and a machine is only lost while every database has three replicas. Only the oldest machine's disk
-flips bytes, because damage lasts until somebody reads it.
+time, except in a blackout, which cuts the power of all. A machine is only lost while every database
+has three replicas. Only the oldest machine's disk flips bytes, because damage lasts until somebody
+reads it.
 """
 
 from __future__ import annotations
 
+import math
 import random
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from itertools import product
@@ -27,6 +29,8 @@ Kind: TypeAlias = Literal[
     "restart",
     "freeze",
     "power",
+    "blackout",
+    "lossy",
     "clock",
     "one-way",
     "partition",
@@ -45,6 +49,7 @@ WEIGHTS: Final[dict[Kind, int]] = {
     "restart": 2,
     "freeze": 3,
     "power": 3,
+    "lossy": 3,
     "clock": 2,
     "one-way": 3,
     "partition": 2,
@@ -55,6 +60,16 @@ WEIGHTS: Final[dict[Kind, int]] = {
     "flip": 3,
 }
 """The relative frequencies of the transient faults. Losses and joins have fixed times."""
+CERTAIN: Final[tuple[tuple[float, Kind, int], ...]] = (
+    (0.05, "power", 1),
+    (0.15, "lossy", 1),
+    (0.55, "power", 2),
+    (0.7, "blackout", 0),
+)
+"""Faults that even a short run has: the fraction of the run after which each is due, its kind, and
+the number of its machines, or 0 for all. A long run repeats them every :data:`LOSSES` seconds."""
+PACKET_LOSS: Final = (0.02, 0.1, 0.3)
+"""The shares of its packets that a lossy link drops."""
 TARGETS: Final[dict[Target, int]] = {"machine": 1, "node": 2, "worker": 1, "relay": 2, "rqlited": 4}
 SHORT_OR_LONG: Final = (3.0, 15.0)
 """The most seconds of a transient fault."""
@@ -92,6 +107,7 @@ def schedule(seed: int, seconds: float, size: int) -> list[Fault]:
     present = list(range(1, size + 1))
     planned: list[Fault] = []
     coming = _losses(chance, seconds)
+    certain = _certain(seconds)
     at = chance.uniform(1, 4)
     while at < seconds - 2:
         if coming and at >= coming[0][0]:
@@ -104,12 +120,28 @@ def schedule(seed: int, seconds: float, size: int) -> list[Fault]:
                 planned.append(Fault(at, kind, (size,)))
             at += chance.uniform(1, 3)
             continue
+        if certain and at >= certain[0][0]:
+            _, kind, count = certain.pop(0)
+            affected = tuple(sorted(chance.sample(present, count or len(present))))
+            duration = min(chance.uniform(1, 5), seconds - 1 - at)
+            planned.append(Fault(at, kind, affected, duration))
+            at += duration + chance.uniform(0.5, 5)
+            continue
         some = chance.sample(present, 1 if chance.random() < 0.7 else 2)
         room = min(seconds - 1, coming[0][0] if coming else seconds) - at
         its = [transient(chance, at, room, machine, present) for machine in some]
         planned += its
         at += max(fault.seconds for fault in its) + chance.uniform(0.5, 5)
     return sorted(planned, key=lambda fault: fault.at)
+
+
+def _certain(seconds: float) -> list[tuple[float, Kind, int]]:
+    period = min(seconds, LOSSES)
+    return [
+        ((number + fraction) * period, kind, count)
+        for number in range(math.ceil(seconds / period))
+        for fraction, kind, count in CERTAIN
+    ]
 
 
 def _losses(chance: random.Random, seconds: float) -> list[tuple[float, Kind]]:
@@ -185,7 +217,16 @@ class Injector:
             case "freeze":
                 await faults.freeze(machine, fault.target, seconds)
             case "power":
-                await faults.cut_power(machine, seconds)
+                await faults.cut_power(affected, f"power of {len(affected)}", seconds)
+            case "blackout":
+                # This includes a machine whose loss still waits for a repair.
+                present = [machine for machine in self.machines.values() if not machine.lost]
+                await faults.cut_power(present, "power of all", seconds)
+            case "lossy" if machine.cable.delay_line is None:
+                self.journal.log(f"node {machine.number} has no delay line to lose packets in")
+            case "lossy":
+                share = random.Random(fault.at).choice(PACKET_LOSS)
+                await faults.lose_packets(machine, share, seconds)
             case "clock":
                 chance = random.Random(fault.at)
                 offset = chance.choice((-1, 1)) * chance.choice(CLOCK_OFFSETS)

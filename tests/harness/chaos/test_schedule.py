@@ -28,7 +28,7 @@ def test_schedule_has_every_kind_of_fault_and_each_ends_within_the_run() -> None
     for seed in range(50):
         faults = schedule(seed, 1200, 5)
         assert all(0 < fault.at <= fault.at + fault.seconds < 1200 for fault in faults)
-        assert {fault.kind for fault in faults} == {*WEIGHTS, "loss", "join"}
+        assert {fault.kind for fault in faults} == {*WEIGHTS, "blackout", "loss", "join"}
 
 
 def test_schedule_of_one_minute_includes_a_lost_machine_and_a_join() -> None:
@@ -36,8 +36,14 @@ def test_schedule_of_one_minute_includes_a_lost_machine_and_a_join() -> None:
         assert {fault.kind for fault in schedule(seed, 60, 5)} >= {"loss", "join"}
 
 
+def test_schedule_of_two_minutes_has_a_lossy_link_and_cuts_one_two_and_all_machines() -> None:
+    for seed in range(50):
+        faults = {(fault.kind, len(fault.machines)) for fault in schedule(seed, 120, 5)}
+        assert faults >= {("lossy", 1), ("power", 1), ("power", 2), ("blackout", 5)}
+
+
 def test_at_most_two_machines_are_disturbed_at_one_time() -> None:
-    """Lost machines do not count, since others take their place."""
+    """Lost machines do not count, since others take their place. Neither does a blackout."""
     for seed in range(50):
         passing = [fault for fault in schedule(seed, 600, 5) if fault.kind in WEIGHTS]
         for fault in passing:
@@ -66,7 +72,7 @@ async def test_cluster_stops_growing_when_no_machine_can_be_removed(
     async def never() -> bool:
         return False
 
-    changes = [fault for fault in schedule(1243, 3600, 5) if fault.kind not in WEIGHTS]
+    changes = [fault for fault in schedule(1243, 3600, 5) if fault.kind in ("loss", "join")]
 
     with closing(Journal(tmp_path / "journal")) as journal:
         for number in range(1, 6):
