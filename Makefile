@@ -41,7 +41,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help install dev rqlited disk-tools test-tools django-tests run test check test-slow newest-python test-newest test-real long lint types format pages client docs console-libraries screenshot fuzz fuzz-parsers mutants seeds lives chaos storm soak bench lock dist clean distclean
+.PHONY: help install dev rqlited disk-tools test-tools django-tests run test check test-slow newest-python test-newest test-real long lint types format pages client docs console-libraries screenshot fuzz fuzz-parsers mutants seeds lives chaos power storm soak bench lock dist clean distclean
 
 help: ## This list
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1\t/p' $(firstword $(MAKEFILE_LIST)) | expand -t 18
@@ -141,6 +141,9 @@ lives: dev ## Generated lives of tenants on the runtime, in virtual time (LIVES=
 
 chaos: dev disk-tools ## Real nodes, 20 ms apart, whose machines fail as a seed says; porcupine checks what clients saw (MINUTES=4 SEED=1)
 	$(PY) -m tests.harness --minutes $(MINUTES) --seed $(SEED) $(ARGS)
+
+power: dev disk-tools ## Power cuts during and after each operation that changes files; nothing acknowledged may be lost (ARGS='--cuts 100' SEED=1)
+	$(PY) -m tests.harness.power --seed $(SEED) $(ARGS)
 
 storm: dev ## More databases than the machine can keep awake, then no load; the cluster has to recover (MINUTES=4 SEED=1)
 	$(PY) -m tests.harness.storm --minutes $(MINUTES) --seed $(SEED) $(ARGS)

@@ -18,6 +18,7 @@ from __future__ import annotations
 import base64
 import json
 import os
+import random
 import signal
 import traceback
 from collections.abc import (
@@ -181,10 +182,10 @@ class Node(SpawnedNode):
             self.settings[section] = self.settings.get(section, {}) | values
         write_settings(self.config, self.settings)
 
-    def install(self, own: Disk) -> None:
+    def install(self, own: Disk, name: str = "data") -> None:
         """Put the data directory on this disk, before the first start."""
         self.disk = own
-        self.data = own.path / "data"
+        self.data = own.path / name
         self.configure(node={"data_dir": str(self.data)})
 
     # The node's processes.
@@ -594,9 +595,10 @@ async def cluster_on_disks(
             yield nodes
 
 
-def cut_power(nodes: Sequence[Node], *other_disks: Disk) -> None:
+def cut_power(nodes: Sequence[Node], *other_disks: Disk, torn: random.Random | None = None) -> None:
     """Cut the power of these nodes, and of further disks, at one moment. This blocks until the disks
-    are mounted again, with only what was synced. Cables stay pulled until :func:`power_on`."""
+    are mounted again, with only what was synced. Cables stay pulled until :func:`power_on`.
+    ``torn``: chooses some unsynced pages that reach the disks nevertheless."""
     disks = [*(node.disk for node in nodes if node.disk), *other_disks]
     assert len(disks) == len(nodes) + len(other_disks), "each node needs a disk of its own"
     # All processes stop first, so that none reacts to the end of another or to an error of its disk.
@@ -606,6 +608,8 @@ def cut_power(nodes: Sequence[Node], *other_disks: Disk) -> None:
         stopped.update(running)
     try:
         for own in disks:
+            if torn:
+                own.write_back_some(torn)
             own.cut_power()
         for node in nodes:
             if node.cable:

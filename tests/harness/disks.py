@@ -19,6 +19,7 @@ import errno
 import fcntl
 import math
 import os
+import random
 import shutil
 import signal
 import struct
@@ -42,6 +43,8 @@ _FIFREEZE: Final = 0xC0045877
 _FITHAW: Final = 0xC0045878
 _EXT4_IOC_SHUTDOWN: Final = 0x8004587D
 _NO_LOG_FLUSH: Final = 2
+_WRITE_AND_WAIT: Final = 7
+"""All flags of ``sync_file_range``, which writes pages but commits no metadata."""
 _LOOP_MAJOR: Final = 7
 _UNMOUNT_TIMEOUT: Final = 20.0
 _SERVER: Final = Path(__file__).with_name("image_server.py")
@@ -98,6 +101,19 @@ class Disk:
     def sync(self) -> None:
         """Write everything back, as the kernel does by itself after a while."""
         _run("sync", "--file-system", self.path)
+
+    def write_back_some(self, chance: random.Random) -> None:
+        """Write back a random part of each file, as the kernel may at any time. A cut then leaves a
+        mix of old and new pages in the files that were changed in place."""
+        self.heal()
+        write_back = ctypes.CDLL(None).sync_file_range
+        write_back.argtypes = (ctypes.c_int, ctypes.c_int64, ctypes.c_int64, ctypes.c_uint)
+        for directory, _, names in os.walk(self.path):
+            for name in names:
+                with suppress(OSError), Path(directory, name).open("rb") as file:  # or a socket
+                    size = os.fstat(file.fileno()).st_size
+                    start = chance.randint(0, size)
+                    write_back(file.fileno(), start, chance.randint(0, size), _WRITE_AND_WAIT)
 
     def slow_down(self, seconds: float) -> None:
         """Let each flush take so long, until :meth:`heal`. An fsync needs one or two flushes."""
