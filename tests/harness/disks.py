@@ -152,6 +152,11 @@ class Disk:
         with self._ballast.open("wb") as file:
             os.fsync(file.fileno())  # ext4 reuses blocks only after it has committed their release.
 
+    def used(self) -> int:
+        """Return the bytes in use, without those that :meth:`fill` has taken."""
+        ballast = self._ballast.stat().st_size if self._ballast.exists() else 0
+        return shutil.disk_usage(self.path).used - ballast
+
     def mount(self) -> None:
         """Mount the image on a loop device, which the kernel detaches when it is unmounted."""
         _run("mount", "-t", "ext4", "-o", _MOUNT_OPTIONS, self.image, self.path)

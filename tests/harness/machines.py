@@ -116,7 +116,8 @@ class Machines:
             cables, disks = zip(*map(self.install, range(1, size + 1)), strict=True)
             # A recording cannot be replayed if its disk was full, or lost power.
             options: dict[str, Any] = {"replayed": False, "cables": cables, "disks": disks}
-            formed = cluster(self.directory, size, **(options | self.settings))
+            options.update(self.settings)
+            formed = cluster(self.directory, size, **options)
             async with formed as nodes, trio.open_nursery() as self._services:
                 for node in nodes:
                     self._add(node)

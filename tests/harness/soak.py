@@ -19,7 +19,6 @@ import argparse
 import os
 import random
 import secrets
-import shutil
 import sqlite3
 import sys
 import tempfile
@@ -249,7 +248,7 @@ class Soak:
         ):
             found[f"{kind}, MiB"] = sum(process.memory_info().rss for process in processes) / 2**20
             found[f"{kind}, descriptors"] = sum(process.num_fds() for process in processes)
-        found["disk, MiB"] = shutil.disk_usage(machine.node.data).used / 2**20
+        found["disk, MiB"] = machine.disk.used() / 2**20
         found["bucket, MiB"] = _size(self._directory / "bucket") / 2**20
         return found
 
