@@ -200,10 +200,14 @@ def disk(path: Path) -> Generator[Disk]:
         _run("mkfs.ext4", "-qF", "-m", "0", "-E", lazily, image)
         made.mount()
         stack.callback(_run, "umount", "--lazy", path)
-        watchdog = [sys.executable, "-I", __file__, path, image]
-        stack.enter_context(
-            subprocess.Popen(watchdog, stdin=subprocess.PIPE, start_new_session=True)
+        # With the paths on its command line, the watchdog would count as a node's leftover.
+        watchdog = subprocess.Popen(
+            [sys.executable, "-I", __file__],
+            stdin=subprocess.PIPE,
+            env=os.environ | {"DISK_PATH": str(path), "DISK_IMAGE": str(image)},
+            start_new_session=True,
         )
+        stack.enter_context(watchdog)
         stack.callback(made.heal)
         made.prepare_controls()
         yield made
@@ -303,4 +307,4 @@ def _watch(path: Path, image: Path) -> None:
 
 
 if __name__ == "__main__":
-    _watch(Path(sys.argv[1]), Path(sys.argv[2]))
+    _watch(Path(os.environ["DISK_PATH"]), Path(os.environ["DISK_IMAGE"]))
