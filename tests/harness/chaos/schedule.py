@@ -63,8 +63,10 @@ WEIGHTS: Final[dict[Kind, int]] = {
 CERTAIN: Final[tuple[tuple[float, Kind, int], ...]] = (
     (0.05, "power", 1),
     (0.15, "lossy", 1),
+    (0.35, "kill", 1),
     (0.55, "power", 2),
     (0.7, "blackout", 0),
+    (0.8, "flip", 1),
 )
 """Faults that even a short run has: the fraction of the run after which each is due, its kind, and
 the number of its machines, or 0 for all. A long run repeats them every :data:`LOSSES` seconds."""
@@ -123,6 +125,8 @@ def schedule(seed: int, seconds: float, size: int) -> list[Fault]:
         if certain and at >= certain[0][0]:
             _, kind, count = certain.pop(0)
             affected = tuple(sorted(chance.sample(present, count or len(present))))
+            if kind == "flip":
+                affected = (present[0],)
             duration = min(chance.uniform(1, 5), seconds - 1 - at)
             planned.append(Fault(at, kind, affected, duration))
             at += duration + chance.uniform(0.5, 5)
