@@ -215,7 +215,7 @@ def _integer(varint: bytes) -> int:
 
 def store(files: ReplicaFiles, anchor: Anchor) -> None:
     """Replace ``anchor.json``. This syncs the file and the replica's directory. Raises OSError."""
-    write_atomic(files.anchor, msgspec.json.encode(anchor), durable=True)
+    write_atomic(files.anchor, msgspec.json.encode(anchor))
 
 
 def verify_snapshot(files: ReplicaFiles) -> None:

@@ -140,7 +140,7 @@ def repair(files: ReplicaFiles) -> str:
     meta = intact[before] | voters | {"ID": path.name, "Term": term, "Index": index}
     # Write the file durably. The next snapshot deletes the previous one, and then this file could
     # not be repaired again.
-    write_atomic(path / META, json.dumps(meta).encode(), durable=True)
+    write_atomic(path / META, json.dumps(meta).encode())
     return (
         f"snapshot {path.name} was cut off while it was made: its description is that of "
         f"{before.name}"

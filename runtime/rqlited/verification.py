@@ -92,7 +92,7 @@ def store_witness(files: ReplicaFiles, snapshot: Anchor | None) -> None:
     """Record that the snapshot which :func:`sync` has returned lacks no write. This blocks. Raises
     OSError."""
     if snapshot is not None:
-        write_atomic(files.witness, msgspec.json.encode(snapshot), durable=True)
+        write_atomic(files.witness, msgspec.json.encode(snapshot))
 
 
 def has_witness(files: ReplicaFiles) -> bool:
@@ -222,7 +222,7 @@ def _set_size(meta: Path, file: Path) -> None:
     that says."""
     with suppress(ValueError):  # A torn description makes rqlited's start fail by itself.
         described = json.loads(meta.read_bytes()) | {"Size": file.stat().st_size}
-        write_atomic(meta, json.dumps(described).encode(), durable=True)
+        write_atomic(meta, json.dumps(described).encode())
 
 
 def _finish(files: ReplicaFiles) -> None:

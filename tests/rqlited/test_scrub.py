@@ -116,8 +116,8 @@ async def test_snapshot_that_the_disk_cannot_read_is_replaced_from_history(tmp_p
         shutil.copy(files.database, path)
 
     with pytest.raises(OSError, match="Input/output error"):
-        await verification.repair(files, missing)
-    await verification.repair(files, from_history)
+        await verification.repair(files, missing, None)
+    await verification.repair(files, from_history, None)
     assert snapshot.read_bytes() == files.database.read_bytes()
     assert not files.suspect.exists()
 
