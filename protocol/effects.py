@@ -344,6 +344,9 @@ class RemoveReplica:
     """The state of the replica's log. A ``partial`` log may lack what this member has acknowledged.
     ``unstarted`` means that there is no log, because this member has not bootstrapped the record's
     generation."""
+    prepared: bool = False
+    """Whether this member has prepared the drop, as a majority has. An undrop needs their records,
+    so the runtime stores that of such a member durably before the step's writes erase it."""
 
 
 @frozen

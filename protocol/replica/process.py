@@ -295,7 +295,8 @@ def remove(turn: Turn, replica: Replica) -> None:
     bootstrap.forbid(turn, replica)
     if replica.fence.accepted is not None:
         turn.erase(f"accepted/{incarnation}")
-    if replica.drop.epoch:
+    prepared = replica.drop.epoch != 0
+    if prepared:
         turn.erase(f"withdrawn/{incarnation}")
-    turn.act(RemoveReplica(replica.internal, incarnation, replica.record, log))
+    turn.act(RemoveReplica(replica.internal, incarnation, replica.record, log, prepared))
     turn.state.remove_replica(incarnation)

@@ -474,7 +474,9 @@ async def assemble(
         node.stored(effects.writes)
         executor.run_effects(effects)
 
-    driver = Driver(engine, means.store, run_effects, record=record)
+    driver = Driver(
+        engine, means.store, run_effects, record=record, before_commit=history.dropped.store_notes
+    )
     # Queue Boot now, because it must reach the engine before any other input.
     first_start = all(key != "identity" for key, _ in rows)
     entropy = randomness.CURRENT.get().randbytes(32)

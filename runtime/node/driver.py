@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import math
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, Protocol
 
 import attrs
@@ -71,7 +71,8 @@ def monotonic() -> int:
 class Driver:
     """``run_effects`` does one step's actions, sends, broadcasts and decisions. It never waits, and
     calls back into the driver only by :meth:`feed`. ``record``, if given, gets every input just
-    after its step, with its effects or its error."""
+    after its step, with its effects or its error. ``before_commit``, if given, gets the effects of
+    all steps whose writes are about to be committed."""
 
     def __init__(
         self,
@@ -81,12 +82,14 @@ class Driver:
         *,
         clock: Callable[[], int] = monotonic,
         record: Callable[[Input, Effects | Exception], None] | None = None,
+        before_commit: Callable[[Sequence[Effects]], Awaitable[None]] | None = None,
     ) -> None:
         self._engine = engine
         self._disk = disk
         self._run_effects = run_effects
         self._clock = clock
         self._record = record
+        self._before_commit = before_commit
         self._waiting: deque[Input] = deque()
         self._arrived = trio.Event()
 
@@ -124,6 +127,8 @@ class Driver:
                 batch.append(self._step(Tick(0)))
             writes = tuple(write for effects in batch for write in effects.writes)
             if writes:
+                if self._before_commit is not None:
+                    await self._before_commit(batch)
                 await self._disk.commit(writes)
             for effects in batch:
                 self._run_effects(effects)

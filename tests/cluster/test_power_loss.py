@@ -112,6 +112,26 @@ async def test_power_cut_of_all_nodes_after_a_hibernation_loses_no_write(
         assert counts == {database: {10} for database in ROW_BYTES}
 
 
+@pytest.mark.tools
+@pytest.mark.disks
+@pytest.mark.parametrize("size", [3, 1], ids=["three-replicas", "only-replica"])
+async def test_drop_can_be_undone_after_a_power_cut_of_all_nodes(tmp_path: Path, size: int) -> None:
+    """The store forgets a dropped database's record, so the note with its members has to be durable
+    by then."""
+    async with cluster_on_disks(tmp_path, size) as nodes:
+        first = nodes[0]
+        await first.execute("users", "CREATE TABLE t AS SELECT 1 AS n")
+        for node in nodes:
+            node.disk.slow_down(0.05)  # The cut has to come before the logs are archived.
+        await node_rpc(first, "drop", app=first.app, name="users")
+        cut_power(nodes)
+
+        await power_on(nodes)
+        await formed(nodes)
+        await node_rpc(first, "undrop", app=first.app, name="users")
+        assert await first.rows("users", "SELECT n FROM t") == [{"n": 1}]
+
+
 @pytest.mark.long
 @pytest.mark.private_network
 async def test_requests_succeed_when_the_leaders_machine_loses_its_power(

@@ -16,6 +16,8 @@ import time
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from functools import partial
+from itertools import chain
 from typing import Annotated, Final
 
 import msgspec
@@ -23,7 +25,7 @@ import structlog
 import trio
 from msgspec.structs import replace
 
-from protocol.effects import RemoveReplica
+from protocol.effects import Effects, RemoveReplica
 from protocol.ids import DatabaseName, InvalidName
 from protocol.inputs import SetPreference
 from protocol.wire.records import Generation, LogEnd, Origin, Record, Stamp
@@ -33,7 +35,7 @@ from runtime.history.errors import HistoryError
 from runtime.history.handlers.origins import Contents, Origins, internal_of
 from runtime.history.service import Histories
 from runtime.machine import clock, threads
-from runtime.machine.directories import Directories, ReplicaFiles, write_atomic
+from runtime.machine.directories import Directories, ReplicaFiles, sync_directory, write_atomic
 from runtime.network.peer_query import PeerQuery
 from runtime.requests.operations import OfApp, Rejected
 from runtime.rqlited import wal
@@ -119,6 +121,8 @@ class Dropped(Service):
         self._node, self._directories = node, directories
         self._histories, self._origins = histories, origins
         self._lock = trio.Lock()
+        self._storing = trio.Lock()
+        """Held by :meth:`store_notes`, so that an erasure leaves no note behind."""
         self._added = trio.Event()
         self._query = PeerQuery(node.network, node.peer, "dropped", list[Note], self._own)
         self.notes: dict[str, Note] = {}
@@ -132,21 +136,53 @@ class Dropped(Service):
 
     # On each member.
 
+    async def store_notes(self, steps: Iterable[Effects]) -> None:
+        """Durably write the notes of the drops that these steps complete, before the store forgets
+        their records. Only members that have prepared a drop wait for that, so a node that learns
+        of many missed drops does not stall. A full disk must not prevent a drop, so errors are only
+        logged."""
+        for action in chain.from_iterable(step.actions for step in steps):
+            if not isinstance(action, RemoveReplica) or not action.prepared:
+                continue
+            async with self._storing:
+                note = self._note(action)
+                if note is None or note.incarnation in self._deleted:
+                    continue
+                try:
+                    await threads.run(partial(self._write, note, durable=True))
+                except OSError as error:
+                    log.warning("drop not noted", database=note.internal, because=str(error))
+
     def take(self, action: RemoveReplica) -> None:
         """Take a stopped replica that the engine has given up. Unless its database was dropped, it
         is only set aside. Raises OSError."""
-        key, record = action.incarnation, action.record
+        key = action.incarnation
         files = self._directories.replica(action.internal, key)
-        try:
-            name = DatabaseName.of_internal(action.internal)
-        except InvalidName:
-            name = None
-        if name is None or key in self._node.state.records:
+        if (note := self._note(action)) is None:
             # This runs on the event loop. The database's members have its data.
             self._directories.set_aside(files, durable=False)
             return
         if key in self.notes or (key in self._deleted and not files.path.exists()):
             return
+        self.notes[key] = note
+        self._added.set()
+        if not action.prepared:
+            # This runs on the event loop. If the note is lost before `_archive` has synced it, an
+            # undrop needs the members that have prepared the drop.
+            self._write(note, durable=False)
+
+    def _note(self, action: RemoveReplica) -> Note | None:
+        """Return the note about a replica that is given up, or None unless it was dropped."""
+        key, record = action.incarnation, action.record
+        try:
+            name = DatabaseName.of_internal(action.internal)
+        except InvalidName:
+            return None
+        if key in self._node.state.records:
+            return None
+        if key in self.notes:
+            return self.notes[key]
+        files = self._directories.replica(action.internal, key)
         note = Note(name.app, name.name, action.internal, key, clock.latest(), 0)
         with suppress(OSError):
             note = replace(note, size=wal.size(files))
@@ -163,16 +199,14 @@ class Dropped(Service):
                 complete=action.log != "partial",
                 unstarted=record.generation if action.log == "unstarted" else None,
             )
-        self.notes[key] = note
-        self._added.set()
-        # This runs on the event loop, so only `_archive` makes the note durable. If it is lost
-        # before that, this member does not count towards the majority that an undrop needs.
-        self._write(note, durable=False)
+        return note
 
     def _write(self, note: Note, *, durable: bool) -> None:
         place = self._histories.history(note.incarnation).path
         place.mkdir(parents=True, exist_ok=True)
         write_atomic(place / NOTE, msgspec.json.encode(note), durable=durable)
+        if durable:
+            sync_directory(place.parent)
 
     async def run(self) -> None:
         """Until cancelled, move the logs of dropped replicas into their histories."""
@@ -196,7 +230,8 @@ class Dropped(Service):
             self._histories.archiver,
         )
         if incarnation in self._node.state.replicas:
-            # The replica still exists, so the drop was lost with the node that announced it.
+            # The replica still exists, so the drop was lost with the node that announced it,
+            # or this node has ended between the note and the commit.
             self._histories.history(incarnation).path.joinpath(NOTE).unlink(missing_ok=True)
             del self.notes[incarnation]
             return
@@ -231,14 +266,14 @@ class Dropped(Service):
             )
         note = replace(note, end=end, archived=True)
         self._write(note, durable=True)
-        history.sync()
         return note
 
     async def delete(self, internal: str, incarnation: str) -> None:
         """Delete all that this node has of a dropped database. Raises OSError."""
         files = self._directories.replica(internal, incarnation)
         async with self._lock:
-            self._deleted.add(incarnation)
+            async with self._storing:
+                self._deleted.add(incarnation)
             await threads.run(self._directories.delete, files)
             await self._histories.delete(incarnation)
             self.notes.pop(incarnation, None)
