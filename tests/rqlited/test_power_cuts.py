@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from runtime.history.directory import History
 from runtime.pages import outer
 from runtime.pages.layout import PAGE, STATE_ROOT
 from runtime.rqlited import running, verification
@@ -80,7 +81,7 @@ async def test_snapshot_survives_a_power_cut(
 
 
 @with_and_without
-async def test_only_replica_does_not_start_on_a_torn_snapshot(
+async def test_torn_snapshot_is_neither_started_nor_archived(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, ablated: bool
 ) -> None:
     """The kernel has written back the new head, but not the new row. All checksums are right."""
@@ -99,6 +100,8 @@ async def test_only_replica_does_not_start_on_a_torn_snapshot(
             run = await with_a_new_row(w, own)
             await interrupt_snapshot(w, write_back_the_head_and_cut)
             await reboot(run, own)
+            checkpoint = History(tmp_path / INCARNATION).checkpoint(run.files, 1)
+            assert (checkpoint is not None) == ablated
             if ablated:
                 assert await (await w.start("restart")).rows() == [[1]]
                 return
