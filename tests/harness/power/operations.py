@@ -140,7 +140,7 @@ async def undrop(run: Run, name: str) -> None:
     await run.request("database/drop", {"database": name})
     request = partial(run.request, "admin/database/undrop", {"name": name})
     if not await run.cut(request):
-        await request(accept="exists")
+        await request(accept="not-empty")
 
 
 # Operations that a node starts by itself.
