@@ -555,9 +555,8 @@ def _damaged(turn: Turn, replica: Replica) -> Finding | None:
     if replica.error_cause == "data_diverged":
         summary = f"{name} lacks writes that its history has, and does not start on this node"
         then = (
-            f"Copy {replica.internal}/{replica.incarnation} out of the data directory, and save "
-            f"its rows with torpor extract. Then run torpor restore {name} --at POSITION, with the "
-            "position in its error."
+            f"Its directory is {replica.internal}/{replica.incarnation}. Before you restore it, "
+            "follow 'Writes that a power cut has taken' in the upgrade guide."
         )
         return Finding("critical", "damaged", summary, then, databases=1)
     unusable = replica.error_cause in ("crashed", "data_damaged")

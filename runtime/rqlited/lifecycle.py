@@ -52,7 +52,7 @@ from runtime.rqlited.relay_server import Route
 from runtime.rqlited.running import Run
 from runtime.rqlited.snapshot_files import (
     incoming_bytes,
-    newest_snapshot,
+    snapshot_bytes,
     snapshot_end,
 )
 from runtime.rqlited.tls import server_name
@@ -294,8 +294,7 @@ def _disk_error(run: Run, reserve: DiskReserve) -> str:
     if not (run.spec.replicated and reserve.shortage()):
         return ""
     # rqlited deletes the database file before it copies its snapshot, so most starts take no space.
-    snapshot = newest_snapshot(run.files) or ()
-    size = sum(path.stat().st_size for path in snapshot if path.exists())
+    size = snapshot_bytes(run.files)
     return reserve.restart_error(run.spec.incarnation, max(0, size - run.files.file_bytes))
 
 
@@ -328,6 +327,9 @@ async def _repair_snapshot(
             failure = _NotStarted("disk", _describe(error))
         nursery.cancel_scope.cancel()
     if failure is not None:
+        # Otherwise the next process of the node would serve reads from the sealed file again.
+        with suppress(OSError):
+            run.files.seal.unlink()
         raise failure
 
 

@@ -99,6 +99,11 @@ def newest_snapshot(files: ReplicaFiles) -> tuple[Path, Path] | None:
     return next(((file, wal) for file in candidates if file.exists()), None)
 
 
+def snapshot_bytes(files: ReplicaFiles) -> int:
+    """Return the size of the :func:`newest_snapshot`, or 0 if there is none. Raises OSError."""
+    return sum(path.stat().st_size for path in newest_snapshot(files) or () if path.exists())
+
+
 def is_unfinished(files: ReplicaFiles) -> bool:
     """Whether some pages of the newest snapshot are still in its write-ahead log. rqlited
     checkpoints that by closing a connection, which reports no error. It then restores and sends the

@@ -5,19 +5,20 @@ returns exactly one :class:`Exit`, after its process is reaped."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AbstractAsyncContextManager, nullcontext
+from functools import partial
 from typing import Final
 
 import trio
 
 from protocol.inputs import FollowerState
 from runtime.machine import processes, threads
-from runtime.machine.directories import Directories
+from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.machine.ports import LOOPBACK
 from runtime.machine.processes import Resources
 from runtime.machine.reserve import DiskReserve
-from runtime.rqlited import lifecycle, raft
+from runtime.rqlited import lifecycle, raft, verification
 from runtime.rqlited import orphans as rqlited_orphans
 from runtime.rqlited.binary import Binary
 from runtime.rqlited.bootstrap import Materialize
@@ -184,11 +185,19 @@ class Supervisor:
     async def while_stopped(self, incarnation: str, work: Callable[[], None]) -> bool:
         """Run ``work`` on a replica's files in a thread, unless they are in use. A start waits
         until it has ended. Returns whether it has run, and raises what ``work`` raises."""
+        return await self._maintain(incarnation, partial(threads.run, work))
+
+    async def verify_stopped(self, files: ReplicaFiles) -> bool:
+        """Run :func:`verification.verify` as a start would, like :meth:`while_stopped`."""
+        compare = None if self.archiver is None else self.archiver.compare
+        return await self._maintain(files.incarnation, partial(verification.verify, files, compare))
+
+    async def _maintain(self, incarnation: str, work: Callable[[], Awaitable[None]]) -> bool:
         if incarnation in self._runs or incarnation in self._maintained:
             return False
         self._maintained[incarnation] = trio.Event()
         try:
-            await threads.run(work)
+            await work()
         finally:
             self._maintained.pop(incarnation).set()
         return True

@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from runtime.history.comparison import compare
 from runtime.history.directory import History
 from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.pages.layout import PAGE, STATE_ROOT
@@ -24,7 +25,7 @@ from runtime.spawned.cluster import node_rpc
 from tests.cli.command import answer, torpor
 from tests.launcher import POLL_INTERVAL, WAIT_TIMEOUT, Node, event, single_node
 from tests.syscalls import failing
-from tests.waits import until_asleep, until_rows
+from tests.waits import until_all, until_asleep, until_rows
 
 pytestmark = pytest.mark.real
 
@@ -71,6 +72,11 @@ async def lose_second_row(nodes: list[Node], *, pages_written_back: int = 0) -> 
         beginning = snapshot_of(node).read_bytes()[: pages_written_back * PAGE]
         snapshot_of(node).write_bytes(beginning + earlier[node][len(beginning) :])
         files_of(node).anchor.unlink()
+
+
+def remove_witnesses(nodes: list[Node]) -> None:
+    """Make the replicas those of an earlier release."""
+    for node in nodes:
         files_of(node).witness.unlink()
 
 
@@ -99,6 +105,7 @@ async def test_lost_writes_come_back_from_history(
     three: list[Node], pages_written_back: int
 ) -> None:
     await lose_second_row(three, pages_written_back=pages_written_back)
+    remove_witnesses(three)
     await insert(three[0], 3)
     for node in three:
         await node.until(event("snapshot replaced", because="it lacks writes that its history has"))
@@ -109,13 +116,31 @@ async def test_intact_snapshot_of_an_earlier_release_is_kept(three: list[Node]) 
     for number in (1, 2):
         await insert(three[0], number)
         await hibernate(three)
-    for node in three:
-        files_of(node).witness.unlink()
+    remove_witnesses(three)
     await insert(three[0], 3)
     await hibernate(three)
     for node in three:
         assert not node.count(event("snapshot replaced"))
         assert not node.count(event("snapshot not compared"))
+
+
+async def test_comparison_without_room_for_a_copy_still_finds_lost_writes(
+    three: list[Node], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node = three[0]
+    await insert(node, 1)
+    await hibernate(three)
+    earlier = snapshot_of(node).read_bytes()
+    await insert(node, 2)
+    await hibernate(three)
+    files = files_of(node)
+    history = History(Directories(node.data).histories / files.incarnation)
+    monkeypatch.delattr(History, "materialize")
+
+    compare(history, files, 1, lambda: None, has_room=False)
+    snapshot_of(node).write_bytes(earlier)
+    with pytest.raises(OSError, match="differs from its history"):
+        compare(history, files, 1, lambda: None, has_room=False)
 
 
 async def serve_without_second_row(nodes: list[Node]) -> None:
@@ -132,10 +157,11 @@ async def test_replicas_that_have_served_without_lost_writes_wait_for_a_restore(
 ) -> None:
     await serve_without_second_row(three)
     await hibernate(three)
-    for node in three:
-        files_of(node).witness.unlink()
+    remove_witnesses(three)
 
     first = three[0]
+    # A read does not start a sealed replica, so the nodes have to find the loss by themselves.
+    await until_all(three, lambda view: "data_diverged" in view["error"])
     position = await refused_position(first)
     assert await extracted_numbers(first, tmp_path) == [1, 3]
     await answer(first, "restore", f"{first.app}/users", "--at", position)
@@ -149,7 +175,7 @@ async def test_repair_does_not_discard_later_writes_that_are_only_in_the_log(
     async with single_node(tmp_path / "node") as node:
         await serve_without_second_row([node])
         await node.killed()
-        files_of(node).witness.unlink()
+        remove_witnesses([node])
         await node.start()
 
         position = await refused_position(node)

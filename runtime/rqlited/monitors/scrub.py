@@ -8,6 +8,9 @@ and the sealed file that serves reads until then.
 Damage marks the snapshot as suspect, and wakes the database. That start replaces a damaged snapshot
 (:mod:`runtime.rqlited.verification`), and builds a new database file.
 
+A replica that an earlier release has left has no witness. Reads do not start it, so the scrub
+compares it with its history at once, before the writes that it may lack expire from there.
+
 The progress is stored beside each replica, in :attr:`ReplicaFiles.scrubbed`, and the replica that
 has waited longest comes first. So neither a wake nor a restart of the node makes a scrub begin
 again, and every replica has its turn however often they happen."""
@@ -65,6 +68,8 @@ class ScrubMonitor:
         self._directories = directories
         self._replicas = replicas
         self._wake = wake
+        self._failed: set[str] = set()
+        """The incarnations whose comparison has failed. It is not repeated before a start."""
 
     async def run(self) -> None:
         while True:
@@ -74,11 +79,34 @@ class ScrubMonitor:
     async def check(self) -> None:
         """Scrub each replica that is due, for as long as it hibernates."""
         names = {key: replica.internal for key, replica in self._replicas.items()}
+        for files in await threads.run(self._without_witness, names, abandon_on_cancel=True):
+            await self._compare(files)
         for files in await threads.run(self._due, names, abandon_on_cancel=True):
             try:
                 await self._scrub(files)
             except (OSError, FilesReplaced, ViewLost) as error:
                 log.warning("replica not scrubbed", database=files.name, because=repr(error))
+
+    def _without_witness(self, names: Mapping[str, str]) -> list[ReplicaFiles]:
+        unchecked: list[ReplicaFiles] = []
+        for incarnation, name in names.items():
+            files = self._directories.replica(name, incarnation)
+            with suppress(OSError):
+                if not files.witness.exists() and incarnation not in self._failed:
+                    unchecked.append(files)
+        return unchecked
+
+    async def _compare(self, files: ReplicaFiles) -> None:
+        record = None
+        try:
+            # Only a start can deal with a snapshot that may be torn.
+            if (record := self._hibernating(files)) is not None and not files.unsynced.exists():
+                await self._supervisor.verify_stopped(files)
+                await trio.sleep(STEP_PAUSE_S)
+        except (outer.Damaged, verification.Diverged, OSError) as error:
+            self._failed.add(files.incarnation)
+            if record is not None and files.incarnation in self._replicas:
+                await self._repair(files, record, str(error))
 
     def _due(self, names: Mapping[str, str]) -> list[ReplicaFiles]:
         """Return the replicas whose scrub is due or unfinished, the longest waiting first."""
