@@ -23,7 +23,7 @@ from runtime.rqlited import verification
 from runtime.rqlited.snapshot_files import newest_snapshot, snapshot_index
 from runtime.spawned.cluster import node_rpc
 from tests.cli.command import answer, torpor
-from tests.launcher import POLL_INTERVAL, WAIT_TIMEOUT, Node, event, single_node
+from tests.launcher import POLL_INTERVAL, WAIT_TIMEOUT, Node, cluster_on_disks, event, single_node
 from tests.syscalls import failing
 from tests.waits import until_all, until_asleep, until_rows
 
@@ -226,3 +226,19 @@ async def test_snapshot_whose_sync_has_failed_is_replaced(tmp_path: Path) -> Non
         await insert(node, 2)
         assert node.count(event("snapshot replaced")) == 1
         assert await numbers(node) == [1, 2]
+
+
+@pytest.mark.tools
+@pytest.mark.disks
+async def test_snapshot_can_be_replaced_while_the_disk_is_below_its_reserve(tmp_path: Path) -> None:
+    """Nothing is archived then, and the log would keep only a few of these large entries."""
+    async with cluster_on_disks(tmp_path, 1, node={"disk_reserve": "256MiB"}) as (node,):
+        await insert(node, 1)
+        await node.execute("users", "CREATE TABLE padding AS SELECT randomblob(10000000)")
+        node.disk.fill(230 << 20)
+        with failing([node.pid], r"^fsync .*/rsnapshots/.*\.db$", program="python"):
+            await node_rpc(node, "sleep", app=node.app, name="users")
+            await node.until(event("replica damaged"))
+        await node.execute("users", "DELETE FROM padding")
+        assert await numbers(node) == [1]
+        assert node.count(event("snapshot replaced")) == 1

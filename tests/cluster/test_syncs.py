@@ -226,11 +226,21 @@ async def test_idle_range_is_durable_before_the_one_that_it_replaces_is_deleted(
 async def test_history_is_durable_before_a_superseded_replica_is_deleted(cluster: Cluster) -> None:
     place = cluster.places["a"]
     place.archive(1, 4)
-    Directories(cluster.directory / "a").set_aside(replica(cluster.directory / "a", 5))
+    files = replica(cluster.directory / "a", 5)
+    files.witness.touch()
+    Directories(cluster.directory / "a").set_aside(files)
     with traced(cluster.directory) as trace:
         segments.write_entries(place.own.path, ID, 1, 4, 5, [])
         place.histories.archiver.delete_superseded(ID, 2)
     assert trace.unsynced_at_removal("raft.db") == set()
+
+
+async def test_replica_without_a_witness_is_not_deleted_as_superseded(cluster: Cluster) -> None:
+    place = cluster.places["a"]
+    place.archive(1, 5)
+    aside = Directories(cluster.directory / "a").set_aside(replica(cluster.directory / "a", 5))
+    place.histories.archiver.delete_superseded(ID, 2)
+    assert aside.exists()
 
 
 async def test_history_is_durable_before_a_bookmark_names_it(cluster: Cluster) -> None:
