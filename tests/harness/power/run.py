@@ -388,7 +388,9 @@ class Run:
 
         async def all_lag() -> bool:
             backup = (await node_rpc(self.nodes[0], "cluster status"))["backup"]
-            return all(node["lag_seconds"] for node in backup["nodes"])
+            self.journal.write(backup=backup)
+            # A node that has just started reports its lag as unknown until the bucket responds.
+            return all(node["responds"] and node["lag_seconds"] != 0 for node in backup["nodes"])
 
         self.bucket.hang()
         await self.write(name, 50_000)
