@@ -33,4 +33,4 @@ exception is a feature's ``operations.py``, which any folder may import.
 package ``torpor`` and the command of that name. Any folder may import it.
 """
 
-__version__ = "0.4.0"
+__version__ = "0.4.1"
