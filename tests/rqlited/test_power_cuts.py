@@ -13,11 +13,12 @@ from pathlib import Path
 import pytest
 
 from runtime.history.directory import History
+from runtime.machine.directories import sync_directory
 from runtime.pages import outer
 from runtime.pages.layout import PAGE, STATE_ROOT
 from runtime.rqlited import running, verification
 from runtime.rqlited.http import RqliteError, RqliteHttp
-from runtime.rqlited.snapshot_files import newest_snapshot
+from runtime.rqlited.snapshot_files import SNAPSHOTS, newest_snapshot
 from tests.harness.disks import Disk, disk
 from tests.rqlited.rqlited_world import INCARNATION, Run, World, world
 
@@ -91,6 +92,7 @@ async def test_torn_snapshot_is_neither_started_nor_archived(
         write_back.argtypes = [ctypes.c_int, ctypes.c_int64, ctypes.c_int64, ctypes.c_uint]
         with newest_snapshot(run.files)[0].open("rb") as file:
             assert write_back(file.fileno(), 0, STATE_ROOT * PAGE, WRITE_AND_WAIT) == 0
+        sync_directory(run.files.rqlite / SNAPSHOTS)  # The previous snapshot stays deleted.
         own.cut_power()
 
     if ablated:
