@@ -118,7 +118,7 @@ async def test_node_leaves_only_expendable_files_unsynced_and_starts_if_they_are
 
 
 @pytest.mark.real
-async def test_commands_sync_what_they_write(tmp_path: Path) -> None:
+async def test_commands_leave_no_unsynced_file(tmp_path: Path) -> None:
     (bucket := tmp_path / "bucket").mkdir()
     history = settings(tmp_path, str(bucket))
     secret = "--secret-file", history["secret_file"]
@@ -167,7 +167,7 @@ def test_settings_profiles_addresses_and_a_copied_secret_are_durable(
 
 
 @pytest.mark.parametrize("crashed", [True, False])
-def test_start_syncs_what_it_finds_only_after_a_crash(tmp_path: Path, crashed: bool) -> None:
+def test_start_syncs_the_disk_only_after_a_crash(tmp_path: Path, crashed: bool) -> None:
     Store(tmp_path, create=True).close()
     if crashed:
         (tmp_path / "torpor.db-wal").touch()

@@ -43,7 +43,7 @@ def write_synced(path: Path, contents: bytes = b"synced") -> None:
 
 
 @pytest.mark.disks
-def test_power_cut_loses_exactly_what_was_not_synced(tmp_path: Path) -> None:
+def test_power_cut_loses_only_unsynced_writes(tmp_path: Path) -> None:
     with disk(tmp_path / "disk") as own:
         write_synced(own.path / "replaced")
         (own.path / "new").write_bytes(b"unsynced")
