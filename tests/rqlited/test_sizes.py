@@ -132,7 +132,6 @@ async def test_raft_log_of_a_small_database_stays_small(
     """The Raft log keeps whole batches, so rows that were deleted long ago could otherwise fill
     the disk."""
     monkeypatch.setattr(raft_log, "LARGE_BATCH", 500_000)
-    taken: list[int] = []
     async with world(tmp_path) as w:
         run = await w.start("bootstrap")
         await run.grow(1)
@@ -140,8 +139,10 @@ async def test_raft_log_of_a_small_database_stays_small(
             await run.execute("UPDATE padding SET b = randomblob(50000)")
             if n % 10 == 9:
                 assert (await w.supervisor.snapshot(INCARNATION, 10)).ok
-                taken.append(run.files.raft_log.stat().st_blocks)
-    assert taken[-1] == taken[-5] > taken[0]
+                entries = boltdb.backwards(run.files.raft_log)
+                assert sum(len(entry.data) for entry in entries) <= raft_log.LARGE_BATCH
+    # The file's exact size varies from run to run, with the free pages that BoltDB happens to reuse.
+    assert run.files.raft_log.stat().st_blocks * 512 < 100 * 50_000 / 2
 
 
 async def test_raft_log_keeps_no_more_large_entries_than_a_slow_link_can_send_in_one_batch(
