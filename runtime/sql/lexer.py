@@ -65,8 +65,6 @@ PAGES: Final = "read pages"
 """The verb of a statement whose argument is a :class:`runtime.sql.messages.Progress`, and whose
 result is a :class:`runtime.sql.messages.Part`. No text has this verb either."""
 
-SYNC_TABLE: Final = "turso_sync_last_change_id"
-"""The table in which the clients of Turso Sync note what they have pushed."""
 ROWIDS: Final = ("rowid", "_rowid_", "oid")
 """The names of a row's id, as far as no column has them."""
 

@@ -342,8 +342,8 @@ class Progress(Struct, frozen=True, array_like=True):
     parts have brought its pages up to the number ``through`` to the contents ``head``."""
 
     base: int | None
-    writes_locally: bool = False
-    """The client runs its writes on the copy, and later sends the rows that they have changed."""
+    for_turso: bool = False
+    """The client has Turso's engine, which cannot open a file with a vector index."""
     head: int | None = None
     through: int = 0
 

@@ -1,23 +1,26 @@
-// A to-do list that works offline: node todo.ts FILE [NEW ITEM]
+// A to-do list that can be read offline: node todo.ts FILE [NEW ITEM]
 import { connect } from "@tursodatabase/sync";
 
 const [path, text] = process.argv.slice(2);
 const { DATABASE_URL, DATABASE_TOKEN } = process.env;
 
-// Only the first start needs the server. It downloads the database into the file.
-const db = await connect({ path, url: DATABASE_URL, authToken: DATABASE_TOKEN });
+// The first start downloads the database into the file. Writes run on the server.
+const db = await connect({
+  path,
+  url: DATABASE_URL,
+  authToken: DATABASE_TOKEN,
+  remoteWritesExperimental: true,
+});
 
 if (text) {
-  // Two devices would choose the same next integer, so the key is random.
   const insert = await db.prepare("INSERT INTO todos VALUES (?, ?)");
   await insert.run(crypto.randomUUID(), text);
 }
 
 try {
-  await db.push();
   await db.pull();
 } catch (error) {
-  console.error(`Not synced, but saved on this device: ${error}`);
+  console.error(`This list may be out of date: ${error}`);
 }
 
 const select = await db.prepare("SELECT text FROM todos ORDER BY text");

@@ -109,8 +109,6 @@ class Proxy(ThreadingHTTPServer):
         self.upstream = upstream.removeprefix("http://")
         self.url = f"http://127.0.0.1:{self.server_port}"
         self.downloaded = 0
-        self.last_request: tuple[str, bytes, dict[str, str]] = ("", b"", {})
-        """The path, the body and the headers."""
         self.cut: Callable[[bytes], bytes] | None = None
         """Given the body of a response, returns what is sent of it before the connection ends."""
 
@@ -134,8 +132,7 @@ class _Relay(BaseHTTPRequestHandler):
 
     def do_POST(self) -> None:
         with closing(http.client.HTTPConnection(self.server.upstream)) as upstream:
-            self.server.last_request = request = self.path, self._body(), dict(self.headers)
-            upstream.request(self.command, *request)
+            upstream.request(self.command, self.path, self._body(), dict(self.headers))
             response = upstream.getresponse()
             body = response.read()
         self.server.downloaded += len(body)

@@ -15,7 +15,7 @@ const verbs = {
     await db.sync();
   },
   sync: () => (libsql ? db.sync() : db.pull()),
-  push: () => libsql || db.push(),
+  push: () => db.push(),
   write: (sql) => (libsql ? db.executeMultiple(sql) : db.exec(sql)),
   async rows(sql) {
     if (libsql) return (await db.execute(sql)).rows.map((row) => Array.from(row));

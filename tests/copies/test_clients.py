@@ -17,7 +17,7 @@ import pytest
 
 from tests import balancer
 from tests.cluster.actions import die
-from tests.copies.clients import KINDS, LIBSQL, TURSO, ClientError
+from tests.copies.clients import KINDS, LIBSQL, TURSO, ClientError, Copy
 from tests.copies.tenant import FEW_PAGES, NAME, ROWS, TABLE, TOTALS, Tenant, fill, tenant_at
 from tests.gateway.tls_world import Authority
 from tests.launcher import blocking
@@ -50,18 +50,25 @@ def tenant(with_tls: Shared, request: pytest.FixtureRequest, tmp_path: Path) -> 
             yield tenant
 
 
+def writers(tenant: Tenant, **options: str) -> list[Copy]:
+    """Open a copy of each client that can send its writes to the server."""
+    return [
+        tenant.copy("libsql", **options),
+        tenant.copy("turso", remoteWritesExperimental=True, **options),
+    ]
+
+
 # All clients.
 
 
 def test_copies_create_a_database_and_read_their_own_writes(tenant: Tenant) -> None:
-    copies = tenant.copies()
+    copies = writers(tenant)
     for copy in copies:
         copy.sync()
         copy.write("CREATE TABLE IF NOT EXISTS t (id TEXT PRIMARY KEY, v)")
         copy.write(f"INSERT INTO t VALUES ('{copy.kind}', 3)")
         assert copy.rows(f"SELECT v FROM t WHERE id = '{copy.kind}'") == [[3]]
-        copy.push()
-    assert tenant.rows(ROWS) == sorted([kind, 3] for kind in KINDS)
+    assert tenant.rows(ROWS) == [["libsql", 3], ["turso", 3]]
     tenant.follow(copies)
 
 
@@ -78,9 +85,8 @@ def test_copies_follow_hibernation_and_a_failover_with_few_pages(tenant: Tenant)
     tenant.database.execute("UPDATE t SET v = 3 WHERE id = 'k9'")
     blocking(die, blocking(until_leader, tenant.nodes, NAME))
     tenant.follow(copies, at_most=FEW_PAGES)
-    for copy in copies:
+    for copy in writers(tenant):
         copy.write(f"INSERT INTO t VALUES ('{copy.kind}', 3)")
-        copy.push()
     tenant.follow(copies)
 
 
@@ -143,7 +149,7 @@ def test_clients_without_a_valid_token_get_nothing(tenant: Tenant) -> None:
                 tenant.copy(kind, token=token)
 
 
-def test_copies_get_a_migration_that_is_pending(
+def test_copies_get_a_pending_migration_and_do_not_bring_a_dropped_tenant_back(
     tenant: Tenant, tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
     admin = Admin([tenant.proxy.url], tenant.nodes[0].key)
@@ -156,6 +162,7 @@ def test_copies_get_a_migration_that_is_pending(
     (folder := tmp_path / "schema").mkdir()
     (folder / "1_t.sql").write_text(TABLE)
     push()
+    tenant.database.create()
     copies = tenant.copies()
     tenant.follow(copies)
     tenant.hibernate()
@@ -167,6 +174,12 @@ def test_copies_get_a_migration_that_is_pending(
     for copy in copies:
         copy.sync()
         assert copy.rows("SELECT w FROM t") == [[7]]
+
+    tenant.database.drop()
+    for copy in copies:
+        with pytest.raises(ClientError, match="does not exist"):
+            copy.sync()
+    assert NAME not in tenant.client.list()
 
 
 def test_copy_of_a_database_that_is_being_written_is_never_torn(tenant: Tenant) -> None:
@@ -215,11 +228,12 @@ def test_deleted_values_reach_no_reader(tenant: Tenant, tmp_path: Path, imported
         "DELETE FROM t WHERE v LIKE '%secret'; "
         "INSERT INTO t VALUES ('x', hex(zeroblob(2100))), ('y', hex(zeroblob(700)))"
     )
-    for copy in tenant.copies(token=tenant.database.create_token(scope="read").text):
+    token = tenant.database.create_token(scope="read").text
+    for copy in tenant.copies(token=token):
         assert re.findall(rb"\w{5}-secret", copy.contents()) == [], copy.kind
-        with pytest.raises(ClientError, match="scope read"):  # noqa: PT012 (the clients differ)
+    for copy in writers(tenant, token=token):
+        with pytest.raises(ClientError, match="scope read"):
             copy.write("DELETE FROM t WHERE id = 'x'")
-            copy.push()
     assert tenant.rows("SELECT count(*) FROM t WHERE id = 'x'") == [[1]]
 
 
@@ -232,11 +246,10 @@ def test_trigger_fires_once_and_a_vector_index_does_not_matter(tenant: Tenant) -
         INSERT INTO e VALUES (1, vector32('[1,0]')), (2, vector32('[0,1]'))"""
     )
     copies = tenant.copies()
-    for number, copy in enumerate(copies, 3):
+    for number, copy in enumerate(writers(tenant), 3):
         copy.write(f"INSERT INTO t VALUES ('{copy.kind}', 2)")
         copy.write(f"INSERT INTO e VALUES ({number}, vector32('[{number},1]'))")
-        copy.push()
-    assert tenant.rows("SELECT x FROM log") == [[kind] for kind in KINDS]
+    assert tenant.rows("SELECT x FROM log") == [["libsql"], ["turso"]]
     tenant.follow(copies, "SELECT * FROM log")
     tenant.follow(copies, "SELECT id FROM e ORDER BY vector_distance_cos(x, vector32('[0,1]'))")
 
@@ -324,119 +337,32 @@ def test_protocol_that_counts_frames_is_rejected_with_the_alternative(tenant: Te
 # Turso Sync.
 
 
-def test_offline_writers_converge(tenant: Tenant) -> None:
+def test_push_is_rejected_from_its_first_call_and_pulls_go_on(tenant: Tenant) -> None:
     tenant.database.execute(TABLE)
-    copies = tenant.copies(TURSO * 2)
-    chance = random.Random(1)
-    for number in range(200):
-        copy = chance.choice(copies)
-        key = f"'k{chance.randrange(40)}'"
-        value = f"hex(randomblob({chance.randrange(3000)}))"
-        upsert = f"INSERT INTO t VALUES ({key}, {value}) ON CONFLICT DO UPDATE SET v = {number}"
-        sql = upsert if chance.randrange(4) else f"DELETE FROM t WHERE id = {key}"
-        match chance.randrange(5):
-            case 0:
-                copy.push()
-            case 1:
-                copy.sync()
-            case 2:
-                tenant.database.execute(sql)
-            case _:
-                copy.write(sql)
-    for copy in copies:
-        copy.push()
-    tenant.follow(copies)
-
-
-def test_restore_keeps_the_rows_that_were_not_pushed(tenant: Tenant) -> None:
-    tenant.database.execute(TABLE)
-    position = tenant.database.position()
-    copies = tenant.copies(TURSO)
-    for copy in copies:
-        copy.write(f"INSERT INTO t VALUES ('pushed {copy.kind}', 2)")
-        copy.push()
-        copy.sync()
-        copy.write(f"INSERT INTO t VALUES ('{copy.kind}', 2)")
-    tenant.database.restore(at=position)
-    for copy in copies:
-        copy.sync()
-        copy.push()
-    assert tenant.rows("SELECT id FROM t ORDER BY id") == [["a"], ["pyturso"], ["turso"]]
-    tenant.follow(copies)
-
-
-def test_rejected_push_commits_nothing(tenant: Tenant) -> None:
-    tenant.database.execute("CREATE TABLE t (id TEXT PRIMARY KEY, v UNIQUE)")
-    copies = tenant.copies(TURSO)
-    tenant.database.execute("INSERT INTO t VALUES ('s', 1)")
-    for copy in copies:
-        copy.write("BEGIN; INSERT INTO t VALUES ('a', 2); INSERT INTO t VALUES ('b', 1); COMMIT")
-        with pytest.raises(ClientError, match="UNIQUE constraint failed"):
-            copy.push()
-        assert tenant.rows(ROWS) == [["s", 1]]
-    tenant.database.execute("UPDATE t SET v = 5")
-    for copy in copies:
-        copy.push()
-    assert tenant.rows(ROWS) == [["a", 2], ["b", 1], ["s", 5]]
-    tenant.follow(copies)
-
-
-def test_foreign_keys_are_checked_at_the_end_of_a_push(tenant: Tenant) -> None:
-    tenant.database.execute("CREATE TABLE t (id TEXT PRIMARY KEY, parent REFERENCES t)")
-    copy = tenant.copy("turso")
-    copy.write("INSERT INTO t VALUES ('child', 'parent'), ('parent', NULL)")
-    copy.push()
-    copy.write("INSERT INTO t VALUES ('orphan', 'nobody')")
-    with pytest.raises(ClientError, match="FOREIGN KEY constraint failed"):
-        copy.push()
-    assert tenant.rows(ROWS) == [["child", "parent"], ["parent", None]]
-    copy.write("DELETE FROM t")
-    copy.push()
-    assert tenant.rows(ROWS) == []
-
-
-def test_push_that_arrives_after_a_later_one_is_rejected(tenant: Tenant) -> None:
-    tenant.database.execute(TABLE)
-    copy = tenant.copy("turso")
-    copy.write("UPDATE t SET v = 'first'")
-    copy.push()
-    path, body, headers = tenant.proxy.last_request
-    copy.write("UPDATE t SET v = 'second'")
-    copy.push()
-    response = httpx.post(tenant.proxy.url + path, content=body, headers=headers, verify=False)
-    assert "were pushed already" in response.text
-    assert tenant.rows(ROWS) == [["a", "second"]]
-
-
-def test_push_without_rows_wakes_nothing_and_needs_no_write_scope(tenant: Tenant) -> None:
-    tenant.database.execute(TABLE)
-    reader = tenant.copy("turso", token=tenant.database.create_token(scope="read").text)
-    writers = tenant.copies(TURSO)
-    for copy in writers:
-        copy.write(f"INSERT INTO t VALUES ('{copy.kind}', 2)")
-        copy.push()
+    readers, devices = tenant.copies(TURSO), tenant.copies(TURSO)
     tenant.hibernate()
-    for copy in [reader, *writers] * 3:
-        copy.push()
-        copy.sync()
-        assert not tenant.is_running()
+    for copy in devices:
+        copy.write("UPDATE t SET id = 'changed'")
+    for copy in readers + devices:
+        with pytest.raises(ClientError, match="remoteWritesExperimental, an embedded replica or"):
+            copy.push()
+    assert not tenant.is_running()
+    assert tenant.rows(ROWS) == [["a", 1]]
+    tenant.database.execute("INSERT INTO t VALUES ('b', 2)")
+    tenant.follow(readers)
 
 
-def test_reverted_push_is_not_pushed_again(tenant: Tenant) -> None:
-    database = tenant.database
-    database.execute(TABLE)
-    copy = tenant.copy("turso")
-    copy.write("INSERT INTO t VALUES ('b', 2)")
-    copy.push()
-    cursor = database.changes().cursor
-    copy.write("DELETE FROM t")
-    copy.push()
-    (batch,) = database.changes(cursor).batches
-    assert {change.table for change in batch.changes} == {"t"}
-    database.revert(batch.position)
-    copy.push()
-    tenant.follow([copy])
-    assert tenant.rows(ROWS) == [["a", 1], ["b", 2]]
+def test_rows_of_a_push_that_began_on_an_older_node_are_rejected(tenant: Tenant) -> None:
+    tenant.database.execute(TABLE)
+    creation = "CREATE TABLE IF NOT EXISTS turso_sync_last_change_id (client_id TEXT PRIMARY KEY)"
+    steps = [{"stmt": {"sql": sql}} for sql in ("BEGIN", creation, "DELETE FROM t", "COMMIT")]
+    response = httpx.post(
+        f"{tenant.proxy.url}/db/{NAME}/v2/pipeline",
+        json={"requests": [{"type": "batch", "batch": {"steps": steps}}]},
+        headers={"Authorization": f"Bearer {tenant.nodes[0].key}"},
+    )
+    assert "does not accept push()" in response.text
+    assert tenant.rows(ROWS) == [["a", 1]]
 
 
 def test_schema_that_tursos_engine_cannot_open_gives_an_error(tenant: Tenant) -> None:

@@ -31,9 +31,9 @@ def read(sandbox: Sandbox, progress: Progress) -> Outcome:
 
 
 class Copy:
-    def __init__(self, *, writes_locally: bool = False) -> None:
+    def __init__(self, *, for_turso: bool = False) -> None:
         self.pages: dict[int, bytes] = {}
-        self.progress = Progress(None, writes_locally)
+        self.progress = Progress(None, for_turso)
         self.received = 0
 
     def step(self, sandbox: Sandbox) -> bool:
@@ -43,7 +43,7 @@ class Copy:
         part = decode(outcome.results[0].rows, Part)
         self.pages |= part.pages
         self.received += len(part.pages)
-        self.progress = part.following or Progress(part.head, self.progress.writes_locally)
+        self.progress = part.following or Progress(part.head, self.progress.for_turso)
         if part.following is None:
             self.pages = {n: page for n, page in self.pages.items() if n <= part.count}
         return part.following is None
@@ -66,7 +66,7 @@ class Copy:
 
 
 def check(copy: Copy, sandbox: Sandbox) -> None:
-    fresh = Copy(writes_locally=copy.progress.writes_locally).sync(sandbox)
+    fresh = Copy(for_turso=copy.progress.for_turso).sync(sandbox)
     assert copy.pages == fresh.pages, "it differs from a fresh copy"
     assert copy.rows("PRAGMA integrity_check") == [("ok",)]
     live = {value[:10].encode() for (value,) in copy.rows("SELECT v FROM t")}
@@ -86,7 +86,7 @@ def play(seed: int, directory: Path) -> None:
         replica, sandbox = stack.enter_context(replica_with_sandbox(directory / f"{seed}"))
         sandbox.write(request(*SCHEMA))
         earlier = replica.db.serialize("main")
-        clients = [Copy(writes_locally=number % 2 == 1) for number in range(4)]
+        clients = [Copy(for_turso=number % 2 == 1) for number in range(4)]
         for step in range(600):
             if (roll := pick(100)) < 25:
                 rows = [row() for _ in range(1 + pick(6))]
@@ -190,13 +190,3 @@ def test_trail_is_bounded_and_an_old_copy_gets_all_pages(filled: tuple[Replica, 
     assert 256 <= replica.db.execute("SELECT count(*) FROM trail").get < 1000
     assert copy.sync(sandbox).rows("SELECT v FROM t WHERE id = 9") == [(1499,)]
     assert copy.received == len(copy.pages)
-
-
-def test_only_the_triggers_of_tables_are_emptied(filled: tuple[Replica, Sandbox]) -> None:
-    _, sandbox = filled
-    of_view = "CREATE TRIGGER h INSTEAD OF DELETE ON w BEGIN DELETE FROM t; END"
-    head = "CREATE TRIGGER begin AFTER UPDATE ON t WHEN new.v = 'begin é' BEGIN"
-    sandbox.write(request("CREATE VIEW w AS SELECT 1", of_view, f"{head} DELETE FROM t; END"))
-    copy = Copy(writes_locally=True).sync(sandbox)
-    definitions = copy.rows("SELECT sql FROM sqlite_schema WHERE type = 'trigger'")
-    assert [" ".join(sql.split()) for (sql,) in definitions] == [of_view, f"{head} SELECT 0; END"]

@@ -247,11 +247,11 @@ def test_program_written_for_turso_runs_unchanged(
 
 
 def test_local_copies_share_a_list_although_one_is_offline(here: Project) -> None:
-    (offline,) = of_section("Work offline with Turso Sync")
+    (turso,) = of_section("Read offline with Turso Sync")
     (replica,) = of_section("Read from an embedded replica")
     (in_memory,) = of_section("A copy in Python's memory")
     both = "Buy milk\nCall Ada\n"
-    assert here.follow(offline).endswith("Buy milk\n" * 2 + both * 3)
+    assert here.follow(turso).endswith("Buy milk\n" + both + "Buy milk\n" + both)
     assert here.follow(replica) == f"{both}Water the plants\n"
     assert here.follow(in_memory) == "3\n"
 

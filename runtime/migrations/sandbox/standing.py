@@ -22,7 +22,7 @@ from runtime.sql.session.migration_record import is_of
 
 _DEFINITIONS: Final = (
     "SELECT type, name, tbl_name, sql, rootpage FROM main.sqlite_schema "
-    f"WHERE sql NOT NULL AND name NOT GLOB 'sqlite_*' AND name <> '{lexer.SYNC_TABLE}'"
+    "WHERE sql NOT NULL AND name NOT GLOB 'sqlite_*'"
 )
 
 

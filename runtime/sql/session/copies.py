@@ -69,7 +69,7 @@ def read(outer: OuterFile, query: Callable[[str], list[Any]], progress: Progress
     numbers, following = _next_numbers(outer, progress)
     schema = [_Definition(*row) for row in query(_SCHEMA)]
     view = _View(outer)
-    if progress.writes_locally:
+    if progress.for_turso:
         _adapt(view, schema)
     pages = {number: _scrubbed(number, view.page(number)) for number in numbers}
     if 1 in pages:
@@ -96,7 +96,7 @@ def _next_numbers(outer: OuterFile, progress: Progress) -> tuple[list[int], Prog
     numbers = [*repeated, *wanted[start:end]] or [1]
     if end >= len(wanted):
         return numbers, None
-    return numbers, Progress(base, progress.writes_locally, outer.state.head, wanted[end - 1])
+    return numbers, Progress(base, progress.for_turso, outer.state.head, wanted[end - 1])
 
 
 def _first_page(page: bytes, schema_hash: int) -> bytes:
@@ -134,7 +134,7 @@ def _empty_file() -> bytes:
         return connection.serialize("main")
 
 
-# The schema for a client that runs its writes itself.
+# The schema for Turso's engine.
 
 
 class _View(File):
@@ -162,9 +162,9 @@ def _adapt(view: _View, schema: list[_Definition]) -> None:
     """Rewrite the definitions that Turso's client must not get. Each text keeps its length in
     bytes, so SQLite overwrites it in place, and no other page changes."""
     updates: list[tuple[bytes, int]] = []
-    for rowid, kind, _, stored in schema:
+    for rowid, _, _, stored in schema:
         sql = (stored or b"").decode("latin-1")  # So each character is one byte.
-        adapted = _without_body(sql) if kind == "trigger" else _without_vectors(sql)
+        adapted = _without_vectors(sql)
         if adapted != sql:
             updates.append((adapted.encode("latin-1"), rowid))
     if updates:
@@ -174,22 +174,6 @@ def _adapt(view: _View, schema: list[_Definition]) -> None:
                 "UPDATE sqlite_schema SET sql = CAST(? AS TEXT) WHERE rowid = ?", updates
             )
             db.execute("COMMIT")
-
-
-def _without_body(sql: str) -> str:
-    """Make a table's trigger do nothing. The client pushes every row that it has changed, so a
-    trigger would take effect there, and again on the server. A view's trigger stays, because only
-    the rows that it writes are pushed."""
-    before = ""
-    for begin, end in lexer.spans(sql):
-        word = sql[begin:end].lower()
-        if (before, word) == ("instead", "of"):
-            break
-        # A trigger or a column can have the name "begin", but no statement follows those.
-        if word == "begin" and before not in (".", "trigger") and lexer.verb(sql[end:]):
-            return f"{sql[:end]} SELECT 0;".ljust(len(sql) - len("END")) + "END"
-        before = word
-    return sql
 
 
 def _without_vectors(sql: str) -> str:

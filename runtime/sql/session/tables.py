@@ -135,9 +135,8 @@ def definitions(db: Any) -> dict[str, str]:
 
 
 def is_internal(name: str) -> bool:
-    """Return whether a table is one of SQLite's own, such as ``sqlite_sequence``, or that of Turso
-    Sync. If a revert undid a change to the latter, a client would push the reverted rows again."""
-    return name[:7].lower() == "sqlite_" or name == lexer.SYNC_TABLE
+    """Return whether a table is one of SQLite's own, such as ``sqlite_sequence``."""
+    return name[:7].lower() == "sqlite_"
 
 
 def virtual_tables(db: Any) -> dict[str, str]:

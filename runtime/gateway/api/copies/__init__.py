@@ -4,8 +4,7 @@ A client names the contents that it has by their ``head``. It gets the pages tha
 (:mod:`runtime.pages.trail`), or all pages. No node remembers anything about a copy.
 
 - ``pull`` collects those pages, by reads that :mod:`runtime.sql.session.copies` runs. Start here.
-- ``turso`` sends them to Turso Sync, which pushes its writes through Hrana
-  (:mod:`runtime.gateway.api.hrana.push`).
+- ``turso`` sends them to Turso Sync.
 - ``embedded`` sends them to libSQL's embedded replicas, and ``proxy`` runs the writes of those.
 - ``wire`` decodes the requests of both.
 

@@ -56,7 +56,7 @@ class TursoSync:
         wait_s = min(given.integer(_WAIT_MS) / 1000, feed.LONGEST_WAIT_S)
         call = begin_call(exchange, "", b"", wait_s + self.pulls.runs.config.transfer_timeout_s)
         name = checked(call, exchange.database)
-        progress = Progress(_head_in(given.text(_CLIENT_REVISION)), writes_locally=True)
+        progress = Progress(_head_in(given.text(_CLIENT_REVISION)), for_turso=True)
         wait_until = clock.monotonic() + wait_s
         cursor = ""
         while True:

@@ -9,7 +9,6 @@ are in ``specs/reference/libsql.md``.
 - ``http``, ``baton``: Hrana over HTTP, where the client carries the state of its stream.
 - ``socket``: Hrana over WebSocket, where the connection has it.
 - ``legacy``: libSQL's HTTP API from before Hrana.
-- ``push``: makes the batch atomic with which Turso Sync sends its offline writes.
 
 See ``specs/design/gateway.md#hrana``.
 """

@@ -59,8 +59,8 @@ _PATH: Final = re.compile(
     r"|db/(?P<name>[^/]+)(?:/++(?P<below>.*))?|)"
 )
 _NO_FRAME_LOG: Final = (
-    "Torpor does not support libSQL's offline mode, or sync_url in Python's libsql: use "
-    "@tursodatabase/sync or pyturso"
+    "Torpor does not support libSQL's offline mode, or sync_url in Python's libsql: read from an "
+    "embedded replica of @libsql/client or a copy of pyturso, and write with a remote client"
 )
 _NO_NAME: Final = "name a database in the URL, with the last slash: https://HOST/db/NAME/"
 _OF_TEXTS: Final = (messages.StoreSql, messages.CloseSql)

@@ -22,7 +22,7 @@ from attrs import define, evolve
 from msgspec import Raw, Struct
 from msgspec.structs import replace
 
-from runtime.gateway.api.hrana import messages, push
+from runtime.gateway.api.hrana import messages
 from runtime.gateway.api.hrana.messages import Condition, Error, holds, violation
 from runtime.gateway.api.hrana.runs import Runs
 from runtime.gateway.api.routes import ROWS, SQL
@@ -66,6 +66,16 @@ _ONE_DESCRIBED: Final = Result(
 _OF_STATEMENT: Final = (*SQL, *ROWS, "too-large", FORBIDDEN)
 """Problems that concern only their statement. After any other one, the rest of the client's message
 fails too: it was written for a database that works, and BEGIN may be what has failed."""
+_PUSH: Final = (
+    "SELECT pull_gen, change_id FROM turso_sync_last_change_id",
+    "CREATE TABLE IF NOT EXISTS turso_sync_last_change_id",
+)
+"""The statements by which the two requests of Turso Sync's ``push()`` are recognized. They are
+rejected for the reasons in ``specs/design/local-copies.md#turso-sync``."""
+_NO_PUSH: Final = (
+    "Torpor does not accept push(), because it can lose rows without an error: write with "
+    "remoteWritesExperimental, an embedded replica or a remote client"
+)
 
 Answer = Result | Error | None
 """The result or error of a step, or None if its condition was false."""
@@ -196,23 +206,18 @@ class Stream:
     async def batch(self, request: messages.Batch) -> list[Answer]:
         """Run a batch, and return the answer to each step. Raises the same errors as
         :meth:`answer`."""
-        if push.is_empty(request.batch.steps) and not self.saved.in_transaction:
-            return [_DONE] * 3
-        self._count(len(request.batch.steps))
         requested = request.batch.steps
+        if any((step.stmt.sql or "").startswith(_PUSH) for step in requested[:2]):
+            self._call.ticket.report("rejected")
+            raise messages.error_of(ApiError("rejected", _NO_PUSH))
+        self._count(len(requested))
         steps: list[Step] = []
         split: _Split = {}
-        is_push = push.is_push(requested)
-        for n, given in enumerate(push.atomic(requested) if is_push else requested):
+        for n, given in enumerate(requested):
             await self._runs.scheduler.yield_if_large(self._call.ticket.tenant, self._call.body)
             steps.append(await self._step(given.stmt, split))
             steps[n].condition = given.condition
-        answers = await self._steps(steps)
-        if is_push:
-            # The client has not sent the pragma or the ROLLBACK. It must see the pragma's error.
-            begun, deferred, *rest, _ = answers
-            return [deferred if isinstance(deferred, Error) else begun, *rest]
-        return answers
+        return await self._steps(steps)
 
     async def close(self) -> None:
         """Roll back what is open."""
@@ -494,10 +499,7 @@ class Stream:
         try:
             commits = _commits(statements, saved.in_transaction, in_session)
             self.may_have_committed |= commits
-            if not in_session and len(statements) == 1 and statements[0].sql == push.LAST_PUSH:
-                ran = await self._runs.read_passively(call, request)
-            else:
-                ran = await self._runs.execute(call, request, commits=commits)
+            ran = await self._runs.execute(call, request, commits=commits)
             if ran.nonce == nonce:
                 return ran
         except ApiError as problem:
