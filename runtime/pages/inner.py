@@ -88,6 +88,13 @@ class InnerFile(File):
     def schema_cookie(self) -> int:
         return int.from_bytes(self._page(1)[40:44])
 
+    @property
+    def change_counter(self) -> int:
+        """A number that SQLite raises with each commit that changes the file."""
+        if 1 in self._offsets:
+            return int.from_bytes(self._page(1)[24:28])
+        return self._counter if self._count else 0
+
     def has_changed_schema(self, cookie: int | None) -> bool:
         """Whether SQLite has written another schema cookie than this one."""
         return 1 in self._offsets and self.schema_cookie != cookie

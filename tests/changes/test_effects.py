@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import pytest
+from msgspec.structs import astuple
 
 from runtime.sql.messages import Counts, SandboxJob
 from runtime.sql.session import runner
@@ -176,7 +177,67 @@ def test_reads_that_follow_a_dry_run_in_its_group_see_nothing_of_it(
     assert b'"schema":true,"altered":["log"]' in reply.outcomes[0].preview
 
 
+@pytest.mark.parametrize(
+    ("sql", "expected"),
+    [
+        ("DELETE FROM sqlite_sequence", {"sqlite_sequence": (0, 0, 1)}),
+        ("UPDATE sqlite_stat1 SET stat = 9 WHERE tbl = 'posts'", {"sqlite_stat1": (0, 1, 0)}),
+        ("INSERT INTO posts VALUES (4, 1, 'new')", {"posts": (1, 0, 0), "search": (1, 0, 0)}),
+        ("DROP TABLE IF EXISTS main.USERS", {"users": (0, 0, 2)}),
+        ("DROP TABLE search", {"search": (0, 0, 3)}),
+        ("CREATE TEMP TABLE users (a); DROP TABLE users; CREATE TABLE t (a)", {}),
+        ("EXPLAIN DROP TABLE users; CREATE TABLE t (a)", {}),
+        ("BEGIN; DROP TABLE users; DELETE FROM search; ROLLBACK", {}),
+    ],
+)
+def test_dry_run_counts_internal_virtual_and_dropped_tables(
+    db: Logged, sql: str, expected: dict[str, tuple[int, ...]]
+) -> None:
+    db.write(f"{SCHEMA}; ANALYZE posts")
+    preview = db.dry_run(sql)
+    assert {name: astuple(counts) for name, counts in preview.tables.items()} == expected
+    assert {change.table for change in preview.changes} == {*expected}
+
+
 # Row limits.
+
+
+@pytest.mark.parametrize(
+    ("module", "value", "clearing", "because"),
+    [
+        ("fts5(a)", "'text'", "DELETE FROM v", "would change 10 rows"),
+        ("fts3(a)", "'text'", "DELETE FROM v", "would change 10 rows"),
+        ("fts5(a, content=t)", "'text'", "INSERT INTO v (v) VALUES ('delete-all')", "10 rows"),
+        (
+            "fts5(a, content='', columnsize=0)",
+            "'text'",
+            "INSERT INTO v (v) VALUES ('delete-all')",
+            "table v cannot be counted",
+        ),
+        ("vec0(a float[1])", "'[1]'", "DELETE FROM v", "table v cannot be counted"),
+    ],
+)
+def test_trigger_that_empties_a_virtual_table_is_previewed_and_exceeds_the_limit(
+    db: Logged, module: str, value: str, clearing: str, because: str
+) -> None:
+    db.write(
+        f"""CREATE TABLE t (a); CREATE VIRTUAL TABLE v USING {module};
+        {numbers(9)} INSERT INTO v (rowid, a) SELECT i, {value} FROM n;
+        CREATE TRIGGER g AFTER INSERT ON t BEGIN {clearing}; END"""
+    )
+    given = script_request("INSERT INTO t VALUES (1)")
+    assert "v" in [change.table for change in db.dry_run(given.statements[0].sql).changes]
+    given.row_limit = 3
+    reply = db.sandbox.prepare(given)
+    assert reply.changes is None
+    assert because in str(reply.outcomes[0].error)
+
+
+def test_failed_statement_keeps_its_error_under_a_row_limit(db: Logged) -> None:
+    db.write(SCHEMA)
+    given = script_request("INSERT INTO posts (id) VALUES (4), (5), (6), (7), (8), (1)")
+    given.row_limit = 3
+    assert "UNIQUE" in str(db.sandbox.prepare(given).outcomes[0].error)
 
 
 @pytest.mark.parametrize(
@@ -208,7 +269,7 @@ def test_transactions_within_the_row_limit_commit(db: Logged, sql: str) -> None:
             "INSERT OR FAIL INTO users (name) VALUES (1), (2), (3), (4), ('a')",
             "would change 4 rows",
         ),
-        ("INSERT INTO sqlite_sequence VALUES (1, 1), (2, 2), (3, 3), (4, 4)", "4 rows"),
+        ("UPDATE sqlite_sequence SET seq = 9223372036854775807", "may not change sqlite_sequence"),
         ("DELETE FROM search WHERE rowid = 1", "cannot be counted"),
         ("BEGIN; UPDATE users SET n = 0; DELETE FROM search; COMMIT", "cannot be counted"),
         ("DROP TABLE log", "schema"),

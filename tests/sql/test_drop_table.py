@@ -88,6 +88,39 @@ def test_delete_before_the_drop_runs_the_actions(sandbox: Sandbox) -> None:
     assert rows_of(sandbox.read(POSTS)) == []
 
 
+LOSSY = ";".join(REBUILD).replace("FROM users", "FROM users WHERE age > 18")
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        LOSSY,
+        f"BEGIN; {LOSSY}; COMMIT; INSERT INTO users (email) VALUES ('would inherit a post')",
+        f"SAVEPOINT s; {LOSSY}; RELEASE s; INSERT INTO users (email) VALUES ('so would this')",
+        f"PRAGMA case_sensitive_like = ON; BEGIN; {LOSSY}; {LOSSY.replace('age', '19')}; COMMIT",
+    ],
+)
+def test_rebuild_that_loses_a_parent_changes_nothing(sandbox: Sandbox, script: str) -> None:
+    write(sandbox, family())
+    assert "the row (id = 2) of posts has no parent in Users" in write(sandbox, script)
+    assert rows_of(sandbox.read("SELECT name FROM users")) == [("Ada",), ("Bo",)]
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        f"PRAGMA foreign_keys = OFF; BEGIN; {LOSSY}; COMMIT",
+        f"BEGIN; {LOSSY}; DELETE FROM posts WHERE author = 2; COMMIT",
+        f"BEGIN; SAVEPOINT s; {LOSSY}; RELEASE s; INSERT INTO users VALUES (2, 'bo@x'); COMMIT",
+        f"BEGIN; DELETE FROM posts; {LOSSY}; ROLLBACK",
+        "BEGIN; DROP TABLE users; COMMIT",
+    ],
+)
+def test_rebuild_is_not_blamed_for_other_orphans(sandbox: Sandbox, script: str) -> None:
+    write(sandbox, f"{family()}; PRAGMA foreign_keys = OFF; INSERT INTO posts VALUES (3, 9)")
+    assert write(sandbox, script) == ""
+
+
 # Each interface. ``tests/examples/rebuilds.mjs`` has @libsql/client.
 
 
@@ -102,6 +135,8 @@ def test_no_interface_loses_child_rows(db: Database) -> None:
     with hrana.Socket(node.gateway, db.name, node.key) as socket:
         for sql in REBUILD:
             socket.run(sql)
+    lossy = {"type": "sequence", "sql": LOSSY.replace("age > 18", "id = 1")}
+    assert "has no parent" in str(hrana.Stream(db, key=node.key).request(lossy))
     assert db.run("DROP TABLE users", POSTS) == [(1,), (2,)]
 
 

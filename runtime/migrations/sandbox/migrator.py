@@ -10,7 +10,7 @@ See ``specs/design/migrations.md#applying-a-migration``.
 from __future__ import annotations
 
 import re
-from collections import Counter, deque
+from collections import deque
 from collections.abc import Callable, Generator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import partial
@@ -22,18 +22,14 @@ from msgspec.structs import replace
 from runtime.migrations.sandbox import tool_tables
 from runtime.migrations.sandbox.standing import Schema, Standing, schema_of, standing_of
 from runtime.sql import lexer
-from runtime.sql.lexer import literal, quoted
+from runtime.sql.lexer import quoted
 from runtime.sql.plans import Migration, Plan, numbered
 from runtime.sql.session import pragmas
 from runtime.sql.session.changed_rows import ChangedRows
 from runtime.sql.session.errors import Aborted, Failed, failed
 from runtime.sql.session.migration_record import MigrationRecord
+from runtime.sql.session.orphans import Orphans, key_expression, shortened
 
-_SHOWN: Final = 80
-"""The most characters of a statement or a key in an error."""
-_REMEMBERED: Final = 10_000
-"""At most this many rows that had no parent before a migration are remembered, so that an error
-does not blame the migration for them."""
 _COPY: Final = re.compile(r"""INSERT INTO ["`]?(?:__new_|new_|_alembic_tmp_)""")
 """How drizzle-kit, Prisma and Alembic begin to copy the rows of a table that they rebuild."""
 _BY_ROW: Final = tuple(
@@ -41,9 +37,6 @@ _BY_ROW: Final = tuple(
 )
 _NOTE: Final = "_torpor_note"
 _NO_FUNCTION: Final = "no such function: "
-
-Orphan = tuple[str, int | None, str]
-"""The table and the row id of a row without a parent, and the table that should have the parent."""
 
 
 class Migrator:
@@ -156,7 +149,7 @@ class Migrator:
     # Statements.
 
     def _migrate(self, migration: Migration, *, is_old: bool) -> None:
-        orphans = self._orphans()
+        orphans = Orphans(self._db)
         keys: bool | None = None  # as the migration has set them
         neglected: set[str] = set()  # tables whose rows a foreign key would have changed
         for n, sql in enumerate(migration.statements, 1):
@@ -173,7 +166,7 @@ class Migrator:
             if verb in ("delete", "update"):  # the migration looks after those rows itself
                 neglected -= self._changed.tables
         self._enforce_keys(False)
-        self._check_foreign_keys(*orphans)
+        orphans.check("ON DELETE and ON UPDATE act only after PRAGMA foreign_keys = ON")
         for table in sorted(neglected):
             if self._value("SELECT 1 FROM main.sqlite_schema WHERE name = ?", table):
                 raise Failed(
@@ -198,7 +191,7 @@ class Migrator:
                 with suppress(apsw.Error, ValueError, IndexError):
                     creates = lexer.verb(sql) == "create"
                     detail += self._duplicates(sql) if creates else self._failing_row(sql)
-            shown = _short(" ".join(sql.split()))
+            shown = shortened(" ".join(sql.split()))
             raise _reworded(error, f"{detail} (statement {n}: {shown})") from None
         finally:
             self._db.config(apsw.SQLITE_DBCONFIG_DQS_DML, int(strings))
@@ -293,57 +286,7 @@ class Migrator:
         self._db.set_last_insert_rowid(last_id)
         return tables
 
-    def _orphans(self, known: set[Orphan] | None = None) -> tuple[Counter[str], set[Orphan]]:
-        """Return how many rows of each table have no parent, and some of them that are not
-        ``known``. A foreign key that names no unique index is counted under SQLite's error."""
-        counts, some = Counter[str](), set[Orphan]()
-        tables = "SELECT name FROM main.sqlite_schema WHERE type = 'table' AND rootpage"
-        for (name,) in self._db.execute(f"{tables} AND sql LIKE '%references%'").fetchall():
-            try:
-                for row in self._db.execute(f"PRAGMA main.foreign_key_check({quoted(name)})"):
-                    counts[name] += 1
-                    if counts[name] <= _REMEMBERED or known is not None:
-                        if row[:3] not in (known or ()) and len(some) < _REMEMBERED:
-                            some.add(row[:3])
-            except apsw.SQLError as error:
-                counts[str(error)] = 1
-        return counts, some
-
-    def _check_foreign_keys(self, counts: Counter[str], known: set[Orphan]) -> None:
-        """Raise :class:`Failed` if the migration has added rows without a parent. A database may
-        have had such rows for years, so only an increase is an error."""
-        now, new = self._orphans(known)
-        for name, more in (now - counts).items():
-            if name.startswith("foreign key mismatch"):
-                raise Failed("sql-error", name, "SQLITE_ERROR")
-            own = sorted(
-                (orphan for orphan in new if orphan[0] == name), key=lambda orphan: orphan[1] or 0
-            )
-            _, rowid, parent = own[0] if own else (name, None, "the table that it references")
-            row = "a row" if rowid is None else f"the row {self._key_of(name, rowid)}"
-            raise Failed(
-                "sql-error",
-                f"FOREIGN KEY constraint failed: {row} of {name} has no parent in {parent} "
-                f"({more} in all; ON DELETE and ON UPDATE act only after PRAGMA foreign_keys = ON)",
-                "SQLITE_CONSTRAINT_FOREIGNKEY",
-            )
-
     # Naming the row.
-
-    def _key(self, table: str, row: str = "") -> str:
-        """Return an expression for a row's primary key as text, such as ``id = 7``. A table without
-        one has its first columns instead: the row ids of a rebuilt table mean nothing to the
-        reader."""
-        columns = self._db.execute(f"PRAGMA main.table_info({quoted(table)})").fetchall()
-        key = [column[1] for column in columns if column[5]] or [
-            column[1] for column in columns[:3]
-        ]
-        parts = (f"{literal(f'{name} = ')} || quote({row}{quoted(name)})" for name in key)
-        return " || ', ' || ".join(parts)
-
-    def _key_of(self, table: str, rowid: int) -> str:
-        sql = f"SELECT {self._key(table)} FROM main.{quoted(table)} WHERE _rowid_ = ?"
-        return f"({_short(str(self._value(sql, rowid)))})"
 
     def _failing_row(self, sql: str) -> str:
         """Run an INSERT or UPDATE again, with a trigger that notes each row before its checks."""
@@ -355,7 +298,7 @@ class Migrator:
         if words[at + 1] == ".":  # Skip the name of the schema.
             at += 2
         table = lexer.unquoted(words[at])
-        key = self._key(table, "new." if verb == "insert" else "old.")
+        key = key_expression(self._db, table, "new." if verb == "insert" else "old.")
         last = deque[str](maxlen=1)
         self._db.create_scalar_function(_NOTE, last.append, 1)
         try:
@@ -365,7 +308,7 @@ class Migrator:
             )
             self._db.execute(sql).fetchall()
         except apsw.ConstraintError:
-            return f", in the row ({_short(last[0])})"
+            return f", in the row ({shortened(last[0])})"
         finally:
             self._db.create_scalar_function(_NOTE, None, 1)
         return ""
@@ -385,12 +328,12 @@ class Migrator:
         values = [sql[term[0][0] : term[-1][1]] for term in terms]
         partial = [sql[spans[at + 2][0] : spans[-1][1]]] if spans[at + 2 :] else []
         where = " AND ".join([*(f"({v}) NOT NULL" for v in values), *(f"({p})" for p in partial)])
-        key = self._key(table)
+        key = key_expression(self._db, table)
         first, last = self._db.execute(
             f"SELECT min({key}), max({key}) FROM main.{quoted(table)} WHERE {where} "
             f"GROUP BY {', '.join(values)} HAVING count(*) > 1 LIMIT 1"
         ).fetchall()[0]
-        return f", in the rows ({_short(first)}) and ({_short(last)})"
+        return f", in the rows ({shortened(first)}) and ({shortened(last)})"
 
 
 @contextmanager
@@ -403,10 +346,6 @@ def _named(prefix: str) -> Generator[None]:
             raise failed(error) from None
     except Failed as error:
         raise _reworded(error, f"{prefix}{error}") from None
-
-
-def _short(text: str) -> str:
-    return text if len(text) <= _SHOWN else f"{text[: _SHOWN - 1]}…"
 
 
 def _reworded(error: Failed, detail: str) -> Failed:

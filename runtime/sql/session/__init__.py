@@ -11,5 +11,6 @@ Start with ``runner``, and go on with ``connection``.
 - ``changed_rows``: what a statement has changed. ``results``: rows as JSON.
 - ``effects``: the rows that a request has changed. ``tables``: how rows are told apart.
 - ``row_limit``: the most rows that a key may change. ``revert``: undoes an earlier request.
+- ``orphans``: the rows whose parents the rebuild of a table has lost.
 - ``copies``: reads the pages that a client's local copy lacks.
 """

@@ -38,10 +38,14 @@ _PLACE: Final = {apsw.SQLITE_INSERT: 0, apsw.SQLITE_UPDATE: 1, apsw.SQLITE_DELET
 _MOVED: Final = 3
 _OPS: Final = ("insert", "update", "delete")
 _FAULTS: Final = (apsw.Error, UnicodeDecodeError, MemoryError, LookupError)
+_ROW_SHADOWS: Final = ("content", "docsize")
+"""The shadow tables that have one row for each row of a full-text table. Either may be absent
+(https://sqlite.org/fts5.html, section 9)."""
 _ALTERING: Final = (apsw.SQLITE_ALTER_TABLE, apsw.SQLITE_CREATE_TRIGGER, apsw.SQLITE_DROP_TRIGGER)
 """The authorizer's actions that have the name of their table in the second argument."""
-_DROPPING: Final = (apsw.SQLITE_DROP_TABLE, apsw.SQLITE_DROP_VTABLE)
-DEFINING: Final = frozenset((*_ALTERING, *_DROPPING))
+DROPPING: Final = (apsw.SQLITE_DROP_TABLE, apsw.SQLITE_DROP_VTABLE)
+"""The authorizer's actions that drop the table in their first argument."""
+DEFINING: Final = frozenset((*_ALTERING, *DROPPING))
 """The authorizer's actions that :meth:`Effects.authorized` needs."""
 
 _Place = tuple[Any, ...]
@@ -127,11 +131,6 @@ class Effects:
         self._max_held = max(_HELD_BYTES, 2 * size)
         self._max_bytes = size
 
-    @property
-    def internal_rows(self) -> int:
-        """How many rows statements have changed in SQLite's own tables, which no effect lists."""
-        return sum(sum(counts) for name, counts in self._counts.items() if tables.is_internal(name))
-
     # What the connection reports.
 
     def will_define(self, statement: Statement) -> None:
@@ -145,14 +144,21 @@ class Effects:
     def authorized(self, action: int, first: str, second: str) -> None:
         """Take a call of the authorizer with one of the actions :data:`DEFINING`."""
         # Even if the statement is rolled back, some events may be of another definition.
-        self._redefined |= action == apsw.SQLITE_ALTER_TABLE or action in _DROPPING
+        self._redefined |= action == apsw.SQLITE_ALTER_TABLE or action in DROPPING
         if action != apsw.SQLITE_ALTER_TABLE or not self._adds_column:
-            self._altered.add(first if action in _DROPPING else second)
+            self._altered.add(first if action in DROPPING else second)
 
     def has_written(self, names: Iterable[str]) -> None:
         """Note a statement that has changed rows. ``names`` are the tables in which it has done so
         without a trigger. If all are shadow tables, it has written a virtual table."""
         self._targets.add(frozenset(names))
+
+    def will_drop(self, name: str) -> None:
+        """Count the rows of a table as deleted, since DROP TABLE does not call the preupdate hook.
+        This scans the table. Raises apsw.Error."""
+        with suppress(apsw.SQLError):  # An FTS4 table without contents cannot be scanned.
+            if rows := self._db.execute(f"SELECT count(*) FROM main.{quoted(name)}").get:
+                self._counts[name][_PLACE[apsw.SQLITE_DELETE]] += rows
 
     def note(self, change: Any) -> None:
         """Take one call of the preupdate hook, for the main schema."""
@@ -190,27 +196,33 @@ class Effects:
 
     # The effect.
 
-    def take(self, age: int, *, schema_changed: bool, written_bytes: int) -> Effect:
+    def take(self, age: int, *, schema_changed: bool, written_bytes: int, complete: bool) -> Effect:
         """Return what has changed, and begin anew. No transaction may be open.
 
         Args:
             age: A number that changes whenever the schema may have changed.
             schema_changed: Whether the request has changed the schema cookie.
             written_bytes: The size of the pages that the request has written.
+            complete: The effect is for a dry run or a row limit, and must not be logged. It also
+                has SQLite's own tables, and the counts of full-text tables. Its ``virtual`` then
+                has only the tables whose rows could not be counted.
         """
         if age != self._age:
             self._known, self._age = {}, age
         self._large = written_bytes > _FEW_BYTES
         try:
-            return self._effect(schema_changed=schema_changed)
+            names = [name for name in self._counts if complete or not tables.is_internal(name)]
+            effect = self._effect(names, schema_changed=schema_changed)
+            if complete:
+                self._count_virtual_rows(effect)
+            return effect
         except (Unrecordable, *_FAULTS):
             return Effect(schema=True)
         finally:
             self.clear()
 
-    def _effect(self, *, schema_changed: bool) -> Effect:
+    def _effect(self, names: list[str], *, schema_changed: bool) -> Effect:
         """Raises :class:`Unrecordable` if not even the tables can be listed."""
-        names = [name for name in self._counts if not tables.is_internal(name)]
         effect = Effect(schema=schema_changed or "pragma header" in self._verbs)
         if not (names or effect.schema):
             return effect
@@ -241,6 +253,16 @@ class Effects:
         changes.sort(key=lambda change: -_OPS.index(change["op"]))
         effect.rows = orjson.dumps(changes).decode() if changes else ""
         return effect
+
+    def _count_virtual_rows(self, effect: Effect) -> None:
+        """The preupdate hook sees only the shadow tables of a virtual table. Those of a full-text
+        table show an update as a delete and an insert. Those of other modules give no counts."""
+        effect.reload += effect.indexes
+        effect.indexes = []
+        for name in effect.virtual:
+            for shadow in (f"{name}_{ending}" for ending in _ROW_SHADOWS):
+                if shadow in self._counts and isinstance(self._known.get(shadow), Virtual):
+                    effect.tables.setdefault(name, Counts(*self._counts[shadow]))
 
     def _compare_definitions(self, effect: Effect) -> None:
         """Add to an effect how the schema has changed. Raises :class:`Unrecordable`."""

@@ -14,19 +14,26 @@ from typing import Final
 from runtime.sql import lexer
 from runtime.sql.messages import FORBIDDEN, Effect
 from runtime.sql.session.errors import Aborted
+from runtime.sql.session.tables import is_internal
 
 _NO_SCHEMA: Final = "may not change the schema"
 
 
-def check(limit: int, effect: Effect, internal_rows: int) -> None:
-    """Raise :class:`Aborted` unless a transaction is within a limit of so many rows.
-    ``internal_rows`` is :attr:`runtime.sql.session.effects.Effects.internal_rows`."""
-    rows = internal_rows + sum(counts.total for counts in effect.tables.values())
+def check(limit: int, effect: Effect) -> None:
+    """Raise :class:`Aborted` unless a transaction is within a limit of so many rows. The effect
+    must be a complete one; see :meth:`runtime.sql.session.effects.Effects.take`."""
     if effect.schema:
         raise _over(limit, _NO_SCHEMA)
+    # One row of sqlite_sequence can stop all inserts into a table, and no revert undoes that.
+    if internal := [*filter(is_internal, effect.tables)]:
+        raise _over(limit, f"may not change {internal[0]}")
+    # An INSERT into a full-text table can also be a command that changes its settings.
     if effect.direct:
+        raise _over(limit, "the changes of a statement on a virtual table cannot be counted")
+    if effect.virtual:
         names = ", ".join(effect.virtual)
         raise _over(limit, f"the changed rows of the virtual table {names} cannot be counted")
+    rows = sum(counts.total for counts in effect.tables.values())
     if rows > limit:
         raise _over(limit, f"this transaction would change {rows} rows")
 

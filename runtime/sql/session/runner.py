@@ -346,6 +346,7 @@ class Runner:
     ) -> Result:
         connection, form = self._connection, request.form
         max_rows = self._max_rows(form, fetch)
+        ends_script = statement is request.statements[-1] and statement.verb != "rollback"
         statement = parameters.bound(statement) if form.hrana else statement
         try:
             counts, cursor, rows = connection.run(
@@ -361,6 +362,9 @@ class Runner:
                 connection.check_row_limit()
             raise
         connection.check_row_limit()
+        # A script may rebuild a table without a transaction, so its end counts as a commit.
+        if connection.file.writable and (ends_script or statement.verb in ("commit", "release")):
+            connection.check_rebuilds()
         self._bytes_left -= len(rows)
         if cursor is not None and not cursor.done:
             self._cursor = cursor
