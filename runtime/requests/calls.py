@@ -193,9 +193,9 @@ class Call(msgspec.Struct, frozen=True):
     doubt: Doubt = msgspec.field(default_factory=Doubt)
     named: set[str] = msgspec.field(default_factory=set)  # pyright: ignore[reportUnknownVariableType]
     """The name of the call's database, which :func:`checked` adds."""
-    creates: bool | None = None
-    """Whether its database is created if there is none (R23). None: only if the call writes, and
-    the settings let writes create."""
+    creates: bool = False
+    """Whether its database is created if there is none (R23). For a client's statements, only
+    :mod:`runtime.gateway.api.missing` sets this."""
     once: bool = False
     """Whether the call takes effect only once however often it is sent, even without an idempotency
     key from its client."""

@@ -136,7 +136,8 @@ def test_no_interface_loses_child_rows(db: Database) -> None:
         for sql in REBUILD:
             socket.run(sql)
     lossy = {"type": "sequence", "sql": LOSSY.replace("age > 18", "id = 1")}
-    assert "has no parent" in str(hrana.Stream(db, key=node.key).request(lossy))
+    with pytest.raises(hrana.Failed, match="has no parent"):
+        hrana.Stream(db, key=node.key).request(lossy)
     assert db.run("DROP TABLE users", POSTS) == [(1,), (2,)]
 
 

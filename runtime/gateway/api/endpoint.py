@@ -108,7 +108,7 @@ class Endpoint:
     file_type: str = "application/vnd.sqlite3"
     problems: tuple[str, ...] = ()
     """Its problem types, besides those common to all endpoints."""
-    creates: bool | None = None
+    creates: bool = False
     """See :attr:`Call.creates`."""
     summary: str = ""
     example: Mapping[str, Any] = field(factory=dict[str, Any])
@@ -193,7 +193,7 @@ def begin_call(
     timeout_s: float,
     writes: bool = False,
     idempotency_key: str = "",
-    creates: bool | None = None,
+    creates: bool = False,
 ) -> Call:
     """Create the call for a request whose body has arrived. Its timeout starts now. Raises
     :class:`ApiError`."""

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from runtime.admin.operations import DROP
 from runtime.channel.worker_config import WorkerConfig
-from runtime.gateway.api import bodies, statements
+from runtime.gateway.api import bodies, missing, statements
 from runtime.gateway.api.past import Past
 from runtime.gateway.api.revert import Reverts
 from runtime.gateway.api.transfers import Exports
@@ -60,9 +60,13 @@ class Handlers:
 
     def _execute(self, call: Call, request: Request) -> Awaitable[Outcome]:
         if request.dry_run:
-            call = replace(call, writes=False, creates=False, idempotency_key="")
-        if call.idempotency_key and writes(request.statements):
+            return self.executor.execute(replace(call, writes=False, idempotency_key=""), request)
+        may_write = writes(request.statements)
+        if call.idempotency_key and may_write:
             request.key, request.digest = call.idempotency_key, statements.digest_of(call, request)
+        # A program may set a pragma with `exec` before its first write, so that must not fail.
+        if may_write or call.endpoint == "exec":
+            return missing.run(self.executor, call, request)
         return self.executor.execute(call, request)
 
     def sql(self, call: Call) -> Awaitable[bytes]:
@@ -82,8 +86,6 @@ class Handlers:
             source = await self.past.source(call, body.database, body.at)
             outcome = await self.executor.execute(call, request, source)
         else:
-            if call.endpoint == "exec" and self.config.writes_create and _sets_pragma(request):
-                call = replace(call, creates=True)  # SQLite makes its file for these too
             outcome = await self._execute(call, request)
         return _response_of(call.endpoint, body, request, outcome)
 
@@ -142,7 +144,7 @@ class Handlers:
     async def settings(self, call: Call) -> bytes:
         body = bodies.decode(call.body, bodies.Settings)
         name = checked(call, body.database)
-        call = replace(call, once=True, creates=False)
+        call = replace(call, once=True)
         if body.foreign_keys is None:
             ((enabled,),) = await self._rows(call, name, "PRAGMA foreign_keys")
             return orjson.dumps({"foreign_keys": bool(enabled)})
@@ -245,10 +247,3 @@ def _response_of(
     if outcome.results and endpoint != "sql":  # each has its shape, even for a pragma
         outcome.results[-1] = statements.shaped(outcome.results[-1], endpoint, body)
     return statements.answers(request.statements, outcome, statements.remarks(outcome))[0]
-
-
-def _sets_pragma(request: Request) -> bool:
-    return any(
-        statement.verb == "pragma" and lexer.pragma(statement.sql)[1]
-        for statement in request.statements
-    )

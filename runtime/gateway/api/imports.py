@@ -233,9 +233,7 @@ def _derived(call: Call, endpoint: str, **body: object) -> Call:
     """A request to another endpoint on behalf of this one."""
     # Do not migrate the database, because it would no longer be empty.
     call = msgspec.structs.replace(call, schema=0, migrates=False)
-    return msgspec.structs.replace(
-        call, endpoint=endpoint, body=orjson.dumps(body), writes=False, creates=False
-    )
+    return msgspec.structs.replace(call, endpoint=endpoint, body=orjson.dumps(body), writes=False)
 
 
 def _not_empty(why: str) -> ApiError:

@@ -1,13 +1,14 @@
-"""Runs the statements of a connection whose database does not exist (R20).
+"""Runs the statements of a client whose database does not exist (R20).
 
 SQLite opens a missing file as an empty database, and drivers rely on that: they read the schema, or
 send BEGIN, before their first write. But a read or a failed statement must create nothing.
 Otherwise a request for any subdomain would create a tenant, and a late INSERT would bring a dropped
 one back.
 
-So the statements are first *rehearsed*: they run on an empty file, which has the tables of the
-database's migration set if there is one, and which is discarded afterwards. The database is created
-only once a write has succeeded there, and then the request runs on it.
+So the whole request is first *rehearsed*: it is a dry run on an empty file, which has the tables of
+the database's migration set if there is one. The database is created only if a write has succeeded
+there (:func:`_has_written`), and then the request runs on it. No statement of a client creates a
+database in any other way.
 
 A transaction that has not written yet is *pending*. No node holds it. Its session token has its
 steps and a digest of their results. At its first write, the steps are repeated in a real session.
@@ -27,6 +28,7 @@ import msgspec
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
+from runtime.changes.operations import Preview
 from runtime.gateway.routing.executor import Executor
 from runtime.requests.calls import Call
 from runtime.requests.problems import ApiError
@@ -36,13 +38,16 @@ from runtime.sql.messages import Failure, Outcome, Request, Statement, Step, enc
 PENDING: Final = "pending~"
 """The token of a pending transaction begins with this."""
 _TOKEN_BYTES: Final = 32 << 10
-"""A transaction that has read more than fits into its token creates its database."""
 _STEPS: Final = 200
-"""So does one with more steps, because its first write has to repeat them all."""
-_CREATING: Final = lexer.WRITES - lexer.BEGINS - {"pragma optimize"}
-"""A statement with one of these verbs creates the database if it succeeds."""
-_FINAL: Final = ("sql-error", "sql-refused", "forbidden")
-"""A write that fails with one of these in the rehearsal would fail on the new database too."""
+"""A token has at most so many bytes and steps. The transaction's first write repeats them all."""
+_DEFINING: Final = frozenset({"create", "alter", "drop", "pragma header"})
+"""The verbs of writes that change no rows. Maintenance, such as VACUUM, is not among them."""
+_NO_CHANGE: Final = msgspec.json.encode(Preview([], {}, schema=False, altered=[]))
+_HEADER: Final = [
+    Statement(f"PRAGMA {name}", "pragma")
+    for name in ("schema_version", "user_version", "application_id")
+]
+"""A database is empty for as long as these all return 0."""
 _CONFLICT: Final = Failure(
     "conflict",
     "this transaction has read the database before it was created, and now gets other results: "
@@ -60,17 +65,17 @@ class _Rehearsed(Struct, frozen=True, array_like=True):
 
 async def run(executor: Executor, call: Call, request: Request) -> Outcome:
     """Run a request as :meth:`Executor.execute` does, but by the rules above if its database does
-    not exist. Raises :class:`ApiError`."""
+    not exist and a write of this caller could create it. Raises :class:`ApiError`."""
     session = "" if request.step is None else request.step.session
-    if not session.startswith(PENDING):
-        try:
-            return await executor.execute(replace(call, creates=False), request)
-        except ApiError as problem:
-            if session or not is_missing(executor, call, problem):
-                raise
-    elif request.statements and not _may_create(executor, call):
-        raise ApiError("forbidden", "another key or token has opened this session: use that one")
-    return await execute(executor, call, request)
+    if session and session.startswith(PENDING):
+        return await _resume(executor, call, request, _steps_of(session))
+    try:
+        return await executor.execute(call, request)
+    except ApiError as problem:
+        is_missing = problem.type == "no-such-database" and not call.doubt.exists
+        if session or not (is_missing and _may_create(executor, call)):
+            raise
+    return await _without_database(executor, call, request, [])
 
 
 def _may_create(executor: Executor, call: Call) -> bool:
@@ -78,68 +83,106 @@ def _may_create(executor: Executor, call: Call) -> bool:
     return executor.config.writes_create and caller.may("write") and not caller.incarnation
 
 
-def is_missing(executor: Executor, call: Call, problem: ApiError) -> bool:
-    """Return whether a request that has failed with ``problem`` goes on in :func:`execute`. That is
-    so only if a write of this caller could create the database."""
-    certain = problem.type == "no-such-database" and not call.doubt.exists
-    return certain and _may_create(executor, call)
+def _has_written(request: Request, rehearsed: Outcome) -> bool:
+    """Return whether a request has committed a change in its rehearsal, or has made one in a
+    transaction that stays open. Only such a request creates its database."""
+    verbs = [statement.verb for statement in request.statements]
+    if (lexer.DML | _DEFINING).isdisjoint(verbs):
+        return False
+    if rehearsed.preview not in (b"", _NO_CHANGE):
+        return True
+    if not rehearsed.in_transaction or rehearsed.state is None or request.state is None:
+        return False
+    has_changed_rows = rehearsed.state.total_changes != request.state.total_changes
+    return has_changed_rows or not _DEFINING.isdisjoint(verbs[: len(rehearsed.results)])
 
 
-async def execute(executor: Executor, call: Call, request: Request) -> Outcome:
-    """Run a request that has not found its database, or a step of a pending transaction. Raises
-    :class:`ApiError`."""
-    step = request.step
-    earlier = _steps_of(step.session) if step is not None and step.session else []
+async def _resume(
+    executor: Executor, call: Call, request: Request, earlier: list[_Rehearsed]
+) -> Outcome:
+    """Run a step of a pending transaction, whose database may exist by now."""
     if not request.statements:
         return _answer(request, Outcome([], state=request.state), earlier)
+    if not _may_create(executor, call):
+        raise ApiError("forbidden", "another key or token has opened this session: use that one")
+    verbs = {statement.verb for statement in request.statements}
+    if verbs <= lexer.ENDS or not await _exists(executor, call, request.database):
+        return await _without_database(executor, call, request, earlier)
+    if writes(request.statements) and verbs & {"commit", "release"} and not request.form.hrana:
+        # The clients of sessions repeat a step whose response was lost. No node remembers a
+        # pending transaction, so the first try of this commit may have created the database.
+        detail = "the database was created meanwhile, perhaps by this commit: check the data"
+        raise ApiError("may-have-committed", detail, may_have_committed=True)
+    return await _on_database(executor, call, request, earlier)
 
+
+async def _without_database(
+    executor: Executor, call: Call, request: Request, earlier: list[_Rehearsed]
+) -> Outcome:
+    """Rehearse a request. Return that outcome, or create the database and run the request there."""
     verbs = [statement.verb for statement in request.statements]
-    # A step that only ends its transaction need not care whether the database exists by now.
-    only_ends = lexer.ENDS.issuperset(verbs)
-    if earlier and not only_ends and await _exists(executor, call, request.database):
-        commits = writes(request.statements) and not {"commit", "release"}.isdisjoint(verbs)
-        if commits and not request.form.hrana:
-            # The clients of sessions repeat a step whose response was lost. No node remembers a
-            # pending transaction, so the first try of this commit may have created the database.
-            detail = "the database was created meanwhile, perhaps by this commit: check the data"
-            raise ApiError("may-have-committed", detail, may_have_committed=True)
-        return await _create(executor, call, request, earlier)
     has_tables = executor.schema_gate.target(call, request.database) > 0
-    if has_tables and verbs[0] == lexer.PAGES:
+    if has_tables and lexer.PAGES in verbs:
         # A local copy keeps the pages that it gets, so they must be those of a real database.
-        return await _create(executor, call, request, earlier)
+        raise _needs_database(request, "a local copy")
 
-    # Reads have left nothing behind, so only BEGIN and the savepoints are repeated here. Nothing
-    # after the first write is rehearsed, because its success already decides.
-    control = [s for done in earlier for s in done.statements if s.verb in lexer.CONTROL]
-    first_write = next((n for n, verb in enumerate(verbs) if verb in _CREATING), len(verbs))
-    statements = request.statements[: first_write + 1]
-    rehearsal = replace(request, statements=[*control, *statements], step=None, key="", fetch=0)
+    outcome = await _rehearse(executor, call, request, _control(earlier))
+    if _has_written(request, outcome):
+        return await _on_database(executor, replace(call, creates=True), request, earlier)
+    outcome.preview = b""
+    if request.step is None:
+        return outcome
+    if "create temp" in verbs[: len(outcome.results)]:
+        raise _needs_database(request, "a temporary object")
+    if not outcome.in_transaction:
+        return _answer(request, outcome, [])
+
+    steps = [*earlier, _Rehearsed(request.statements[: len(outcome.results) + 1], _digest(outcome))]
+    if not (_fits(steps) or has_tables):
+        # All that the transaction has read stays true for as long as the database is empty.
+        summary = replace(request, statements=[*_control(steps), *_HEADER])
+        digest = _digest(await _rehearse(executor, call, summary, []))
+        steps = [_Rehearsed(summary.statements, digest)]
+    if not _fits(steps):
+        raise _needs_database(request, "a transaction that reads this much")
+    return _answer(request, outcome, steps)
+
+
+async def _rehearse(
+    executor: Executor, call: Call, request: Request, control: list[Statement]
+) -> Outcome:
+    """Return the outcome that a request would have on a new database, after the statements in
+    ``control``. The outcome also has a preview, unless the request was discarded as a whole."""
+    statements = [*control, *request.statements]
+    rehearsal = replace(request, statements=statements, step=None, key="", fetch=0)
     outcome = await executor.rehearse(call, rehearsal)
     del outcome.results[: len(control)]
-
-    has_failed = len(outcome.results) < len(statements)
-    if first_write < len(verbs):
-        is_final = has_failed and outcome.error is not None and outcome.error.type in _FINAL
-        is_last_dml = first_write == len(verbs) - 1 and verbs[-1] in lexer.DML and not has_failed
-        if not (is_final or (is_last_dml and _changed_no_row(request, outcome))):
-            return await _create(executor, call, request, earlier)
-    if step is None:
-        return outcome
     # A sandbox reports a transaction that is left open as an error after the last statement.
     is_open = outcome.state is not None and bool(outcome.error) and not outcome.left_no_transaction
-    if not has_failed and is_open:
-        outcome.error = None
-    if not is_open:
-        return _answer(request, outcome, [])
-    steps = [*earlier, _Rehearsed(statements[: len(outcome.results) + 1], _digest(outcome))]
-    # A client that has requested the write lock relies on the rows that it reads, and may not be
-    # prepared for a conflict. Only a real database has a lock.
-    holds_lock = "begin immediate" in (*verbs, *(statement.verb for statement in control))
-    needs_lock = holds_lock and has_tables and "select" in verbs[: len(outcome.results)]
-    if needs_lock or len(steps) > _STEPS or len(encode(steps)) > _TOKEN_BYTES:
-        return await _create(executor, call, request, earlier)
-    return _answer(request, outcome, steps)
+    if is_open and request.step is not None:
+        outcome.in_transaction = not request.step.close
+        if len(outcome.results) == len(request.statements):
+            outcome.error = None
+    return outcome
+
+
+def _control(steps: list[_Rehearsed]) -> list[Statement]:
+    """Return the BEGIN and the savepoints of a pending transaction. Its other statements have left
+    nothing behind."""
+    statements = (statement for step in steps for statement in step.statements)
+    return [statement for statement in statements if statement.verb in lexer.CONTROL]
+
+
+def _fits(steps: list[_Rehearsed]) -> bool:
+    return len(steps) <= _STEPS and len(encode(steps)) <= _TOKEN_BYTES
+
+
+def _needs_database(request: Request, subject: str) -> ApiError:
+    return ApiError(
+        "no-such-database",
+        f"the database {request.database!r} does not exist, and {subject} needs one: its first "
+        "write, or `torpor create`, creates it",
+    )
 
 
 async def _exists(executor: Executor, call: Call, name: str) -> bool:
@@ -152,11 +195,6 @@ async def _exists(executor: Executor, call: Call, name: str) -> bool:
     return True
 
 
-def _changed_no_row(request: Request, outcome: Outcome) -> bool:
-    before, after = request.state, outcome.state
-    return before is not None and after is not None and before.total_changes == after.total_changes
-
-
 def _answer(request: Request, outcome: Outcome, steps: list[_Rehearsed]) -> Outcome:
     """Complete the outcome of a step. ``steps`` are those of the transaction that stays pending."""
     assert request.step is not None
@@ -167,11 +205,10 @@ def _answer(request: Request, outcome: Outcome, steps: list[_Rehearsed]) -> Outc
     return outcome
 
 
-async def _create(
+async def _on_database(
     executor: Executor, call: Call, request: Request, earlier: list[_Rehearsed]
 ) -> Outcome:
-    """Create the database, repeat the ``earlier`` steps in a session, and run the request."""
-    call = replace(call, creates=True)
+    """Repeat the ``earlier`` steps in a session of the real database, and run the request."""
     if request.step is None or not earlier:
         return await executor.execute(call, request)
 

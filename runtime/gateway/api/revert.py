@@ -79,7 +79,6 @@ class Reverts:
 
     async def serve(self, call: Call, work: Revert | RevertProgress) -> Reverted | str:
         """Run work wherever the database's writer is."""
-        call = replace(call, creates=False)
         if isinstance(work, Revert):
             return await self._router.run(call, work, "writer", self._revert)
         return await self._router.run(call, work, "writer", self._progress)

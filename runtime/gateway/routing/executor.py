@@ -160,7 +160,7 @@ class Executor:
         return None
 
     async def rehearse(self, call: Call, request: Request) -> Outcome:
-        """Run a request as it would run on a new database, and discard what it writes. That
+        """Run a request as a dry run on a new database, which is discarded afterwards. That
         database has the tables of its migration set, if there is one."""
         migration = self.schema_gate.first_migration(call, request.database)
         # Only a client that needs a newer schema than that can find the database behind.
@@ -174,7 +174,6 @@ class Executor:
         except Retry as retry:
             raise retry.problem from None
         (outcome,) = reply.outcomes
-        outcome.preview = b""
         return _unless_behind(outcome)
 
 

@@ -180,7 +180,7 @@ def unpack(message: bytes, now: float, ticket: Ticket) -> tuple[Call, Work]:
         now + sent.seconds_left,
         sent.writes,
         once=sent.once,
-        creates=sent.creates,
+        creates=bool(sent.creates),  # Torpor 0.4 can send None.
         awake=sent.awake,
         relay=sent.relay,
         stand_in=sent.stand_in,

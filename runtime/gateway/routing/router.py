@@ -398,9 +398,7 @@ class Router:
         storage = self._storage
         if not tries and (permit := self._gates.enter(call.caller.app, name, passive=call.passive)):
             return self._if_reached(call, permit)
-        by_write = self._config.writes_create
-        wanted = call.writes and by_write if call.creates is None else call.creates
-        wanted = wanted and not call.caller.incarnation
+        wanted = call.creates and not call.caller.incarnation
         room = not storage.is_full(call.caller.app)
         try:
             way = await self._queues.way(
@@ -424,6 +422,7 @@ class Router:
                 raise unauthorized(DROPPED) from None
             if wanted:
                 storage.check_new(call)
+            by_write = self._config.writes_create
             how = "its first write, or `torpor create`," if by_write else "`torpor create`"
             raise ApiError(problem.type, f"{problem.detail}: {how} creates it") from None
         return self._if_reached(call, way) if isinstance(way, Permit) else way

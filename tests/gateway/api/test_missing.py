@@ -6,7 +6,6 @@ from __future__ import annotations
 import base64
 import sqlite3
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -21,7 +20,7 @@ from runtime.spawned.cluster import node_rpc
 from runtime.sql import lexer
 from runtime.sql.messages import Statement, encode
 from tests.launcher import Node, blocking
-from torpor import Admin, Client, dbapi
+from torpor import Admin, Client, TorporError, dbapi
 
 pytestmark = pytest.mark.real
 
@@ -83,6 +82,67 @@ def test_R20_reads_and_failures_create_nothing_and_a_later_write_does(
         script = [*begins, *CREATES, *READS, ends, *READS]
         assert outcomes(ours, script) == outcomes(file, script)
         assert client.list() == ("new",)
+
+
+def test_request_that_commits_no_change_creates_nothing_on_any_interface(
+    http: httpx.Client, client: Client
+) -> None:
+    errors = {
+        "CREATE TABLE (": "syntax error",
+        FAILS[0]: "no such table",
+        f"BEGIN; {CREATES[0]}; {FAILS[1]}; COMMIT": "duplicate column",
+        f"BEGIN; {CREATES[0]}; ROLLBACK": "",
+        "BEGIN IMMEDIATE; DROP TABLE IF EXISTS t; COMMIT": "",
+        "VACUUM; ANALYZE; REINDEX; PRAGMA optimize": "",
+    }
+    for sql, error in errors.items():
+        # A batch of libSQL's clients rolls back after the first error.
+        steps: list[Any] = [{"stmt": {"sql": part}} for part in sql.split(";")]
+        for number, step in enumerate(steps[1:]):
+            step["condition"] = {"type": "ok", "step": number}
+        is_open = {"type": "not", "cond": {"type": "is_autocommit"}}
+        steps.append({"stmt": {"sql": "ROLLBACK"}, "condition": is_open})
+        batch = {"type": "batch", "batch": {"steps": steps}}
+        script = {"type": "sequence", "sql": sql}
+        for path, body in (
+            ("/v1/database/exec", {"database": "new", "sql": sql}),
+            ("/v1/database/sql", {"database": "new", "sql": sql}),
+            ("/v1/database/session", {"database": "new", "queries": [sql], "close": True}),
+            ("/db/new/v3/pipeline", {"requests": [batch, {"type": "close"}]}),
+            ("/db/new/v3/pipeline", {"requests": [script, {"type": "close"}]}),
+        ):
+            response = http.post(path, json=body)
+            assert error in response.text
+            assert error or (response.is_success and '"error"' not in response.text)
+            assert client.list() == (), body
+    client.database("new").execute("PRAGMA journal_mode = WAL")
+    assert client.list() == ()
+    with pytest.raises(TorporError, match="duplicate column"):
+        client.database("new").execute(f"{CREATES[0]}; {FAILS[1]}")
+    assert client.database("new").query(READS[1]).rows == (), "the first statement has committed"
+
+
+def test_temporary_table_does_not_create_a_database(three: list[Node], client: Client) -> None:
+    with (
+        connect(three[0], "new") as connection,
+        pytest.raises(dbapi.OperationalError, match="a temporary object needs one"),
+    ):
+        connection.execute("CREATE TEMP TABLE report (a)")
+    assert client.list() == ()
+
+
+def test_transaction_that_outgrows_its_token_creates_the_database_only_by_a_write(
+    three: list[Node], client: Client
+) -> None:
+    with connect(three[0], "new") as first, connect(three[0], "new") as second:
+        for connection in (first, second):
+            connection.execute("BEGIN")
+            connection.execute("SELECT * FROM sqlite_schema WHERE name <> ?", ["x" * 40_000])
+        assert client.list() == ()
+        first.execute(CREATES[0])
+        first.commit()
+        with pytest.raises(dbapi.OperationalError, match="run it again"):
+            second.execute("CREATE TABLE only_if_empty (a)")
 
 
 def test_transaction_that_has_read_the_missing_database_conflicts_with_its_creation(
@@ -174,16 +234,21 @@ def test_missing_database_of_a_migration_set_has_its_tables_and_a_first_insert_c
             connection.commit()
         assert client.database("t-1").query(READS[1]).rows == ((0,), (1,))
 
-        def count_up(_number: int) -> None:
-            with connect(node, "t-2") as connection:
+        with connect(node, "t-2") as first, connect(node, "t-2") as second:
+            for connection in (first, second):
                 connection.execute("BEGIN IMMEDIATE")
-                (highest,) = connection.execute("SELECT max(a) FROM t").fetchone()
-                connection.execute("INSERT INTO t VALUES (?)", [highest + 1])
-                connection.commit()
-
-        with ThreadPoolExecutor(4) as pool:
-            list(pool.map(count_up, range(4)))
-        assert client.database("t-2").query("SELECT max(a) FROM t").scalar() == 4
+                assert connection.execute("SELECT max(a) FROM t").fetchall() == [(0,)]
+            assert client.database("t-2").execute("DELETE FROM t WHERE a = 7").rows_affected == 0
+            with pytest.raises(TorporError, match="UNIQUE"):
+                client.database("t-2").transaction([CREATES[1], CREATES[1]])
+            assert client.list() == ("t-1",)
+            first.execute(CREATES[1])
+            first.commit()
+            with pytest.raises(dbapi.OperationalError, match="run it again"):
+                second.execute("INSERT INTO t VALUES (2)")
+        with pytest.raises(TorporError, match="UNIQUE"):
+            client.database("t-3").execute("INSERT OR FAIL INTO t VALUES (1), (0)")
+        assert client.database("t-3").query(READS[1]).rows == ((0,), (1,))
 
         # Django would apply such a migration a second time.
         client.database("django").execute("CREATE TABLE django_migrations (name)")

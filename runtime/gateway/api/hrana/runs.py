@@ -50,7 +50,7 @@ class Runs:
         """Execute a run. ``commits`` says whether the run may commit something. Raises
         :class:`ApiError`."""
         step, slot = request.step, None
-        call = replace(call, writes=commits, once=step is None, creates=False, doubt=Doubt())
+        call = replace(call, writes=commits, once=step is None, doubt=Doubt())
         if step is None and commits:
             slot = heapq.heappop(self._free) if self._free else next(self._slots)
             request.key, request.serial = f"gateway {self._id} {slot}", next(self._serials)
@@ -58,12 +58,7 @@ class Runs:
         try:
             if step is not None and (not step.session or step.session.startswith(missing.PENDING)):
                 return await self._begin(call, request)
-            try:
-                return await self._executor.execute(call, request)
-            except ApiError as problem:
-                if step is not None or not missing.is_missing(self._executor, call, problem):
-                    raise
-            return await missing.execute(self._executor, call, request)
+            return await missing.run(self._executor, call, request)
         except ApiError as problem:
             raise call.failure(problem) from None
         finally:

@@ -427,7 +427,7 @@ class Stream:
         answers[failed:] = [*[None] * (failed - len(answers)), error]
         if not in_session and began is not None:
             ended = isinstance(ran, Outcome) and ran.left_no_transaction
-            if not ended and self._rolls_back(steps, answers):
+            if not ended and await self._rolls_back(steps, answers):
                 saved.in_transaction, saved.lost = True, error.message
             else:
                 # The later steps depend on what this error does to the transaction, but that has
@@ -456,15 +456,14 @@ class Stream:
             await self.close()  # its session may still be there
         self.saved.in_transaction, self.saved.lost = False, ""
 
-    @staticmethod
-    def _rolls_back(steps: list[Step], answers: list[Answer]) -> bool:
-        """Whether the next step that runs in the open transaction is ROLLBACK."""
+    async def _rolls_back(self, steps: list[Step], answers: list[Answer]) -> bool:
+        """Whether the client next ends the open transaction by ROLLBACK, or closes its stream."""
         assumed = [*answers]
         for step in steps[len(answers) :]:
             if holds(step.condition, assumed, False):
                 return isinstance(step.statement, Statement) and step.statement.verb == "rollback"
             assumed.append(None)
-        return False
+        return await self._is_closing()
 
     async def _send(
         self, statements: list[Statement], in_session: bool, closes: bool
