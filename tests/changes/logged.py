@@ -67,9 +67,15 @@ class Logged:
             for change in changes_of(self.effects[index])
         ]
 
-    def revert(self, index: int, *, skip: bool = False, dry_run: bool = False) -> Reverted:
-        """Take the steps of :mod:`runtime.gateway.api.revert`. Raises :class:`Rejected`."""
+    def revert(
+        self, index: int, *, skip: bool = False, dry_run: bool = False, batch: range | None = None
+    ) -> Reverted:
+        """Take the steps of :mod:`runtime.gateway.api.revert`. The writes in ``batch`` share one
+        position with this one, so there are no states between them. Raises :class:`Rejected`."""
         log = [reverts.LoggedRequest(f"1.{n}", 0, it) for n, it in enumerate(self.effects)]
+        batch = batch or range(index, index + 1)
+        for place, n in enumerate(batch):
+            log[n] = reverts.LoggedRequest(f"1.{index}", place, self.effects[n])
         with closing(Sandbox(self.replica)) as session:
 
             def run(step: reverts.Step, kind: Any, past: tuple[int, ...] = ()) -> tuple[Reply, Any]:
@@ -82,10 +88,13 @@ class Logged:
                     raise Rejected(error)
                 return reply, msgspec.json.decode(reply.outcomes[0].results[0].json(), type=kind)
 
-            _, pending = run(reverts.Note(log[index].name, log[index:], last=True), reverts.Pending)
+            _, pending = run(
+                reverts.Note(log[index].name, log[batch.start :], last=True), reverts.Pending
+            )
             while pending.requests:
                 at = reverts.order_of(pending.next)[0].index
-                _, pending = run(reverts.Compare(pending.next), reverts.Pending, (at, at + 1))
+                around = (batch.start, batch.stop) if at == index else (at, at + 1)
+                _, pending = run(reverts.Compare(pending.next), reverts.Pending, around)
             reply, reverted = run(reverts.Apply(skip, dry_run), Reverted)
             assert not (dry_run and reply.changes)
             for statements in session.batches(reply, self.replica.position):

@@ -56,6 +56,20 @@ WITHDRAWN = """CREATE TRIGGER withdrawn AFTER UPDATE ON docs WHEN (old.live = 1)
     BEGIN DELETE FROM search WHERE rowid = old.id; END"""
 PUBLISH = "UPDATE docs SET live = 1 WHERE id = {}"
 
+TWO_DOCS = "INSERT INTO docs (body) VALUES ('tea'), ('rice');"
+NEW_DOC = "INSERT INTO docs (body) VALUES ('green tea')"
+FIRST_DOC = "DELETE FROM docs WHERE id = 1"
+EXTRACTED = f"{indexed(options='')} {TWO_DOCS} UPDATE search SET body = 'extracted tea'"
+TEXTS = "SELECT rowid, * FROM search"
+DISCARDED = f"""{DOCS} {TWO_DOCS} {VECTORS}
+    CREATE TRIGGER stale AFTER UPDATE ON docs BEGIN DELETE FROM e WHERE rowid = old.id; END"""
+EXTERNAL_FTS4 = f"""{DOCS} CREATE VIRTUAL TABLE search USING fts4(body, content=docs);
+    CREATE TRIGGER i AFTER INSERT ON docs BEGIN
+      INSERT INTO search (docid, body) VALUES (new.id, new.body); END;
+    CREATE TRIGGER d BEFORE DELETE ON docs BEGIN DELETE FROM search WHERE docid = old.id; END;
+    {TWO_DOCS}"""
+NOT_RESTORED = "no triggers are known to restore the virtual table"
+
 
 class Case(NamedTuple):
     setup: str
@@ -123,13 +137,6 @@ EXACT = {
         [],
         "SELECT * FROM t",
     ),
-    "CHECK that no longer holds": Case(
-        """CREATE TABLE t (n CHECK (n > 0)); PRAGMA ignore_check_constraints = ON;
-        INSERT INTO t VALUES (0)""",
-        "DELETE FROM t",
-        [],
-        "SELECT * FROM t",
-    ),
     "ordinary full-text table": Case(
         indexed(options="") + "INSERT INTO docs (body) VALUES ('tea'), ('rice')",
         "DELETE FROM docs WHERE id = 1",
@@ -149,12 +156,6 @@ EXACT = {
         [],
         TEA,
     ),
-    "draft that was indexed later": Case(
-        indexed(when="WHEN {}.live") + "INSERT INTO docs VALUES (1, 'tea', 0), (2, 'tea', 0)",
-        "UPDATE docs SET body = 'oops'",
-        ["UPDATE docs SET live = 1 WHERE id = 1"],
-        TEA,
-    ),
     "index that a trigger only adds to": Case(PUBLISHED, PUBLISH.format(1), [], TEA),
     "index that two triggers keep in both directions": Case(
         f"{PUBLISHED}; {WITHDRAWN}", PUBLISH.format(1), [PUBLISH.format(2)], TEA
@@ -171,6 +172,37 @@ EXACT = {
         "DELETE FROM docs WHERE id = 1; DELETE FROM search WHERE rowid = 2",
         [],
         TEA,
+    ),
+    "text that the program has indexed": Case(EXTRACTED, "DELETE FROM docs", [], TEXTS),
+    "soft delete": Case(
+        f"""{DOCS} {TWO_DOCS} CREATE VIRTUAL TABLE search USING fts5(body);
+        INSERT INTO search SELECT body FROM docs; CREATE TRIGGER hidden AFTER UPDATE ON docs BEGIN
+          DELETE FROM search WHERE rowid = new.id AND NOT new.live; END""",
+        "UPDATE docs SET live = 0",
+        [],
+        TEXTS,
+    ),
+    "update that discards a vector": Case(
+        DISCARDED, "UPDATE docs SET body = 'oops'", [], "SELECT rowid, v FROM e"
+    ),
+    "external content, and a later write of the same row": Case(
+        indexed() + TWO_DOCS, "UPDATE docs SET body = 'oops'", [PUBLISH.format(1), NEW_DOC], TEA
+    ),
+    "later write of the same row that fires no trigger": Case(
+        indexed().replace("UPDATE ON", "UPDATE OF body ON") + TWO_DOCS,
+        "UPDATE docs SET body = 'oops'",
+        [PUBLISH.format(1)],
+        TEA,
+    ),
+    "indexed row whose row id was taken": Case(
+        indexed().replace("INTEGER", "TEXT").replace(".id", ".rowid")
+        + "INSERT INTO docs VALUES ('a', 'tea', 1)",
+        "DELETE FROM docs",
+        ["INSERT INTO docs VALUES ('b', 'rice', 1)"],
+        "SELECT id FROM search('tea') JOIN docs ON docs.rowid = search.rowid",
+    ),
+    "FTS4 with external content": Case(
+        EXTERNAL_FTS4, FIRST_DOC, [], "SELECT docid FROM search WHERE body MATCH 'tea'"
     ),
     "vectors": Case(
         VECTORS,
@@ -256,14 +288,64 @@ CONFLICTS = {
     "new trigger": Case(
         USERS, DEMOTE, ["CREATE TRIGGER t AFTER INSERT ON users BEGIN SELECT 1; END"], "has altered"
     ),
+    "CHECK that was added later": Case(
+        "CREATE TABLE t (n); INSERT INTO t VALUES (-1)",
+        "DELETE FROM t",
+        ["ALTER TABLE t ADD CONSTRAINT positive CHECK (n > 0)"],
+        "CHECK constraint failed: positive",
+    ),
+    "trigger that validates an update": Case(
+        f"""{USERS}; CREATE TRIGGER t AFTER UPDATE ON users BEGIN
+          SELECT RAISE(ABORT, 'two admins') WHERE (SELECT sum(role = 'admin') FROM users) > 1; END""",
+        DEMOTE,
+        ["INSERT INTO users (role) VALUES ('admin')"],
+        "two admins",
+    ),
+    "trigger that validates within a write": Case(
+        f"""{USERS}; CREATE TRIGGER t AFTER INSERT ON cards BEGIN
+          UPDATE users SET seen = iif(seen, RAISE(ABORT, 'seen'), 1); END""",
+        "DELETE FROM cards",
+        ["UPDATE users SET seen = 1"],
+        "the trigger t cannot check it without writing",
+    ),
+    "text that the program has indexed": Case(EXTRACTED, FIRST_DOC, [NEW_DOC], NOT_RESTORED),
+    "later vector that the revert would discard": Case(
+        DISCARDED, PUBLISH.format(1), ["INSERT INTO e (rowid, v) VALUES (1, '[1,1]')"], NOT_RESTORED
+    ),
+    "document that would get another row id": Case(
+        indexed(options="").replace("(new.id,", "(NULL,") + TWO_DOCS,
+        FIRST_DOC,
+        [NEW_DOC],
+        NOT_RESTORED,
+    ),
+    "words that would come back in another order": Case(
+        indexed(options="").replace("fts5(body", "fts5(body, content='', contentless_delete=1")
+        + f"{NEW_DOC}; {TWO_DOCS} UPDATE search SET body = 'tea green' WHERE rowid = 1",
+        FIRST_DOC,
+        [NEW_DOC],
+        NOT_RESTORED,
+    ),
+    "FTS4 with external content": Case(EXTERNAL_FTS4, FIRST_DOC, [NEW_DOC], NOT_RESTORED),
+    "index that was emptied since": Case(
+        indexed(),
+        NEW_DOC,
+        ["INSERT INTO search (search) VALUES ('delete-all')"],
+        "a trigger or a virtual table rejects its rows",
+    ),
+    "draft that was indexed later": Case(
+        f"{PUBLISHED}; {WITHDRAWN}",
+        "UPDATE docs SET body = 'oops'",
+        [PUBLISH.format(1)],
+        'docs {"id":1} was updated by the later write',
+    ),
     "index without triggers that was written since": Case(
         ONLY_DELETE_TRIGGER,
         "DELETE FROM docs",
         ["INSERT INTO search (rowid, body) VALUES (5, 'tea')"],
-        "no triggers would undo all its changes of virtual tables",
+        NOT_RESTORED,
     ),
     "index that a trigger only adds to, and that was written since": Case(
-        PUBLISHED, PUBLISH.format(1), [PUBLISH.format(2)], "write at 1.2 has changed search too"
+        PUBLISHED, PUBLISH.format(1), [PUBLISH.format(2)], "write at 1.2 has changed search"
     ),
 }
 
@@ -356,6 +438,62 @@ def test_skipped_row_takes_its_children_with_it_and_all_are_listed(db: Logged) -
         ("users", {"id": 2, "name": "bo", "role": "admin", "seen": 0}),
         ("cards", {"id": 1, "user": 2}),
     ]
+
+
+@pytest.mark.parametrize("action", ["ABORT, 'no'", "FAIL, 'no'", "ROLLBACK, 'no'", "IGNORE"])
+@pytest.mark.parametrize("write", ["", "INSERT INTO audit VALUES (new.guest || '; end');"])
+def test_row_that_a_trigger_rejects_is_a_conflict(action: str, write: str) -> None:
+    setup = f"""CREATE TABLE stays (guest TEXT PRIMARY KEY, begin); CREATE TABLE audit (guest);
+        INSERT INTO stays VALUES ('ada', 1), ('bo', 2);
+        CREATE TRIGGER booked BEFORE INSERT ON stays WHEN new.begin BEGIN {write}
+          SELECT RAISE({action}) FROM stays WHERE begin = new.begin; END"""
+    with logged() as db:
+        later = "INSERT INTO stays VALUES ('eve', 2)"
+        wrong = play(db, Case(setup, "DELETE FROM stays", [later], ""))
+        with pytest.raises(Rejected, match='"bo"} would now violate a constraint'):
+            db.revert(wrong)
+        assert db.revert(wrong, skip=True).skipped_rows == 1
+        assert db.select("SELECT guest FROM stays ORDER BY 1") == [("ada",), ("eve",)]
+        assert [*db.effects[-1].tables] == ["stays"]
+
+
+def test_index_gets_the_rows_that_are_not_skipped(db: Logged) -> None:
+    db.revert(play(db, Case(indexed() + TWO_DOCS, "DELETE FROM docs", [NEW_DOC], "")), skip=True)
+    assert db.select("SELECT body FROM search('tea OR rice')") == [("green tea",), ("rice",)]
+
+
+def test_skipped_row_does_not_excuse_the_lost_text_of_another_row(db: Logged) -> None:
+    wrong = play(db, Case(EXTRACTED, "DELETE FROM docs", [NEW_DOC], ""))
+    with pytest.raises(Rejected, match=NOT_RESTORED):
+        db.revert(wrong, skip=True)
+
+
+def test_vector_does_not_belong_to_a_skipped_row_that_has_its_id_by_chance(db: Logged) -> None:
+    setup = DISCARDED.replace("old.id", "old.live") + "; UPDATE docs SET live = 2 WHERE id = 1"
+    later = "DELETE FROM docs WHERE id = 2"
+    wrong = play(db, Case(setup, "UPDATE docs SET body = 'oops'", [later], ""))
+    with pytest.raises(Rejected, match=NOT_RESTORED):
+        db.revert(wrong, skip=True)
+
+
+def test_index_keeps_what_other_requests_of_the_batch_have_written() -> None:
+    with logged() as db:
+        for script in (indexed() + TWO_DOCS, NEW_DOC, FIRST_DOC, NEW_DOC):
+            db.write(script)
+        db.revert(2, batch=range(1, 4))
+        assert db.select(TEA) == [(1,), (3,), (4,)]
+
+
+def test_vector_that_existed_only_within_the_batch_stops_the_revert() -> None:
+    with logged() as db:
+        for script in (
+            DISCARDED,
+            "INSERT INTO e (rowid, v) VALUES (1, '[1,1]')",
+            PUBLISH.format(1),
+        ):
+            db.write(script)
+        with pytest.raises(Rejected, match="other requests at its position"):
+            db.revert(2, batch=range(1, 3))
 
 
 def test_row_whose_key_was_changed_is_not_lost_if_its_old_key_is_taken(db: Logged) -> None:

@@ -7,7 +7,8 @@ serves one row and millions, and memory does not grow with their number.
 - ``changes`` stores what the request and the later writes have changed in one table.
 - ``conflicts`` finds the rows that cannot be put back.
 - ``writes`` puts the others back.
-- ``triggers`` decides how search indexes follow them.
+- ``triggers`` lets triggers validate them, and write virtual tables.
+- ``contents`` checks what those triggers have written.
 
 See ``specs/design/history.md#reverts``.
 """

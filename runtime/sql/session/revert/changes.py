@@ -1,6 +1,6 @@
-"""The changes of one table, in two temporary tables: those to undo, and the later ones.
+"""The changes of one table, in temporary tables: those to undo, and those of other requests.
 
-Both have a row for each change, with these columns:
+Each has a row for each change, with these columns:
 
 - ``op`` is ``insert``, ``update`` or ``delete``. A row that was replaced by another one with the
   same key is a delete and an insert.
@@ -47,6 +47,8 @@ class Changes:
         self.name = f"main.{quoted(table.name)}"
         self.undo = f"temp.torpor_undo_{number}"
         self.later = f"temp.torpor_later_{number}"
+        self.beside = f"temp.torpor_beside_{number}"
+        """Like ``later``, for the requests of the same batch that have written a virtual table."""
         self.columns = [*table.places]
         self.all = "1" * len(self.columns)
         """The mask of an insert or delete."""
@@ -68,6 +70,7 @@ class Changes:
             CREATE INDEX IF NOT EXISTS {self.undo}_key ON torpor_undo_{number} ({self.identity})
               WHERE op != 'delete';
             CREATE TABLE IF NOT EXISTS {self.later} (request, {common});
+            CREATE TABLE IF NOT EXISTS {self.beside} (request, {common});
             CREATE INDEX IF NOT EXISTS {self.later}_key ON torpor_later_{number} ({self.identity});
             CREATE INDEX IF NOT EXISTS {self.later}_request ON torpor_later_{number} (request)"""
         )
@@ -140,15 +143,15 @@ class Changes:
         marks = ", ".join("?" * (len(self.keys) + len(self.values) + 4))
         self._db.executemany(f"INSERT INTO {self.undo} VALUES (NULL, NULL, {marks})", rows())
 
-    def add_later(self, request: str, change: Row, *, may_be_replaced: bool) -> None:
-        """Add a change of a later request, from :attr:`Effect.rows`."""
+    def add_other(self, into: str, request: str, change: Row, *, may_be_replaced: bool) -> None:
+        """Add a change of another request, from :attr:`Effect.rows`, to ``later`` or ``beside``."""
         key = [*map(from_json, change["key"].values())]
         if len(key) != len(self.keys):
             return  # The table was altered since, which another effect shows.
         op = "insert" if "replaced" in change else change["op"]
         mask = self.mask(change["row"]) if op == "update" and not may_be_replaced else self.all
         marks = ", ".join("?" * (len(key) + 3))
-        insert = f"INSERT INTO {self.later} VALUES ({marks}, NULL)"
+        insert = f"INSERT INTO {into} VALUES ({marks}, NULL)"
         self._db.execute(insert, [request, op, mask, *key])
 
     # Changes that are found by comparing the attached databases `past` and `next`.
@@ -236,7 +239,7 @@ class Changes:
 
     def skipped(self) -> Iterator[Skipped]:
         """Yield the changes that have a conflict."""
-        terms = ", ".join(f"typeof({c}) = 'text', {_as_bytes(c)}" for c in self.keys + self.values)
+        terms = ", ".join(f"typeof({c}) = 'text', {as_bytes(c)}" for c in self.keys + self.values)
         select = f"SELECT op, mask, conflict, {terms} FROM {self.undo} WHERE conflict NOT NULL"
         for op, mask, conflict, *stored in self._db.execute(select):
             values = [*_decoded(stored)]
@@ -256,7 +259,7 @@ def _differs(column: str) -> str:
     return f"(+{p} IS NOT +{n} COLLATE BINARY OR typeof({p}) != typeof({n}))"
 
 
-def _as_bytes(column: str) -> str:
+def as_bytes(column: str) -> str:
     """A text is read as bytes, because it may not be UTF-8."""
     return f"iif(typeof({column}) = 'text', CAST({column} AS BLOB), {column})"
 

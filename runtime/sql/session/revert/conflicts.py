@@ -50,10 +50,10 @@ def mark(db: Any, conflicts: Conflicts) -> None:
     db.executemany(update, ((conflicts.cause, number) for number in conflicts.numbers))
 
 
-def mark_overwritten(db: Any, changes: Changes, *, any_column: bool) -> None:
+def mark_overwritten(db: Any, changes: Changes, *, any_column: str) -> None:
     """Leave out the changes whose rows a later write has changed too. Two updates conflict only if
-    they have a column in common, or with ``any_column``."""
-    overlaps = "TRUE" if any_column else f"{OVERLAP}(l.mask, u.mask)"
+    they have a column in common, or if the change ``u`` meets the condition ``any_column``."""
+    overlaps = f"({OVERLAP}(l.mask, u.mask) OR {any_column})"
     matching = f"FROM {changes.later} l WHERE {changes.same_key('l', 'u')} AND {overlaps}"
     cause = """iif(l.request IS NULL, 'has the key of another row that is left out', format(
         'was %s by the later write at %s',
@@ -93,8 +93,8 @@ class Reference:
         self.parent = parent
         self._altered = altered
         parent_columns = key.parent_columns or parent.table.key
-        self._child_mask = _mask(child, key.columns)
-        self._parent_mask = _mask(parent, parent_columns)
+        self._child_mask = mask_of(child, key.columns)
+        self._parent_mask = mask_of(parent, parent_columns)
         # As in SQLite's own check, the parent's affinity and collation apply.
         self._joined = " AND ".join(
             f"p.{quoted(of_parent)} = +c.{quoted(of_child)}"
@@ -106,7 +106,7 @@ class Reference:
         """Before rows are put back, yield the parents that would lose a key to which a later write
         refers."""
         child, parent = self.child, self.parent
-        loses_key = f"op != 'delete' AND conflict IS NULL AND {_has(self._parent_mask)}"
+        loses_key = f"op != 'delete' AND conflict IS NULL AND {has_any(self._parent_mask)}"
         if not parent.count(loses_key):
             return
         is_later = _written_later(child, "c", self._child_mask)
@@ -128,7 +128,7 @@ class Reference:
         name = parent.table.name
         restored = (
             f"(SELECT * FROM {child.undo} WHERE op != 'insert' AND conflict IS NULL "
-            f"AND {_has(self._child_mask)}) u CROSS JOIN {child.name} c"
+            f"AND {has_any(self._child_mask)}) u CROSS JOIN {child.name} c"
         )
         located = f"{child.locates('c', 'u')} AND {self._refers}"
         parents = f"SELECT 1 FROM {parent.name} p WHERE {self._joined}"
@@ -150,7 +150,7 @@ class Reference:
         return [number for (number,) in self._db.execute(f"SELECT DISTINCT u.n FROM {source}")]
 
 
-def _mask(changes: Changes, columns: Iterable[str]) -> str:
+def mask_of(changes: Changes, columns: Iterable[str]) -> str:
     """Return the mask of these columns. A generated one may depend on any other."""
     stored = {column.lower(): column for column in changes.columns}
     names = [column.lower() for column in columns]
@@ -159,7 +159,7 @@ def _mask(changes: Changes, columns: Iterable[str]) -> str:
     return changes.mask({stored[name] for name in names})
 
 
-def _has(mask: str, change: str = "") -> str:
+def has_any(mask: str, change: str = "") -> str:
     """Return the condition that a change has one of the columns of a mask."""
     column = f"{change}.mask" if change else "mask"
     places = [place for place, bit in enumerate(mask, 1) if bit == "1"]
@@ -172,5 +172,5 @@ def _written_later(changes: Changes, row: str, mask: str) -> str:
     """Return the condition that a later write has changed these columns of a row, or its key."""
     return (
         f"EXISTS (SELECT 1 FROM {changes.later} l "
-        f"WHERE {changes.is_of('l', row)} AND {_has(mask, 'l')})"
+        f"WHERE {changes.is_of('l', row)} AND {has_any(mask, 'l')})"
     )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Generator, Iterable
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from itertools import chain
 from typing import Any, Final
 
@@ -18,10 +18,11 @@ from runtime.sql.messages import Effect
 from runtime.sql.reverts import Apply, Compare, LoggedRequest, Note, Pending, order_of
 from runtime.sql.session import tables
 from runtime.sql.session.changed_rows import ChangedRows
-from runtime.sql.session.errors import Failed
+from runtime.sql.session.errors import Failed, failed
 from runtime.sql.session.revert import conflicts
 from runtime.sql.session.revert.changes import OVERLAP, Changes, overlap
 from runtime.sql.session.revert.conflicts import Conflicts, Reference
+from runtime.sql.session.revert.contents import Contents
 from runtime.sql.session.revert.triggers import Triggers
 from runtime.sql.session.revert.writes import Writes
 from runtime.sql.session.tables import Row, Table, Unrecordable
@@ -45,8 +46,10 @@ class Revert:
         """The tables of the effect, their parents and their children, by names in lower case."""
         self._own: list[Changes] = []
         """The tables of the effect. Parents come before their children."""
-        self._shadows: list[Changes] = []
-        """The shadow tables of the effect's virtual tables, unless triggers maintain those."""
+        self._shadows: dict[str, list[Changes]] = {}
+        """The shadow tables of each virtual table that only this request has changed."""
+        self._contents: list[Contents] = []
+        """The virtual tables that the request has changed, or that its tables' triggers write."""
         self._references: list[Reference] = []
         self._triggers: Triggers | None = None
         """This is set once the recorded changes of the request are loaded."""
@@ -55,14 +58,14 @@ class Revert:
 
         # What the other requests in the log have done.
         self._shared: set[str] = set()
-        """The tables that other requests of the same batch have changed."""
+        """The tables in which the changes of other requests of the same batch cannot be told from
+        those of this one by comparing states."""
         self._altered: dict[str, str] = {}
         """The position of the later write that has altered a table, by its name in lower case."""
         self._redefined: dict[str, str] = {}
         """The same, without the tables that have only got other triggers."""
-        self._virtual_writes: dict[str, str] = {}
-        """For each later request that has changed one of the effect's virtual tables, that
-        table."""
+        self._virtual_writes = defaultdict[str, set[str]](set)
+        """For each virtual table, the other requests of this batch or a later one that wrote it."""
         self._cancelled: set[str] = set()
         """The later requests that were reverted, and their reverts."""
         self._reverted_by = ""
@@ -123,8 +126,8 @@ class Revert:
 
     def _note(self, request: LoggedRequest) -> None:
         target, effect = self._target, request.effect
-        if request.position == target.position and request.place != target.place:
-            self._shared.update(() if effect is None else (*effect.tables, *effect.virtual))
+        if request.position == target.position and request.place != target.place and effect:
+            self._note_beside(request.name, effect)
         if request.position == target.position and request.place <= target.place:
             return
         if effect is None or (effect.schema and not effect.version):
@@ -135,17 +138,32 @@ class Revert:
                 self._redefined.setdefault(name.lower(), request.position)
         is_cancelled = bool(effect.reverts) and self._cancels(request.name, effect)
         # Triggers do not put the same bytes back into a virtual table, as a direct revert does.
-        if is_cancelled and effect.direct:
-            self._virtual_writes.pop(effect.reverts, None)
-        elif both := {*effect.virtual} & {*self._effect.virtual}:
-            self._virtual_writes[request.name] = min(both)
+        for name in effect.virtual:
+            if is_cancelled and effect.direct:
+                self._virtual_writes[name].discard(effect.reverts)
+            else:
+                self._virtual_writes[name].add(request.name)
         if is_cancelled or self._tables.keys().isdisjoint(map(str.lower, effect.tables)):
             return
         for change in orjson.loads(effect.rows or "[]"):
             if (changes := self._tables.get(change["table"].lower())) is not None:
-                changes.add_later(request.name, change, may_be_replaced=not effect.version)
+                changes.add_other(
+                    changes.later, request.name, change, may_be_replaced=not effect.version
+                )
         if self._comparable(effect):
             self._pending[request.name] = request
+
+    def _note_beside(self, request: str, effect: Effect) -> None:
+        """Take another request of the same batch, whose changes are also between the states."""
+        self._shared.update(effect.tables)
+        both = {*effect.virtual} & {*self._effect.virtual}
+        if effect.direct or effect.schema or self._effect.direct or not effect.version:
+            self._shared |= both
+        for name in both:
+            self._virtual_writes[name].add(request)
+        for change in orjson.loads(effect.rows or "[]") if both else ():
+            if (changes := self._tables.get(change["table"].lower())) is not None:
+                changes.add_other(changes.beside, request, change, may_be_replaced=False)
 
     def _cancels(self, name: str, effect: Effect) -> bool:
         """Take a later revert. If it has undone a later write, forget both, and return True."""
@@ -185,22 +203,23 @@ class Revert:
         recorded = defaultdict[str, list[Row]](list)
         for change in orjson.loads(effect.rows or "[]") if effect.version else ():
             recorded[change["table"]].append(change)
-        only_updated: list[str] = []
         for changes in self._own:
             name = changes.table.name
-            counts = effect.tables[name]
             changes.add_recorded(recorded[name])
-            changes.rekeyed = counts.moved > 0
-            moves_rows = counts.inserted or counts.deleted or counts.moved
-            if not (moves_rows or changes.count("op != 'update'")):
-                only_updated.append(name)
-        triggers = Triggers(self._db, (changes.table for changes in self._own), only_updated)
-        compared = self._unrecorded()
-        if effect.direct or not triggers.maintained >= {*effect.virtual}:
-            # The only exact way that is left is to put back the bytes of the virtual tables.
-            triggers.maintained = set()
-            self._shadows = [*filter(None, map(self._track, self._shadow_tables()))]
-            compared += effect.virtual
+            changes.rekeyed = effect.tables[name].moved > 0
+        triggers = Triggers(self._db, (changes.table for changes in self._own))
+        self._contents = [
+            Contents(self._db, name, triggers.writing(name), self._own, number)
+            for number, name in enumerate(tables.virtual_tables(self._db))
+            if name in effect.virtual or triggers.writing(name)
+        ]
+        self._shadows = {
+            name: self._shadow_tables(name)
+            for name in effect.virtual
+            if not self._virtual_writes[name]
+        }
+        self._shared.update(it.name for it in self._contents if it.shares_rows())
+        compared = self._unrecorded() + effect.virtual
         if shared := self._shared.intersection(compared):
             because = f"other requests at its position have also changed {min(shared)}"
             raise self._irreversible(f"{because}, and their rows cannot be told from its own")
@@ -213,19 +232,12 @@ class Revert:
         Torpor 0.3.0 have neither row ids nor replaced rows, so they are of no use."""
         return self._effect.unrecorded if self._effect.version else [*self._effect.tables]
 
-    def _shadow_tables(self) -> list[str]:
+    def _shadow_tables(self, virtual: str) -> list[Changes]:
         owners = {name: tables.owner(self._db, name) for name in tables.definitions(self._db)}
-        virtual = self._effect.virtual
-        return [name for name, owner in owners.items() if owner and owner.name in virtual]
+        names = [name for name, owner in owners.items() if owner and owner.name == virtual]
+        return [*filter(None, map(self._track, names))]
 
     def _progress(self) -> Pending:
-        if self._shadows and self._virtual_writes:
-            name, table = next(iter(self._virtual_writes.items()))
-            because = "no triggers would undo all its changes of virtual tables"
-            if self._effect.direct:
-                because = "it has written a virtual table without a trigger"
-            because += f", and the later write at {order_of(name)[0]} has changed {table} too"
-            raise self._irreversible(because, "conflict")
         rows = sum(counts.total for counts in self._effect.tables.values())
         return Pending(len(self._pending), next(iter(self._pending), ""), rows)
 
@@ -241,8 +253,11 @@ class Revert:
                 self._tables[name.lower()].add_difference(
                     counts, None if is_target else step.request
                 )
-            for changes in self._shadows if is_target else ():
+            for changes in chain(*self._shadows.values()) if is_target else ():
                 changes.add_difference(None, None)
+            for contents in self._contents if is_target else ():
+                if contents.is_checkable and contents.name in effect.virtual:
+                    contents.compare()
         del self._pending[step.request]
         return self._progress()
 
@@ -251,41 +266,83 @@ class Revert:
     def apply(self, step: Apply, cookie: int, *, foreign_keys: bool) -> Reverted:
         """Commit the revert, unless it is a dry run. ``foreign_keys`` says whether the database
         enforces them. After an error the caller has to roll back."""
-        db, triggers = self._db, self._triggers
-        assert triggers is not None
+        db = self._db
         assert not self._pending
         self._check_later_writes(cookie)
         with self._planning():
             self._forget_statistics()
-            for changes in (*self._own, *self._shadows):
+            for changes in chain(self._own, *self._shadows.values()):
                 changes.find_rowids()
-        (effects,) = self._changed.recorders
         db.config(apsw.SQLITE_DBCONFIG_ENABLE_TRIGGER, 0)
-        db.config(apsw.SQLITE_DBCONFIG_DEFENSIVE, int(not self._shadows))
-        found: list[Conflicts] = []
-        # Leaving out a row can cause further conflicts, for example for its children.
-        while True:
-            self._mark(found, triggers, skip=step.skip_conflicts)
-            db.execute("BEGIN")
-            with self._changed.ignored():
-                self._forget_statistics()
-            writes = Writes(db, triggers)
-            if not (found := self._attempt(writes, foreign_keys=foreign_keys)):
-                break
-            db.execute("ROLLBACK")
-            effects.clear()
-        result = self._result(writes.renumbered)
-        if self._shadows and (result.skipped_rows or result.renumbered):
-            because = "not all its rows can be put back as they were, and no triggers maintain"
-            raise self._irreversible(f"{because} {self._effect.virtual[0]}", "conflict")
+
+        # A virtual table that nobody else has written gets its old bytes, which needs no check. But
+        # those fit only if all rows come back as they were. Otherwise triggers have to do the work.
+        untouched = {it.name for it in self._contents if not self._virtual_writes[it.name]}
+        untouched -= {*self._effect.virtual} - self._shadows.keys()
+        result = None
+        if untouched:
+            result = self._put_back_whole(untouched, foreign_keys=foreign_keys)
+        has_old_bytes = result is not None and untouched >= {*self._effect.virtual}
+        if result is None:
+            result = self._put_back(set(), skip=step.skip_conflicts, foreign_keys=foreign_keys)
         if step.dry_run:
             db.execute("ROLLBACK")
             return result
         db.execute("COMMIT")
+        (effects,) = self._changed.recorders
         effects.reverts = "" if result.skipped_rows else self._target.name
-        if self._shadows:
+        if has_old_bytes:
             effects.has_written(())
         return result
+
+    def _put_back_whole(self, untouched: set[str], *, foreign_keys: bool) -> Reverted | None:
+        """Call :meth:`_put_back`. If a row has a conflict or gets another row id, leave no trace of
+        the attempt, and return None."""
+        with suppress(Failed):
+            result = self._put_back(untouched, skip=False, foreign_keys=foreign_keys)
+            if not result.renumbered:
+                return result
+        self._roll_back()
+        with self._planning():
+            for changes in self._tables.values():
+                self._db.execute(
+                    f"UPDATE {changes.undo} SET conflict = NULL WHERE conflict NOT NULL"
+                )
+        return None
+
+    def _put_back(self, untouched: set[str], *, skip: bool, foreign_keys: bool) -> Reverted:
+        """Put the rows back, in a transaction that stays open. The virtual tables in ``untouched``
+        get their old bytes. Triggers write the others, which are then checked."""
+        db, triggers = self._db, self._triggers
+        assert triggers is not None
+        shadows = [changes for name in sorted(untouched) for changes in self._shadows.get(name, ())]
+        checked = [it for it in self._contents if it.is_checkable and it.name not in untouched]
+        triggers.checked = {contents.name for contents in checked}
+        db.config(apsw.SQLITE_DBCONFIG_DEFENSIVE, int(not shadows))
+        self._mark([], triggers, skip=skip)
+        if unchecked := {*self._effect.virtual} - untouched - triggers.checked:
+            raise self._not_undone(min(unchecked))
+        checksums = {contents: contents.checksum() for contents in checked}
+        # Leaving out a row can cause further conflicts, for example for its children.
+        while True:
+            db.execute("BEGIN")
+            with self._changed.ignored():
+                self._forget_statistics()
+            writes = Writes(db, triggers)
+            if not (found := self._attempt(writes, shadows, foreign_keys=foreign_keys)):
+                break
+            self._roll_back()
+            self._mark(found, triggers, skip=skip)
+        for contents, before in checksums.items():
+            if contents.checksum() - before != contents.expected_change():
+                raise self._not_undone(contents.name)
+        return self._result(writes.renumbered)
+
+    def _roll_back(self) -> None:
+        if self._db.in_transaction:
+            self._db.execute("ROLLBACK")
+        (effects,) = self._changed.recorders
+        effects.clear()
 
     def _forget_statistics(self) -> None:
         """Make the query planner take all tables for large ones, until the schema is loaded again.
@@ -307,17 +364,27 @@ class Revert:
                 conflicts.mark(self._db, each)
                 self._check_conflicts(skip=skip)
             for changes in self._own:
-                any_column = triggers.derives_rows(changes.table.name)
+                copied = [contents.may_have_copied(changes) for contents in self._contents]
+                any_column = " OR ".join([str(triggers.derives_rows(changes.table.name)), *copied])
                 conflicts.mark_overwritten(self._db, changes, any_column=any_column)
             self._check_conflicts(skip=skip)
 
-    def _attempt(self, writes: Writes, *, foreign_keys: bool) -> list[Conflicts]:
+    def _attempt(
+        self, writes: Writes, shadows: list[Changes], *, foreign_keys: bool
+    ) -> list[Conflicts]:
         """Put back all rows that are not left out, or return new conflicts."""
         references = self._references
         if found := [*chain.from_iterable(each.parents_in_use() for each in references)]:
             return found
-        if found := writes.undo([*self._own, *self._shadows]):
-            return found
+        try:
+            if found := writes.undo([*self._own, *shadows]):
+                return found
+        except (apsw.SQLError, apsw.CorruptError) as error:
+            # This is how vec0 reports a duplicate key, and FTS5 the removal of an absent document.
+            if (failure := failed(error).failure).type != "sql-error":
+                raise
+            because = f"a trigger or a virtual table rejects its rows ({failure.detail})"
+            raise self._irreversible(because, "conflict") from None
         return [
             *chain.from_iterable(
                 each.children_without_parents(enforced=foreign_keys) for each in references
@@ -325,7 +392,7 @@ class Revert:
         ]
 
     def _check_conflicts(self, *, skip: bool) -> None:
-        for changes in self._shadows:
+        for changes in chain(*self._shadows.values()):
             if changes.count("conflict NOT NULL"):
                 raise self._irreversible(f"{changes.table.name} has changed since", "conflict")
         skipped = () if skip else chain.from_iterable(changes.skipped() for changes in self._own)
@@ -359,6 +426,16 @@ class Revert:
             skipped_rows=self._count("conflict NOT NULL"),
             skipped=skipped,
         )
+
+    def _not_undone(self, virtual: str) -> Failed:
+        cause = "not all its rows can be put back as they were"
+        if others := self._virtual_writes[virtual]:
+            position, _ = max(map(order_of, others))
+            cause = f"another write at {position} has changed {virtual}"
+        because = (
+            f"{cause}, and no triggers are known to restore the virtual table {virtual} exactly"
+        )
+        return self._irreversible(because, "conflict")
 
     def _irreversible(self, because: str, problem: str = "rejected") -> Failed:
         instead = f"a restore to before {self._target.position} undoes it, with all later writes"

@@ -1,131 +1,123 @@
-"""Decides which triggers fire during a revert.
+"""Lets some triggers, or parts of them, fire during a revert.
 
-The changes to undo include the rows that triggers have written, so triggers are off. But the rows
-of a virtual table are not recorded. So the triggers that only keep a virtual table in step with an
-ordinary one do fire, as temporary copies, which SQLite runs although triggers are off.
+The changes to undo include the rows that triggers have written, so triggers are off. Two kinds fire
+all the same, as temporary copies, which SQLite runs although triggers are off:
 
-SQLite's authorizer says what a trigger writes. Its text is read only to rule a trigger out.
+- A trigger that raises errors is a constraint. Its copy lacks the statements that write.
+- A trigger that writes only virtual tables fires whole if the revert checks their contents
+  afterwards (:mod:`runtime.sql.session.revert.contents`).
+
+SQLite's authorizer says what a trigger reads and writes.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Generator, Iterable
+from collections import defaultdict
+from collections.abc import Generator, Iterable, Mapping
 from contextlib import contextmanager
-from itertools import groupby
 from typing import Any, Final, NamedTuple
 
 import apsw
 
 from runtime.sql import lexer
-from runtime.sql.lexer import quoted
-from runtime.sql.session.tables import Table, virtual_tables
+from runtime.sql.lexer import literal, quoted
+from runtime.sql.session.tables import Table
 
 _WRITING: Final = (apsw.SQLITE_INSERT, apsw.SQLITE_UPDATE, apsw.SQLITE_DELETE)
-_ORDERED: Final = 4
-"""Up to this many temporary triggers fire in the order of their creation. With more, the order is
-that of a hash table."""
+_WRITE_VERBS: Final = ("insert", "replace", "update", "delete")
+_VERBS: Final = (*_WRITE_VERBS, "select", "values", "with")
+"""The words with which a statement of a trigger can begin."""
 
 
-class _Trigger(NamedTuple):
+class Trigger(NamedTuple):
     name: str
     sql: str
     table: str
     op: str
-    writes: frozenset[str]
+    writes: set[str]
+    reads: defaultdict[str, set[str]]
+    """The columns that it reads, by their tables. A row id without a column is ``ROWID``."""
+
+    @property
+    def validates(self) -> bool:
+        return "raise" in map(str.lower, lexer.tokens(self.sql))
 
 
 class Triggers:
-    """The triggers of some tables. ``only_updated`` names those in which the revert only updates
-    rows. Foreign keys must be off. Methods raise apsw.Error."""
+    """The triggers of some tables. Foreign keys must be off. Methods raise apsw.Error."""
 
-    def __init__(self, db: Any, tables: Iterable[Table], only_updated: Collection[str]) -> None:
+    def __init__(self, db: Any, tables: Iterable[Table]) -> None:
         self._db = db
         self._all = [trigger for table in tables for trigger in _triggers_of(db, table)]
-        self.maintained = {*virtual_tables(db)}
-        """The virtual tables that :meth:`firing` keeps in step."""
-        for table in {trigger.table for trigger in self._all}:
-            if table not in only_updated:
-                self.maintained -= self._one_sided(table)
-            self.maintained -= self._one_way(table)
-            for op in ("insert", "update", "delete"):
-                if len(self._of(table, op)) > _ORDERED:
-                    self.maintained -= self._written(table, op)
-        # A trigger fires whole or not at all, so its other tables must be maintained too.
-        for _ in self._all:
-            for trigger in self._all:
-                if not trigger.writes <= self.maintained:
-                    self.maintained -= trigger.writes
-        self.maintained &= {name for trigger in self._all for name in trigger.writes}
+        self.checked: set[str] = set()
+        """The virtual tables that :meth:`firing` lets triggers write."""
 
-    def _of(self, table: str, op: str) -> list[_Trigger]:
+    def _of(self, table: str, op: str) -> list[Trigger]:
         return [trigger for trigger in self._all if (trigger.table, trigger.op) == (table, op)]
 
-    def _written(self, table: str, op: str) -> set[str]:
-        return {name for trigger in self._of(table, op) for name in trigger.writes}
-
-    def _one_sided(self, table: str) -> set[str]:
-        """Return what the triggers of a table write, but not at both an insert and a delete."""
-        inserted, updated, deleted = (
-            self._written(table, op) for op in ("insert", "update", "delete")
-        )
-        return (inserted | updated | deleted) - (inserted & deleted)
-
-    def _one_way(self, table: str) -> set[str]:
-        """Return what an update of a table writes under a condition that no trigger has the other
-        way round. For example, publishing a row adds it to an index, and nothing takes it out."""
-        updates = self._of(table, "update")
-        return {
-            name
-            for trigger in updates
-            for name in trigger.writes
-            if _conditions(trigger.sql, swapped=True)
-            not in [_conditions(other.sql) for other in updates if name in other.writes]
-        }
+    def writing(self, table: str) -> list[Trigger]:
+        return [trigger for trigger in self._all if table in trigger.writes]
 
     def allows_reinsertion(self, table: str) -> bool:
         """Return whether a delete and an insert may stand in for an update of a table."""
-        return self.maintained.isdisjoint(self._one_sided(table))
+        return not any(trigger.validates for trigger in self._of(table, "update"))
 
     def derives_rows(self, table: str) -> bool:
         """Return whether an update of a table may write something that a revert does not follow."""
-        return not self._written(table, "update") <= self.maintained
+        return any(trigger.writes - self.checked for trigger in self._of(table, "update"))
 
     @contextmanager
     def firing(self, table: str, op: str) -> Generator[None]:
-        """Let the triggers of the maintained tables fire for one kind of statement. A transaction
-        must be open, whose rollback removes the copies after an error."""
-        copies = [trigger for trigger in self._of(table, op) if trigger.writes <= self.maintained]
+        """Let the copies fire for one kind of statement. A transaction must be open, whose rollback
+        removes them after an error."""
+        copies = [it for it in self._of(table, op) if it.validates or it.writes <= self.checked]
         for trigger in copies:
-            self._db.execute(trigger.sql.replace("CREATE", "CREATE TEMP", 1))
+            sql = _aborting(trigger)
+            if trigger.writes - self.checked:
+                sql = _without_writes(trigger.name, sql)
+            self._db.execute(sql.replace("CREATE", "CREATE TEMP", 1))
         yield
         for trigger in copies:
             self._db.execute(f"DROP TRIGGER temp.{quoted(trigger.name)}")
 
 
-def _conditions(sql: str, *, swapped: bool = False) -> set[tuple[str, ...]]:
-    """Return the terms of a trigger's WHEN clause, and of each WHERE clause that has both ``old``
-    and ``new``. A term has its tokens in sorted order, so ``old.a != new.a`` is its own opposite.
-    With ``swapped``, the two rows change places."""
-    swaps = {"old": "new", "new": "old"} if swapped else {}
-    tokens = [swaps.get(token, token) for token in map(str.lower, lexer.tokens(sql))]
-    begin = tokens.index("begin")
-    wheres = [_after("where", statement) for statement in _split(tokens[begin:], {";"})]
-    clauses = [_after("when", tokens[:begin]), *(it for it in wheres if {"old", "new"} <= {*it})]
-    terms = (term for clause in clauses for term in _split(clause, {"and", "or"}))
-    return {tuple(sorted(token for token in term if token not in ("(", ")"))) for term in terms}
+def _aborting(trigger: Trigger) -> str:
+    """Return a trigger's text, in which each RAISE that rejects a row has the action ABORT. FAIL
+    would keep half a statement, ROLLBACK would end the revert, and IGNORE would go unnoticed."""
+    sql = trigger.sql
+    words = [*map(str.lower, lexer.tokens(sql))]
+    actions = {"fail": "ABORT", "rollback": "ABORT"}
+    if words[3] != "after":
+        actions["ignore"] = "ABORT, " + literal(f"the trigger {trigger.name} ignores it")
+    for at, (start, end) in reversed([*enumerate(lexer.spans(sql))]):
+        if words[at] in actions and words[at - 2 : at] == ["raise", "("]:
+            sql = sql[:start] + actions[words[at]] + sql[end:]
+    return sql
 
 
-def _after(keyword: str, tokens: list[str]) -> list[str]:
-    return tokens[tokens.index(keyword) + 1 :] if keyword in tokens else []
+def _without_writes(name: str, sql: str) -> str:
+    """Return a trigger's text without the statements that write. If one of those has a RAISE, its
+    verdict is unknown, so the copy rejects the row."""
+    words = [*map(str.lower, lexer.tokens(sql))]
+    starts = [start for start, _ in lexer.spans(sql)]
+    # A column, or the trigger itself, can also have the name "begin".
+    first = next(
+        at for at in range(4, len(words)) if words[at - 1] == "begin" and words[at] in _VERBS
+    )
+    parts = [sql[: starts[first]], "SELECT NULL;"]
+    while words[first] != "end":
+        following = words.index(";", first) + 1
+        if words[first] not in _WRITE_VERBS:
+            parts.append(sql[starts[first] : starts[following]])
+        elif "raise" in words[first:following]:
+            error = literal(f"the trigger {name} cannot check it without writing")
+            parts.append(f"SELECT RAISE(ABORT, {error});")
+        first = following
+    return " ".join([*parts, "END"])
 
 
-def _split(tokens: list[str], separators: set[str]) -> list[list[str]]:
-    parts = groupby(tokens, key=separators.__contains__)
-    return [[*part] for is_separator, part in parts if not is_separator]
-
-
-def _triggers_of(db: Any, table: Table) -> list[_Trigger]:
-    """Return the triggers of a table that write, in the order in which they fire."""
+def _triggers_of(db: Any, table: Table) -> list[Trigger]:
+    """Return the triggers of a table, in the order in which they fire."""
     select = (
         "SELECT name, sql FROM main.sqlite_schema "
         "WHERE type = 'trigger' AND tbl_name = ? COLLATE NOCASE"
@@ -140,20 +132,20 @@ def _triggers_of(db: Any, table: Table) -> list[_Trigger]:
         "update": f"UPDATE {name} SET {assignments}",
         "delete": f"DELETE FROM {name}",
     }
-    return [
-        _Trigger(trigger, texts[trigger], table.name, op, frozenset(writes))
-        for op, statement in statements.items()
-        for trigger, writes in _writes(db, statement, texts).items()
-    ]
+    return [it for op, sql in statements.items() for it in _fired(db, table.name, op, sql, texts)]
 
 
-def _writes(db: Any, statement: str, triggers: Collection[str]) -> dict[str, set[str]]:
-    """Compile a statement, and return the tables that each of these triggers would write."""
-    found: dict[str, set[str]] = {}
+def _fired(db: Any, table: str, op: str, statement: str, texts: Mapping[str, str]) -> list[Trigger]:
+    """Compile a statement, and return those of the triggers in ``texts`` that it would fire."""
+    fired: dict[str, Trigger] = {}
 
-    def note(action: int, table: str, _column: str, _schema: str, trigger: str | None) -> int:
-        if action in _WRITING and trigger is not None and trigger in triggers:
-            found.setdefault(trigger, set()).add(table)
+    def note(action: int, accessed: str, column: str, _schema: str, name: str | None) -> int:
+        if name is not None and name in texts:
+            fired.setdefault(name, Trigger(name, texts[name], table, op, set(), defaultdict(set)))
+            if action in _WRITING:
+                fired[name].writes.add(accessed)
+            elif action == apsw.SQLITE_READ:
+                fired[name].reads[accessed].add(column)
         return apsw.SQLITE_OK
 
     usual, db.authorizer = db.authorizer, note
@@ -161,4 +153,4 @@ def _writes(db: Any, statement: str, triggers: Collection[str]) -> dict[str, set
         db.execute(f"EXPLAIN {statement}", can_cache=False).fetchall()
     finally:
         db.authorizer = usual
-    return found
+    return [*fired.values()]

@@ -101,12 +101,7 @@ class Writes:
         """Insert the deleted rows again. Columns that were added since get their defaults."""
         if changes.table.has_separate_rowid:
             self._renumber(changes)
-        # These rows have been in the table. A CHECK that depends on the time may reject them now.
-        self._db.execute("PRAGMA ignore_check_constraints = ON")
-        try:
-            return self._insert(changes, "delete", changes.old_columns)
-        finally:
-            self._db.execute("PRAGMA ignore_check_constraints = OFF")
+        return self._insert(changes, "delete", changes.old_columns)
 
     def _renumber(self, changes: Changes) -> None:
         rowid = changes.table.rowid
@@ -159,7 +154,7 @@ class Writes:
         try:
             self._db.execute(sql, chunk)
         except apsw.ConstraintError as error:
-            if not self._db.in_transaction:  # A trigger has ended it, with RAISE(ROLLBACK).
+            if not self._db.in_transaction:  # A trigger has ended it, with OR ROLLBACK.
                 raise
             if first == last:
                 return {first: str(error)}
