@@ -27,6 +27,10 @@ SIGNS_UP = """cd saas && python manage.py shell -c '
 from torpor.django import create_tenant
 create_tenant("t-a"), create_tenant("t-b")'
 """
+MORE_SETTINGS = """
+INSTALLED_APPS += ["django.contrib.auth", "django.contrib.sessions", "django.contrib.sites"]
+DATABASES["public"] = DATABASES["default"].copy()
+"""
 DIES_AT_THE_RECORD = """cd saas && python manage.py shell -c '
 import os, signal
 from django.core.management import call_command
@@ -99,6 +103,13 @@ def test_tenants_stay_apart_in_threads_tasks_streams_and_caches(here: Project) -
     here.follow(SETS_UP)
     here.run(SIGNS_UP)
     here.run("cd saas && python manage.py shell -c 'import django_checks; django_checks.check()'")
+
+
+def test_what_comes_from_a_tenant_stays_bound_to_it(here: Project) -> None:
+    shutil.copy(Path(__file__).with_name("django_binding.py"), here.directory / "saas")
+    settings = here.directory / "saas/settings.py"
+    settings.write_text(settings.read_text() + MORE_SETTINGS)
+    here.run("cd saas && python -m pytest -q django_binding.py", DJANGO_SETTINGS_MODULE="settings")
 
 
 def test_killed_migration_is_resumed_and_one_failing_tenant_stops_no_other(

@@ -6,9 +6,10 @@ commands ``migrate_tenants`` and ``in_tenant``.
 
 Start with ``base``, which is the backend. ``scope`` knows the tenant of the running code, and
 ``tenants`` creates, lists and drops tenants. ``middleware`` chooses the tenant of a request.
+``binding`` keeps objects, signatures and cached values in their tenant.
 """
 
-from torpor.django.scope import cache_key, current_tenant, tenant
+from torpor.django.scope import current_tenant, tenant
 from torpor.django.tenants import create_tenant, drop_tenant, list_tenants
 
-__all__ = ["cache_key", "create_tenant", "current_tenant", "drop_tenant", "list_tenants", "tenant"]
+__all__ = ["create_tenant", "current_tenant", "drop_tenant", "list_tenants", "tenant"]

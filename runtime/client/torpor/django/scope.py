@@ -10,24 +10,34 @@ would then cover ``default`` and roll back nothing. The alias itself leads to an
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Generator, Iterator, MutableMapping
 from contextlib import contextmanager
 from contextvars import ContextVar
+from functools import partial
+from types import FrameType
 from typing import Any, Final
 
 from attrs import Factory, frozen
 from django.apps import apps
-from django.core.cache.backends.base import default_key_func
-from django.db import DEFAULT_DB_ALIAS, connections
+from django.core.exceptions import ImproperlyConfigured
+from django.db import DEFAULT_DB_ALIAS, ProgrammingError, connections
 from django.db.transaction import TransactionManagementError
 
 from torpor.calls import NAME, NAME_RULE
 
+Tenants = dict[str, str | None]
+"""The tenant of each alias for which one was chosen. None is the database in ``NAME``."""
+
+_UNKNOWN: Final = "?"
+"""Stands for the tenant in a thread that was started inside one, and has not entered any."""
+
 
 @frozen
 class _Scope:
-    tenants: dict[str, str]
-    """The tenant of each alias that has one."""
+    tenants: Tenants
+    outer_import: FrameType | None = None
+    """The import that was running when the block was entered."""
     caches: dict[str, dict[Any, Any]] = Factory(dict)
 
 
@@ -36,25 +46,34 @@ _scope: Final = ContextVar("torpor.django.scope", default=_OUTSIDE)
 
 
 @contextmanager
-def tenant(name: str, *, using: str = DEFAULT_DB_ALIAS) -> Generator[None]:
+def tenant(name: str | None, *, using: str = DEFAULT_DB_ALIAS) -> Generator[None]:
     """Within this block, the alias ``using`` leads to the database ``name``. This sends nothing.
 
-    A query goes to the tenant that is current when it runs. So evaluate a ``QuerySet`` inside the
-    block, and enter the block again in a thread that you start.
+    With None, the block is outside any tenant, and uses the database in ``NAME``. The objects and
+    QuerySets of a tenant raise ``django.db.ProgrammingError`` if they are used in another. Each
+    tenant also has its own signatures and cache keys.
 
     Raises:
+        ImproperlyConfigured: ``"torpor.django"`` is not in ``INSTALLED_APPS``.
         ValueError: The name is not that of a database.
         TransactionManagementError: A transaction of another tenant is open.
     """
-    if not NAME.fullmatch(name):
+    if not apps.is_installed("torpor.django"):
+        raise ImproperlyConfigured('add "torpor.django" to INSTALLED_APPS to keep tenants apart')
+    if name is not None and not NAME.fullmatch(name):
         raise ValueError(f"the tenant {name[:64]!r} is not valid: {NAME_RULE}")
     connection = connections[using]
     if not hasattr(connection, "database_of"):
         raise ValueError(f'the ENGINE of the database {using!r} is not "torpor.django"')
-    if connection.in_atomic_block and connection.database_of(name) != connection.connected_to:
+    # A transaction may leave its tenant to sign or to cache. The connection rejects a query there.
+    if (
+        name
+        and connection.in_atomic_block
+        and connection.database_of(name) != connection.connected_to
+    ):
         raise in_transaction()
     _separate_caches()
-    token = _scope.set(_Scope(_scope.get().tenants | {using: name}))
+    token = _scope.set(_Scope(_scope.get().tenants | {using: name}, _running_import()))
     try:
         yield
     finally:
@@ -62,8 +81,28 @@ def tenant(name: str, *, using: str = DEFAULT_DB_ALIAS) -> Generator[None]:
 
 
 def current_tenant(using: str = DEFAULT_DB_ALIAS) -> str | None:
-    """Return the name of the innermost :func:`tenant`, or None outside of one."""
-    return _scope.get().tenants.get(using)
+    """Return the name of the innermost :func:`tenant`, or None outside of one.
+
+    Raises:
+        django.db.ProgrammingError: This thread was started inside a tenant, and has entered none.
+    """
+    name = current_tenants().get(using)
+    if name == _UNKNOWN:
+        raise ProgrammingError(
+            "this thread was started inside a tenant, but has none itself: pass it "
+            "current_tenant(), and enter tenant() there"
+        )
+    return name
+
+
+def current_tenants() -> Tenants:
+    return _scope.get().tenants
+
+
+def key_prefix() -> str:
+    """Return a text that identifies the current tenants, and is empty outside of any."""
+    aliases = sorted(current_tenants())
+    return "".join(f"{alias}={name}/" for alias in aliases if (name := current_tenant(alias)))
 
 
 def in_transaction() -> TransactionManagementError:
@@ -73,9 +112,37 @@ def in_transaction() -> TransactionManagementError:
     )
 
 
-def cache_key(key: str, key_prefix: str, version: int) -> str:
-    """A ``KEY_FUNCTION`` for ``CACHES``, which keeps the entries of tenants apart."""
-    return f"{current_tenant() or ''}:{default_key_func(key, key_prefix, version)}"
+def is_importing() -> bool:
+    """Return whether the caller is run by an import that has begun inside the current block."""
+    return _running_import() not in (None, _scope.get().outer_import)
+
+
+def _running_import() -> FrameType | None:
+    frame = inspect.currentframe()
+    while frame is not None and frame.f_code.co_filename != "<frozen importlib._bootstrap>":
+        frame = frame.f_back
+    return frame
+
+
+def start_thread(start: Any, thread: Any) -> None:
+    """Wrap ``Thread.start``, so that a tenant's thread does not use the database in ``NAME``. The
+    thread cannot inherit the tenant, because it may be a worker that later serves others."""
+    if unknown := {alias: _UNKNOWN for alias, name in current_tenants().items() if name}:
+        thread.run = partial(_run_in, _Scope(unknown), thread.run)
+    start(thread)
+
+
+def submit_job(submit: Any, pool: Any, job: Any, /, *args: Any, **options: Any) -> Any:
+    """Wrap ``ThreadPoolExecutor.submit``, so that each job runs in the tenant that submits it."""
+    return submit(pool, partial(_run_in, _scope.get(), job), *args, **options)
+
+
+def _run_in(scope: _Scope, function: Any, /, *args: Any, **options: Any) -> Any:
+    token = _scope.set(scope)
+    try:
+        return function(*args, **options)
+    finally:
+        _scope.reset(token)
 
 
 class _ScopedCache(MutableMapping[Any, Any]):

@@ -1,0 +1,272 @@
+"""Binds what comes from a tenant to that tenant.
+
+All tenants have the same alias, the same row ids and the same ``SECRET_KEY``, so Django cannot tell
+their data apart. There are two rules:
+
+- An object in memory remembers its tenant, and raises an error if another is current when it is
+  used. This holds for model instances, QuerySets and sessions.
+- A value that leaves the process has the tenant in its key. This holds for signatures and caches.
+
+Django has a public hook only for routing. :func:`install` lists all that is wrapped besides.
+"""
+
+# Django carries no annotations.
+# pyright: basic, reportGeneralTypeIssues=false, reportAttributeAccessIssue=false, reportArgumentType=false
+
+from __future__ import annotations
+
+import hmac
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from copy import copy
+from functools import cache, partial, wraps
+from importlib import import_module
+from threading import Thread
+from types import SimpleNamespace
+from typing import Any
+
+from django.apps import apps
+from django.conf import settings
+from django.contrib.sessions.backends.base import SessionBase
+from django.core.cache.backends.base import BaseCache
+from django.core.cache.backends.db import DatabaseCache
+from django.core.cache.backends.dummy import DummyCache
+from django.db import DEFAULT_DB_ALIAS, ProgrammingError, models, router
+from django.db.models.base import Model, ModelState
+from django.db.models.query import QuerySet, RawQuerySet
+from django.db.models.sql import Query, RawQuery
+from django.utils import crypto
+from django.utils.module_loading import import_string
+
+from torpor.django import scope
+from torpor.django.compiler import SQLCompiler
+
+
+@cache
+def install() -> None:
+    """Apply the rules to this process, once. They change no result until a tenant is entered."""
+    # Django reads an instance's alias before nearly every query for it. The other lines cover the
+    # calls that do not: those with `using`, with the project's routers, or with only its key.
+    _bind_attribute(ModelState, "db", "object", lambda state: vars(state)["db"])
+    router.routers.insert(0, _Router())
+    _check_arguments(Model, "save_base", "delete", "refresh_from_db", "prepare_database_save")
+    _check_arguments(Model, "_prepare_related_fields_for_save")  # for bulk writes
+    _check_arguments(models.ForeignObject, "get_local_related_value", "get_foreign_related_value")
+    _check_arguments(QuerySet, "contains")
+    _wrap(Model, "__eq__", _equals)
+    if apps.is_installed("django.contrib.contenttypes"):
+        fields = import_module("django.contrib.contenttypes.fields")
+        _wrap(fields, "create_generic_related_manager", _create_generic_manager)
+
+    # A QuerySet's tenant is kept in its query, so that copies and subqueries have it too.
+    for kind in (QuerySet, RawQuerySet):
+        _wrap(kind, "__init__", _init_queryset)
+        _wrap(kind, "iterator", _iterate_copy)
+        kind.db = property(partial(_checked_alias, kind.db.fget))
+        _bind_attribute(kind, "_result_cache", "QuerySet's result", lambda queryset: queryset.db)
+    _wrap(QuerySet, "aiterator", _iterate_copy)
+    _wrap(Query, "combine", _inherit_from_argument)
+    _wrap(Query, "check_query_object_type", _inherit_from_argument)
+    _wrap(RawQuery, "clone", _clone_raw_query)
+    _wrap(RawQuery, "__iter__", _checked_rows)
+    _wrap(SQLCompiler, "results_iter", _checked_rows)
+    _wrap(SQLCompiler, "as_sql", _checked_sql)
+    _wrap(models.query, "prefetch_one_level", _prefetch)
+
+    _bind_attribute(SessionBase, "_SessionBase__session_key", "session", lambda _: DEFAULT_DB_ALIAS)
+    SessionBase._session = property(_session_data)
+
+    # Modules import salted_hmac by name, so replacing that function would miss the earlier ones.
+    crypto.hmac = SimpleNamespace(**vars(hmac) | {"new": _new_hmac})
+    # Unlike make_key, this attribute is also used by other packages' backends, as by django-redis.
+    BaseCache.key_func = property(
+        lambda backend: partial(_cache_key, vars(backend)["key_func"]),
+        lambda backend, function: vars(backend).update(key_func=function),
+    )
+    for backend in {import_string(options["BACKEND"]) for options in settings.CACHES.values()}:
+        if not issubclass(backend, (DatabaseCache, DummyCache)):
+            _wrap(backend, "clear", _clear_cache)
+
+    _wrap(Thread, "start", scope.start_thread)
+    _wrap(ThreadPoolExecutor, "submit", scope.submit_job)
+
+
+def _wrap(owner: Any, name: str, wrapper: Callable[..., Any]) -> None:
+    """Replace a function by ``wrapper``, which gets the original before the arguments."""
+    original = getattr(owner, name)
+
+    @wraps(original)
+    def wrapped(*args: Any, **options: Any) -> Any:
+        return wrapper(original, *args, **options)
+
+    setattr(owner, name, wrapped)
+
+
+def _require(what: str, origin: str | None, current: str | None) -> None:
+    if origin != current:
+        raise ProgrammingError(
+            f"this {what} belongs to tenant({origin!r}), but is used with tenant({current!r}): "
+            "use it inside its own tenant, or query again in this one"
+        )
+
+
+def _bind_attribute(owner: type, name: str, what: str, alias_of: Callable[[Any], str]) -> None:
+    """Make an attribute readable only in the tenant in which it was set, unless it is None."""
+
+    def write(self: Any, value: Any) -> None:
+        vars(self).update({name: value, "_torpor_tenants": scope.current_tenants()})
+
+    def read(self: Any) -> Any:
+        attributes = vars(self).copy()  # Another tenant's thread may write between two reads.
+        origin = attributes.get("_torpor_tenants", {})
+        if attributes.get(name) is not None and origin != scope.current_tenants():
+            alias = alias_of(self)
+            _require(what, origin.get(alias), scope.current_tenant(alias))
+        return attributes.get(name)
+
+    setattr(owner, name, property(read, write))
+
+
+def _origin(value: Any) -> scope.Tenants:
+    """Return the tenants to which an instance or a query is bound. Other values have none."""
+    if isinstance(value, (Query, RawQuery)):
+        return getattr(value, "_torpor_tenants", {})
+    if isinstance(value, Model) and (alias := vars(value._state).get("db")):
+        return {alias: getattr(value._state, "_torpor_tenants", {}).get(alias)}
+    return {}
+
+
+def _check_instances(*values: Any) -> None:
+    for value in values:
+        for alias, origin in _origin(value).items():
+            _require("object", origin, scope.current_tenant(alias))
+
+
+def _check_arguments(owner: type, *names: str) -> None:
+    """Make methods reject another tenant's instance, as ``self`` or as a positional argument."""
+
+    def checked(method: Any, /, *args: Any, **options: Any) -> Any:
+        _check_instances(*args)
+        return method(*args, **options)
+
+    for name in names:
+        _wrap(owner, name, checked)
+
+
+class _Router:
+    """Checks the instance of a related manager, and leaves the choice to the next router."""
+
+    def db_for_write(self, model: Any, **hints: Any) -> None:
+        _check_instances(hints.get("instance"))
+
+
+def _create_generic_manager(create: Any, *args: Any) -> type:
+    manager = create(*args)
+    _check_arguments(manager, "remove")
+    return manager
+
+
+def _equals(equals: Any, left: Any, right: Any) -> Any:
+    """Keep a set or an ``lru_cache`` from taking one tenant's row for another's with its id."""
+    if (result := equals(left, right)) is not True:
+        return result
+    return all(_origin(right).get(alias, name) == name for alias, name in _origin(left).items())
+
+
+def _query_of(queryset: Any) -> Any:
+    """Return the query without applying a deferred filter, as ``QuerySet.query`` would. The result
+    is None while a RawQuerySet is being built."""
+    return vars(queryset).get("_query" if isinstance(queryset, QuerySet) else "query")
+
+
+def _init_queryset(init: Any, queryset: Any, *args: Any, **options: Any) -> None:
+    init(queryset, *args, **options)
+    query = _query_of(queryset)
+    tenants = scope.current_tenants() | _origin(query)
+    # A module's QuerySets serve all tenants, although Django imports views in the first request.
+    if tenants != _origin(query) and not scope.is_importing():
+        if isinstance(query, RawQuery):  # The copies of a RawQuerySet share their query.
+            query = copy(query)
+            queryset.query = query
+        query._torpor_tenants = tenants
+
+
+def _inherit_from_argument(method: Any, query: Any, value: Any, *args: Any) -> Any:
+    """Bind a query to the tenant of an instance in its filter, or of a query that it absorbs."""
+    for alias, origin in _origin(value).items():
+        _require("filter", origin, _origin(query).get(alias, origin))
+    query._torpor_tenants = _origin(query) | _origin(value)
+    return method(query, value, *args)
+
+
+def _clone_raw_query(clone: Any, query: Any, using: str) -> Any:
+    cloned = clone(query, using)
+    cloned._torpor_tenants = _origin(query)
+    return cloned
+
+
+def _check_query(query: Any, alias: str) -> None:
+    if alias in (origin := _origin(query)):
+        _require("QuerySet", origin[alias], scope.current_tenant(alias))
+
+
+def _checked_alias(alias_of: Any, queryset: Any) -> str:
+    _check_instances(queryset._hints.get("instance"))
+    alias = alias_of(queryset)
+    _check_query(_query_of(queryset), alias)
+    return alias
+
+
+def _checked_sql(as_sql: Any, compiler: Any, *args: Any, **options: Any) -> Any:
+    _check_query(compiler.query, compiler.connection.alias)
+    return as_sql(compiler, *args, **options)
+
+
+def _iterate_copy(iterator: Any, queryset: Any, *args: Any, **options: Any) -> Any:
+    """Bind the iterator of a module's QuerySet now, because it queries only at its first row."""
+    if scope.current_tenants() and not _origin(_query_of(queryset)):
+        queryset = queryset._clone()
+    return iterator(queryset, *args, **options)
+
+
+def _checked_rows(rows_of: Any, source: Any, *args: Any, **options: Any) -> Iterator[Any]:
+    """Stop an iterator that has left its tenant, whose objects would be bound to the wrong one."""
+    origin = scope.current_tenant(source.using)
+
+    def checked(row: Any) -> Any:
+        _require("iterator", origin, scope.current_tenant(source.using))
+        return row
+
+    return map(checked, rows_of(source, *args, **options))
+
+
+def _prefetch(prefetch: Any, instances: Any, prefetcher: Any, lookup: Any, level: int) -> Any:
+    """Use a copy of a ``Prefetch``, because Django stores an instance in its QuerySet. That would
+    bind a module's QuerySet to the tenant of that instance."""
+    _check_instances(*instances)
+    return prefetch(instances, prefetcher, copy(lookup), level)
+
+
+def _session_data(session: Any) -> Any:
+    _ = session.session_key  # This checks the tenant, also if the data is already loaded.
+    return SessionBase._get_session(session)
+
+
+def _new_hmac(key: bytes, *args: Any, **options: Any) -> hmac.HMAC:
+    if prefix := scope.key_prefix():
+        key = hmac.digest(prefix.encode(), key, "sha256")
+    return hmac.new(key, *args, **options)
+
+
+def _cache_key(key_function: Any, *args: Any) -> Any:
+    key = key_function(*args)
+    return f"{prefix}{key}" if (prefix := scope.key_prefix()) else key
+
+
+def _clear_cache(clear: Any, *args: Any, **options: Any) -> Any:
+    if scope.key_prefix():
+        raise ProgrammingError(
+            "clear() would delete the cache entries of all tenants: delete single keys, or call it "
+            "inside tenant(None)"
+        )
+    return clear(*args, **options)
