@@ -88,6 +88,9 @@ def _value(value: Any) -> Any:
 class DatabaseFeatures(SQLiteFeatures):
     can_clone_databases = True
     test_db_allows_multiple_connections = True
+    # This sets the size of bulk batches. Django 6 would use SQLite's limit of 32,766, with which a
+    # batch of ordinary rows is too large for one request.
+    max_query_params = 999
 
 
 class DatabaseWrapper(sqlite.DatabaseWrapper):
