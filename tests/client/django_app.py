@@ -66,6 +66,11 @@ def main(address: str) -> None:
     todos.filter(owner=ada).update(price=F("price") + 1)
     assert todos.get(owner__username="ada").price == 13.5
 
+    if django.VERSION >= (6, 1):
+        assert todos.filter(owner=ada).aggregate(one=models.AnyValue("title")) == {"one": "write"}
+        ids = set(todos.values_list(models.functions.UUID4(), flat=True))
+        assert [uuid.version for uuid in ids] == [4] * 21
+
     with suppress(ZeroDivisionError), transaction.atomic():
         todos.all().delete()
         assert not todos.exists()

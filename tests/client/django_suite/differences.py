@@ -34,6 +34,15 @@ TESTS: Final = {
     "it wants a transaction to write after another one has deleted a row that it has read": (
         ".test_concurrent_delete",
     ),
+    "it lowers a limit with sqlite3's `setlimit`": (
+        ".test_max_query_params_respects_variable_limit",
+        ".test_bulk_batch_size_respects_variable_limit",
+        ".test_parameter_count_exceeds_variable_or_column_limit",
+    ),
+    "it expects no subclass in the stack of a warning": (".test_serialize_deprecation",),
+    "it allows no reference cycle, and each response of httpx has one": (
+        ".test_select_related_memory_leak",
+    ),
     "it times a parser of XML, without any database": (".test_crafted_xml_performance",),
     "times must be stored in UTC to be shown in another zone": (".test_query_convert_timezones",),
 }

@@ -7,6 +7,7 @@ import os
 from pathlib import Path
 from typing import Any
 
+import django
 from django.test.runner import DiscoverRunner
 
 DATABASES = {
@@ -19,7 +20,8 @@ DATABASES = {
 }
 SECRET_KEY = "of the tests"
 PASSWORD_HASHERS = ["django.contrib.auth.hashers.MD5PasswordHasher"]
-DEFAULT_AUTO_FIELD = "django.db.models.AutoField"
+if django.VERSION < (6,):  # as in the settings that come with the tests
+    DEFAULT_AUTO_FIELD = "django.db.models.AutoField"
 USE_TZ = False
 TEST_RUNNER = "torpor_settings.Runner"
 

@@ -89,8 +89,11 @@ class DatabaseFeatures(SQLiteFeatures):
     can_clone_databases = True
     test_db_allows_multiple_connections = True
     # This sets the size of bulk batches. Django 6 would use SQLite's limit of 32,766, with which a
-    # batch of ordinary rows is too large for one request.
+    # batch of long texts can be too large for one request.
     max_query_params = 999
+    # Django's own backend has these as functions in Python.
+    supports_bit_aggregations = False
+    supports_uuid7_function = False
 
 
 class DatabaseWrapper(sqlite.DatabaseWrapper):

@@ -40,6 +40,8 @@ class SQLCompiler(compiler.SQLCompiler):
     def compile(self, node: Any) -> Any:
         if isinstance(node, Func) and node.function in patterns.FUNCTIONS:
             pattern = patterns.FUNCTIONS[node.function]
+        elif isinstance(node, Func) and node.function == "ANY_VALUE":
+            return node.as_sql(self, self.connection, function="MIN")
         elif isinstance(node, CombinedExpression) and node.connector == node.BITXOR:
             pattern = patterns.XOR
         elif _is_sum(node):

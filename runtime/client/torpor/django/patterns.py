@@ -77,6 +77,10 @@ FUNCTIONS: Final = {
     "REPEAT": f"substr({_REPEAT}, 1, {{1}} * length({{0}}))",
     "LPAD": f"substr({_FILLING} || {{0}}, 1, {{1}})",
     "RPAD": f"substr({{0}} || {_FILLING}, 1, {{1}})",
+    "UUIDV4": (
+        "printf('%%012x4%%03x%%x%%015x', random() & 0xffffffffffff, random() & 0xfff, "
+        "8 + (random() & 3), random() & 0xfffffffffffffff)"
+    ),
 }
 XOR: Final = "(({0} | {1}) - ({0} & {1}))"
 
