@@ -432,6 +432,8 @@ def test_connection_url_is_parsed_with_all_its_options() -> None:
         "torpor://key@host/app/db",
         "torpor://:key@host/app",
         "torpor://:key@host/app/db?autocommit=no",
+        "torpor://:key@host/app/db?ca=",
+        "torpor://:key@host/app/db?ca=missing.pem",
         "torpor://:key@host/app/db?peers=other",
         "torpor://:key@host/app/db?consistency=eventual",
         "torpor://:key@host/app/db?transaction_mode=soon",

@@ -32,6 +32,7 @@ from torpor.policy import (
     Send,
     conversation,
 )
+from torpor.wire import SILENT_S
 
 ONE, TWO = "http://one:1", "http://two:2"
 
@@ -62,6 +63,10 @@ def broken(now: float) -> Failed:
 
 def late(now: float) -> Failed:
     return Failed(now, sent=True, why="no answer", late=True)
+
+
+def silent(now: float) -> Failed:
+    return broken(now + SILENT_S)
 
 
 def says(
@@ -266,6 +271,25 @@ def test_the_gateway_that_answered_is_tried_first_and_one_that_failed_last() -> 
     assert play(READ, rows, gateways=gateways, now=100.1).sent == [TWO]
     assert gateways.order(100.1) == [TWO, ONE]
     assert play(READ, unsent, rows, gateways=gateways, now=100.0 + AVOIDED + 1).sent == [TWO, ONE]
+
+
+def test_wait_for_a_silent_gateway_leaves_the_others_their_retry_timeout() -> None:
+    played = play(READ, silent, says("unavailable"), says("unavailable"), rows)
+    assert played.sent == [ONE, TWO, TWO, TWO]
+    assert played.error is None
+
+
+def test_silent_gateway_is_left_out_of_retries_even_an_hour_later() -> None:
+    gateways = Gateways([ONE, TWO])
+    assert isinstance(play(WRITE, silent, gateways=gateways).error, MayHaveCommitted)
+    assert play(READ, says("busy"), rows, gateways=gateways, now=3700.0).sent == [TWO, TWO]
+
+
+@pytest.mark.parametrize("failure", [unsent, says("unavailable")])
+def test_silent_gateway_is_tried_before_a_call_fails(failure: Any) -> None:
+    gateways = Gateways([ONE, TWO])
+    play(READ, silent, rows, gateways=gateways)
+    assert play(READ, failure, gateways=gateways, now=200.0).sent.count(ONE) >= 1
 
 
 @pytest.mark.parametrize("peers", ["http://one:1", [], ["one:8080"], ["ftp://one"]])

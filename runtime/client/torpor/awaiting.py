@@ -49,7 +49,7 @@ from torpor.values import (
     as_rows,
     as_written,
 )
-from torpor.wire import wire
+from torpor.wire import client_headers, default_tls
 
 T = TypeVar("T")
 
@@ -850,7 +850,7 @@ class AsyncClient:
         retry_timeout: Seconds for which a call is retried while every gateway fails. Each gateway
             is tried once even with 0.
         tls: The certificates to trust for https addresses. Defaults to the system's.
-        connections: The maximum number of open connections.
+        connections: The maximum number of open connections. Large requests may double it.
         schema: The number of the migration that this program needs. A statement on a database that
             lacks it raises ``Unavailable`` (``schema-behind``). ``"any"``: migrate no database.
 
@@ -872,7 +872,8 @@ class AsyncClient:
     ) -> None:
         self.app = app
         self._gateways = Gateways(peers)
-        self._transport = AsyncTransport(wire(app, peers, key, tls, connections, schema))
+        self._headers = client_headers(app, key, schema)
+        self._transport = AsyncTransport(tls or default_tls(peers), connections)
         self.timeout = timeout
         self._retry_timeout = retry_timeout
 
@@ -1061,7 +1062,9 @@ class AsyncClient:
             while True:
                 step = exchange.send(
                     await (
-                        self._transport.send(call, step) if isinstance(step, Send) else _rest(step)
+                        self._transport.send(call, step, self._headers)
+                        if isinstance(step, Send)
+                        else _rest(step)
                     )
                 )
         except StopIteration as end:

@@ -7,6 +7,7 @@ modules, because the rest of the blocking client is generated from the asynchron
 
 from __future__ import annotations
 
+import ssl
 import time
 from typing import Any, Final, Self
 
@@ -17,7 +18,7 @@ import httpx
 from torpor.calls import Call
 from torpor.policy import Answered, Failed, Send
 from torpor.upload import Upload
-from torpor.wire import Wire, failed, late, timeouts
+from torpor.wire import failed, is_large, late, options, timeouts
 
 ROLLBACK_TIMEOUT_S: Final = 1.0
 """Seconds to wait for the rollback when an exception leaves a transaction."""
@@ -90,16 +91,20 @@ class _File(httpx.AsyncByteStream):
 class AsyncTransport:
     """The HTTP connections of one client. They are opened when a request needs them."""
 
-    def __init__(self, wire: Wire) -> None:
-        self._wire = wire
-        self._http: httpx.AsyncClient | None = None
+    def __init__(self, tls: ssl.SSLContext | None, connections: int) -> None:
+        self._tls = tls
+        self._connections = connections
+        self._http: dict[bool, httpx.AsyncClient] = {}
+        """One client for large requests, and one for the others."""
 
-    async def send(self, call: Call[Any], send: Send) -> Answered | Failed:
+    async def send(self, call: Call[Any], send: Send, headers: httpx.Headers) -> Answered | Failed:
         """Send a call once, to one gateway. A failure of the network is returned, not raised."""
-        http = self._opened()
+        deadline = time.monotonic() + send.timeout
+        http = self._opened(large=is_large(call))
+        headers = httpx.Headers({**headers, **call.headers})
         path, limit = send.peer + call.path, timeouts(send.timeout)
         request = http.build_request(
-            call.method, path, content=call.body, headers=call.headers, timeout=limit
+            call.method, path, content=call.body, headers=headers, timeout=limit
         )
         request.stream = _Body(call.body) if call.upload is None else _File(call.upload)
         try:
@@ -109,17 +114,20 @@ class AsyncTransport:
                 time.monotonic(), response.status_code, response.headers, response.content
             )
         except httpx.RequestError as error:
-            return failed(error, time.monotonic())
+            return failed(error, time.monotonic(), deadline)
         except TimeoutError:
             return late(time.monotonic())
 
     async def aclose(self) -> None:
         """Close all connections. A later request opens new ones."""
-        opened, self._http = self._http, None
-        if opened is not None:
-            await opened.aclose()
+        opened, self._http = self._http, {}
+        for http in opened.values():
+            await http.aclose()
 
-    def _opened(self) -> httpx.AsyncClient:
-        if self._http is None:
-            self._http = httpx.AsyncClient(**self._wire.options())
-        return self._http
+    def _opened(self, *, large: bool) -> httpx.AsyncClient:
+        if large not in self._http:
+            transport = httpx.AsyncHTTPTransport(
+                **options(self._tls, self._connections, large=large)
+            )
+            self._http[large] = httpx.AsyncClient(transport=transport, trust_env=False)
+        return self._http[large]

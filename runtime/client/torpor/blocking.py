@@ -48,7 +48,7 @@ from torpor.values import (
     as_rows,
     as_written,
 )
-from torpor.wire import wire
+from torpor.wire import client_headers, default_tls
 
 T = TypeVar("T")
 
@@ -836,7 +836,7 @@ class Client:
         retry_timeout: Seconds for which a call is retried while every gateway fails. Each gateway
             is tried once even with 0.
         tls: The certificates to trust for https addresses. Defaults to the system's.
-        connections: The maximum number of open connections.
+        connections: The maximum number of open connections. Large requests may double it.
         schema: The number of the migration that this program needs. A statement on a database that
             lacks it raises ``Unavailable`` (``schema-behind``). ``"any"``: migrate no database.
 
@@ -858,7 +858,8 @@ class Client:
     ) -> None:
         self.app = app
         self._gateways = Gateways(peers)
-        self._transport = Transport(wire(app, peers, key, tls, connections, schema))
+        self._headers = client_headers(app, key, schema)
+        self._transport = Transport(tls or default_tls(peers), connections)
         self.timeout = timeout
         self._retry_timeout = retry_timeout
 
@@ -1046,7 +1047,9 @@ class Client:
             step = next(exchange)
             while True:
                 step = exchange.send(
-                    self._transport.send(call, step) if isinstance(step, Send) else _rest(step)
+                    self._transport.send(call, step, self._headers)
+                    if isinstance(step, Send)
+                    else _rest(step)
                 )
         except StopIteration as end:
             return end.value

@@ -7,8 +7,11 @@ generated modules use it wherever their sources use that one.
 from __future__ import annotations
 
 import contextlib
+import os
+import ssl
 import threading
 import time
+from collections.abc import Generator
 from typing import Any
 
 import httpx
@@ -16,7 +19,7 @@ import httpx
 from torpor.calls import Call
 from torpor.errors import Problem, Refused
 from torpor.policy import Answered, Failed, Send
-from torpor.wire import Wire, failed, late, timeouts
+from torpor.wire import failed, is_large, late, options, timeouts
 
 
 class TransactionLock:
@@ -55,24 +58,42 @@ def close_scope() -> contextlib.nullcontext[None]:
     return contextlib.nullcontext()
 
 
+def http_client(tls: ssl.SSLContext | None, *, large: bool = False) -> httpx.Client:
+    """Return an httpx client with one connection."""
+    transport = httpx.HTTPTransport(**options(tls, 1, large=large))
+    return httpx.Client(transport=transport, trust_env=False)
+
+
 class Transport:
-    """The HTTP connections of one client. They are opened when a request needs them, and threads
-    can share them."""
+    """A pool of HTTP connections, which is safe across threads and forks.
 
-    def __init__(self, wire: Wire) -> None:
-        self._wire = wire
-        self._opening = threading.Lock()
-        self._http: httpx.Client | None = None
+    Each request has an httpx client to itself. In a shared one, a thread that removes expired
+    connections can close the one that another thread has just begun to use."""
 
-    def send(self, call: Call[Any], send: Send) -> Answered | Failed:
+    def __init__(self, tls: ssl.SSLContext | None, connections: int) -> None:
+        self._tls = tls
+        self._connections = connections
+        self._permits = threading.Semaphore(connections)
+        self._idle: list[httpx.Client] = []
+        self._pid = os.getpid()
+
+    def send(self, call: Call[Any], send: Send, headers: httpx.Headers) -> Answered | Failed:
         """Send a call once, to one gateway. A failure of the network is returned, not raised."""
         deadline = time.monotonic() + send.timeout
+        headers = httpx.Headers({**headers, **call.headers})
         path, limit = send.peer + call.path, timeouts(send.timeout)
-        http, content = self._opened(), call.upload.pieces() if call.upload else call.body
+        content = call.upload.pieces() if call.upload else call.body
         try:
-            with http.stream(
-                call.method, path, content=content, headers=call.headers, timeout=limit
-            ) as response:
+            with (
+                self._borrowed(send.timeout, large=is_large(call)) as http,
+                http.stream(
+                    call.method,
+                    path,
+                    content=content,
+                    headers=headers,
+                    timeout=limit,
+                ) as response,
+            ):
                 # httpx limits only the time of each read, so a response that arrives slowly has to
                 # be checked against the deadline here.
                 parts: list[bytes] = []
@@ -84,17 +105,35 @@ class Transport:
                 time.monotonic(), response.status_code, response.headers, b"".join(parts)
             )
         except httpx.RequestError as error:
-            return failed(error, time.monotonic())
+            return failed(error, time.monotonic(), deadline)
 
     def close(self) -> None:
-        """Close all connections. A later request opens new ones."""
-        with self._opening:
-            opened, self._http = self._http, None
-        if opened is not None:
-            opened.close()
+        """Close all connections, and those in use afterwards. A later request opens new ones."""
+        idle, self._idle = self._idle, []
+        with contextlib.suppress(IndexError):
+            while True:
+                idle.pop().close()
 
-    def _opened(self) -> httpx.Client:
-        with self._opening:
-            if self._http is None:
-                self._http = httpx.Client(**self._wire.options())
-            return self._http
+    @contextlib.contextmanager
+    def _borrowed(self, timeout: float, *, large: bool) -> Generator[httpx.Client]:
+        if self._pid != os.getpid():
+            # On its parent's sockets, a child would read the parent's responses. Closing its
+            # copies sends nothing.
+            self.close()
+            self._permits = threading.Semaphore(self._connections)
+            self._pid = os.getpid()
+        if not self._permits.acquire(timeout=timeout):
+            raise httpx.PoolTimeout("all connections of this client are in use")
+        idle = [] if large else self._idle
+        try:
+            http = idle.pop()
+        except IndexError:
+            http = http_client(self._tls, large=large)
+        try:
+            yield http
+        finally:
+            if idle is self._idle:
+                idle.append(http)
+            else:
+                http.close()
+            self._permits.release()

@@ -31,6 +31,7 @@ from torpor.dbapi_errors import (
 )
 from torpor.dsn import parsed
 from torpor.session import Session
+from torpor.shared import SharedClient, trusting
 
 __all__ = [
     "BINARY",
@@ -122,6 +123,7 @@ def connect(
     database: str = "",
     key: str = "",
     peers: Sequence[str] = (),
+    ca: str | None = None,
     autocommit: bool | None = None,
     isolation_level: str | None = "",
     timeout: float = 40.0,
@@ -129,7 +131,7 @@ def connect(
     foreign_keys: bool | None = None,
     must_exist: bool = False,
     check_same_thread: bool = True,  # noqa: ARG001
-    client_factory: Callable[..., Client] = Client,
+    client_factory: Callable[..., Client] = SharedClient,
 ) -> Connection:
     """Open a connection to one database. This sends nothing yet.
 
@@ -140,6 +142,7 @@ def connect(
         database: The database's name.
         key: An API key of the application.
         peers: Gateway addresses, as ``http://host:port``.
+        ca: The path of the only CA certificate to trust for https addresses.
         autocommit: As in sqlite3. By default INSERT, UPDATE and DELETE begin a transaction. With
             ``False`` every statement does, so that reads and writes are serializable together. With
             ``True`` only BEGIN does.
@@ -151,13 +154,14 @@ def connect(
         must_exist: A read fails if the database does not exist. By default such a database reads as
             an empty one. Only a write that succeeds creates it.
         check_same_thread: Ignored. It is accepted for code written for sqlite3.
-        client_factory: Builds the underlying client.
+        client_factory: Builds the underlying client. By default, all connections of a process to
+            the same gateways share their sockets.
 
     Returns:
         The connection. Threads must not use it at the same time.
 
     Raises:
-        InterfaceError: The address or an option is malformed.
+        InterfaceError: The address or an option is malformed, or the CA cannot be read.
     """
     try:
         if dsn is not None:
@@ -165,10 +169,13 @@ def connect(
             app, database, key, peers = where.app, where.database, where.key, where.peers
             autocommit = autocommit if where.autocommit is None else where.autocommit
             isolation_level = where.transaction_mode or isolation_level
+            ca = where.ca or ca
             timeout = where.timeout or timeout
             consistency = where.consistency or consistency
             foreign_keys = foreign_keys if where.foreign_keys is None else where.foreign_keys
-        client = client_factory(app, peers, key, timeout=timeout)
+        if ca and not all(peer.startswith("https://") for peer in peers):
+            raise ValueError("ca needs TLS: use https addresses, or tls=true")
+        client = client_factory(app, peers, key, timeout=timeout, **trusting(ca))
         session = Session(database, consistency=consistency, must_exist=must_exist)
         if foreign_keys is not None:
             drive(client, session.set_foreign_keys(foreign_keys))

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import datetime as dt
+import sqlite3
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from types import TracebackType
@@ -31,6 +32,7 @@ RowFactory: TypeAlias = "Callable[[Cursor, tuple[Value, ...]], Any]"
 _BEGIN: Final = {
     level: next(split(f"BEGIN {level}")) for level in ("", "DEFERRED", "IMMEDIATE", "EXCLUSIVE")
 }
+_LIMITS: Final = {sqlite3.SQLITE_LIMIT_COLUMN: 2000, sqlite3.SQLITE_LIMIT_VARIABLE_NUMBER: 32766}
 _BATCH: Final = 500
 """The most statements in one request of ``executemany`` or ``executescript``."""
 _BATCH_CHARACTERS: Final = 200_000
@@ -104,6 +106,13 @@ class Connection:
         if self._session is None:
             raise ProgrammingError("Cannot operate on a closed database.")
         return self._session
+
+    def getlimit(self, category: int) -> int:
+        """Return the server's ``SQLITE_LIMIT_COLUMN`` or ``SQLITE_LIMIT_VARIABLE_NUMBER``, as in
+        sqlite3. Raises :class:`ProgrammingError` for any other category."""
+        if category not in _LIMITS:
+            raise ProgrammingError("only the limits on columns and on parameters are known")
+        return _LIMITS[category]
 
     def drive(self, exchange: Exchange[T]) -> T:
         """Run an exchange of :attr:`session`, and return its result."""

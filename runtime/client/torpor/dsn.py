@@ -3,7 +3,7 @@
 It has the form ``torpor://:KEY@HOST:PORT/APP/DATABASE``. Options follow after a question mark:
 ``peer=HOST:PORT`` (another gateway, any number of them), ``tls=true``, ``autocommit=true``,
 ``timeout=SECONDS``, ``consistency=strong``, ``transaction_mode=immediate``,
-``foreign_keys=false``.
+``foreign_keys=false``, ``ca=FILE`` (TLS, with this CA as the only trusted one).
 
 The key is the password, because that is what frameworks hide in logs and error reports.
 
@@ -39,6 +39,8 @@ class Where:
     transaction_mode: str | None = None
     """The word after BEGIN, in upper case."""
     foreign_keys: bool | None = None
+    ca: str | None = None
+    """The path of the CA's certificate."""
 
 
 def parsed(dsn: str, key: str = "") -> Where:
@@ -74,13 +76,16 @@ def where(
     consistency: Consistency | None = None
     mode: str | None = None
     foreign_keys: bool | None = None
-    scheme = "http"
+    tls: bool | None = None
+    ca: str | None = None
     for name, value in query:
         match name:
             case "peer":
                 others.append(value)
             case "tls":
-                scheme = "https" if _switch(name, value) else "http"
+                tls = _switch(name, value)
+            case "ca" if value:
+                ca = value
             case "autocommit":
                 autocommit = _switch(name, value)
             case "timeout":
@@ -95,11 +100,14 @@ def where(
                 foreign_keys = _switch(name, value)
             case _:
                 raise ValueError(f"{name}={value} is not understood")
+    if ca and tls is False:
+        raise ValueError("ca needs TLS: remove tls=false")
+    scheme = "https" if tls or ca else "http"
     bracketed = f"[{host}]" if ":" in host else host
     peers = (f"{bracketed}:{port or DEFAULT_PORT}", *others)
     addresses = tuple(f"{scheme}://{peer}" for peer in peers)
     return Where(
-        app, database, key, addresses, autocommit, timeout, consistency, mode, foreign_keys
+        app, database, key, addresses, autocommit, timeout, consistency, mode, foreign_keys, ca
     )
 
 

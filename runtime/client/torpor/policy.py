@@ -54,6 +54,10 @@ LONGEST_PAUSE: Final = 1.0
 part of it keeps clients apart."""
 AVOIDED: Final = 2.0
 """A gateway that has failed is tried last for this many seconds."""
+_COSTLY_S: Final = 1.0
+"""A gateway is silent once a try ends without a response after this long, or at its timeout."""
+_VAGUE: Final = ("unreachable", "broken", "stopping", "not-a-member")
+"""Problems of one gateway, which say nothing about the database."""
 TRIES: Final = 10
 """How often ``atomically`` runs a transaction by default."""
 _FIRST_CONFLICT_PAUSE: Final = 0.005
@@ -104,8 +108,8 @@ Conversation: TypeAlias = Generator[Send | Pause, Answered | Failed | Rested, T]
 class Gateways:
     """The gateways of a client, and the order in which to try them.
 
-    The one that answered last comes first, and those that have just failed come last. All threads
-    and tasks of a client share this object, so each change is a single assignment.
+    The one that answered last comes first, those that have just failed come later, and silent ones
+    come last. Threads and tasks share this object, so each change is a single operation.
     """
 
     def __init__(self, peers: Sequence[str]) -> None:
@@ -121,13 +125,20 @@ class Gateways:
         self._peers = tuple(dict.fromkeys(peer.rstrip("/") for peer in peers))
         self._first = self._peers[0]
         self._failed: dict[str, float] = {}
+        self.silent: set[str] = set()
+        """A gateway stays here until it responds. After an expiry, calls would wait again."""
 
     def order(self, now: float) -> list[str]:
-        return sorted(self._rotated(), key=lambda peer: self._failed.get(peer, now) > now)
+        return sorted(
+            self._rotated(),
+            key=lambda peer: (peer in self.silent, self._failed.get(peer, now) > now),
+        )
 
     def copy(self) -> Gateways:
         """Return the same gateways in the present order, which then changes independently."""
-        return Gateways(self._rotated())
+        copied = Gateways(self._rotated())
+        copied.silent = self.silent.copy()
+        return copied
 
     def _rotated(self) -> list[str]:
         at = self._peers.index(self._first)
@@ -168,12 +179,26 @@ def conversation(
     pause = FIRST_PAUSE * (1 + chance)
     doubt = False  # This becomes true once an earlier try may have committed.
     latest: dict[str, Problem] = {}
+    known_silent = gateways.silent.copy()
     while True:
         problem = None
         for peer in gateways.order(now):
+            # While other gateways ask for a retry, a silent one is left for the last round.
+            if peer in gateways.silent and problem is not None and problem.type not in _VAGUE:
+                if now + _backoff(pause, problem) <= retry_deadline:
+                    continue
+            began = now
             outcome = yield Send(peer, deadline - now)
             assert not isinstance(outcome, Rested)
             now = outcome.now
+            if isinstance(outcome, Answered):
+                gateways.silent.discard(peer)
+            elif now >= min(began + _COSTLY_S, deadline):
+                gateways.silent.add(peer)
+                if peer not in known_silent:
+                    # The other nodes may have to elect a leader, so they get their full time.
+                    known_silent.add(peer)
+                    retry_deadline = min(now + retry_timeout, deadline)
             if isinstance(outcome, Answered) and 200 <= outcome.status < 300:
                 gateways.answered(peer)
                 return _read(call, peer, outcome)
@@ -194,7 +219,7 @@ def conversation(
                     problem if problem.type == "unreachable" else evolve(problem, type="timeout")
                 )
         assert problem is not None  # There is at least one gateway, so at least one try has failed.
-        wait = max(pause, problem.retry_after or 0.0)
+        wait = _backoff(pause, problem)
         if now + wait > retry_deadline:
             raise error_of(problem)
         now = (yield Pause(wait)).now
@@ -209,11 +234,14 @@ def pauses(tries: int) -> Iterator[float | None]:
         yield random.uniform(0, longest) if n + 1 < tries else None
 
 
+def _backoff(pause: float, problem: Problem) -> float:
+    return max(pause, problem.retry_after or 0.0)
+
+
 def _information(problem: Problem) -> int:
     """Rank a problem by how much it says about the database. A report that one gateway is down
     ranks lowest."""
-    vague = ("unreachable", "broken", "stopping", "not-a-member")
-    return vague.index(problem.type) if problem.type in vague else len(vague)
+    return _VAGUE.index(problem.type) if problem.type in _VAGUE else len(_VAGUE)
 
 
 def _read(call: Call[T], peer: str, answer: Answered) -> T:

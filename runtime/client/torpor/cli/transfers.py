@@ -14,13 +14,14 @@ from typing import BinaryIO, Final, cast
 import httpx
 
 from torpor import calls
+from torpor.blocking_io import http_client
 from torpor.cli.errors import Failed, Unusable
 from torpor.cli.files import sync_name
 from torpor.cli.progress import progress
 from torpor.cli.target import Target, failed
 from torpor.errors import error_of
 from torpor.policy import Answered, problem_of
-from torpor.wire import timeouts, wire
+from torpor.wire import client_headers, default_tls, timeouts
 
 LONGEST_S: Final = 86_400.0
 """The timeout of a transfer in seconds, which is the largest ``gateway.transfer_timeout``. It must
@@ -51,13 +52,15 @@ def _fetch(target: Target, into: BinaryIO, at: str | None) -> int:
     only one try, at the first gateway, which has just responded if there are several."""
     call = calls.backup(target.database, at)
     url = target.gateways.urls[0]
-    spoken = wire(target.app, [url], target.gateways.key, target.gateways.tls, 1)
+    headers = client_headers(target.app, target.gateways.key)
     size = 0
     try:
         with (
             progress(f"Exporting {target.app}/{target.database}", unit="bytes") as advance,
-            httpx.Client(**spoken.options()) as http,
-            http.stream(call.method, url + call.path, timeout=timeouts(LONGEST_S)) as answer,
+            http_client(target.gateways.tls or default_tls([url])) as http,
+            http.stream(
+                call.method, url + call.path, headers=headers, timeout=timeouts(LONGEST_S)
+            ) as answer,
         ):
             if answer.status_code != 200:
                 outcome = Answered(

@@ -28,6 +28,7 @@ from torpor.django.client import DatabaseClient
 from torpor.django.creation import IS_TEST, DatabaseCreation
 from torpor.django.operations import DatabaseOperations
 from torpor.dsn import Where, parsed
+from torpor.shared import SharedClient, trusting
 
 _CONVERTERS: Final = {
     "bool": "1".__eq__,
@@ -126,12 +127,16 @@ class DatabaseWrapper(sqlite.DatabaseWrapper):
 
     @property
     def torpor(self) -> Client:
-        """The client of the application. All tenants share its HTTP connections."""
+        """The client of the application. The whole process shares its HTTP connections."""
         if self._torpor is None:
             address, options = self.address, self.settings_dict["OPTIONS"]
             timeout = address.timeout or options.get("timeout", 40.0)
-            factory = options.get("client_factory", Client)
-            self._torpor = factory(address.app, address.peers, address.key, timeout=timeout)
+            factory = options.get("client_factory", SharedClient)
+            try:
+                tls = trusting(address.ca)
+            except ValueError as error:
+                raise ImproperlyConfigured(str(error)) from None
+            self._torpor = factory(address.app, address.peers, address.key, timeout=timeout, **tls)
         assert self._torpor is not None
         return self._torpor
 

@@ -23,5 +23,7 @@ class DatabaseClient(BaseDatabaseClient):
         command = [sys.executable, "-P", "-m", "torpor", "--url", url, "sql"]
         # The key is in the environment, because other users can read a command's arguments.
         environment = os.environ | {"TORPOR_URL": url, "TORPOR_KEY": address.key}
+        if address.ca:
+            environment["SSL_CERT_FILE"] = address.ca
         arguments = [f"{address.app}/{database}", *parameters]
         subprocess.run([*command, *arguments], env=environment, check=True)

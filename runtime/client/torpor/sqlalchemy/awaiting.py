@@ -8,12 +8,12 @@ synchronous connection is used as it is, but with a client that waits in this wa
 
 from __future__ import annotations
 
+import ssl
 from collections.abc import Sequence
 from typing import Any, Self, TypeVar, cast
 
 import anyio
 from sqlalchemy.dialects.sqlite.base import SQLiteExecutionContext
-from sqlalchemy.engine.interfaces import DBAPIModule
 from sqlalchemy.pool import AsyncAdaptedQueuePool
 from sqlalchemy.util import await_only
 from sqlalchemy.util.concurrency import greenlet_spawn, in_greenlet
@@ -21,19 +21,37 @@ from sqlalchemy.util.concurrency import greenlet_spawn, in_greenlet
 from torpor import dbapi
 from torpor.awaiting import AsyncClient
 from torpor.awaiting_io import ROLLBACK_TIMEOUT_S
-from torpor.blocking import Client
 from torpor.calls import Call
+from torpor.shared import SharedClient, cluster_of
 from torpor.sqlalchemy.dialect import TorporDialect
 
 T = TypeVar("T")
 
 
-class _Client(Client):
+class _AsyncClient(AsyncClient):
+    """A client that shares the process's certificates and list of gateways. It has its own socket,
+    because that belongs to one event loop, and the engine's pool has to close it there."""
+
+    def __init__(
+        self,
+        app: str,
+        peers: Sequence[str],
+        key: str,
+        *,
+        timeout: float,
+        tls: ssl.SSLContext | None = None,
+    ) -> None:
+        cluster = cluster_of(peers, tls)
+        super().__init__(app, peers, key, timeout=timeout, tls=cluster.tls)
+        self._gateways = cluster.gateways
+
+
+class _Client(SharedClient):
     """A client that lets other tasks run while it waits. It must be used in a greenlet."""
 
-    def __init__(self, app: str, peers: Sequence[str], key: str, *, timeout: float) -> None:
-        super().__init__(app, peers, key, timeout=timeout)
-        self._awaited = AsyncClient(app, peers, key, timeout=timeout)
+    def __init__(self, app: str, peers: Sequence[str], key: str, **options: Any) -> None:
+        super().__init__(app, peers, key, **options)
+        self._awaited = _AsyncClient(app, peers, key, **options)
 
     def request(self, call: Call[T], timeout: float | None = None) -> T:
         return await_only(self._awaited.request(call, timeout))
@@ -86,8 +104,8 @@ class AsyncTorporDialect(TorporDialect):
     supports_statement_cache = True
 
     @classmethod
-    def import_dbapi(cls) -> DBAPIModule:
-        return cast("DBAPIModule", _Module())
+    def import_dbapi(cls) -> Any:
+        return _Module()
 
     @classmethod
     def get_pool_class(cls, url: Any) -> Any:  # noqa: ARG003 (SQLAlchemy gives it)

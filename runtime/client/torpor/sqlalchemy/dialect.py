@@ -17,7 +17,6 @@ from typing import Any, Final, cast
 from sqlalchemy import exc
 from sqlalchemy.dialects.sqlite.base import SQLiteDialect
 from sqlalchemy.engine import URL, Connection
-from sqlalchemy.engine.interfaces import DBAPIModule
 
 from torpor import dbapi
 from torpor.dsn import where
@@ -38,8 +37,8 @@ class TorporDialect(SQLiteDialect):
         self._default = SERIALIZABLE
 
     @classmethod
-    def import_dbapi(cls) -> DBAPIModule:
-        return cast("DBAPIModule", dbapi)
+    def import_dbapi(cls) -> Any:
+        return dbapi
 
     def create_connect_args(self, url: URL) -> tuple[list[Any], dict[str, Any]]:
         """Convert the URL to the arguments of ``connect``. Raises ArgumentError if the URL is
@@ -61,6 +60,7 @@ class TorporDialect(SQLiteDialect):
             "peers": found.peers,
         }
         given |= {"autocommit": bool(found.autocommit)}
+        given |= {} if found.ca is None else {"ca": found.ca}
         given |= {} if found.timeout is None else {"timeout": found.timeout}
         given |= {} if found.consistency is None else {"consistency": found.consistency}
         given |= {
