@@ -41,7 +41,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help install dev rqlited disk-tools test-tools django-tests run test check test-slow newest-python test-newest test-real long lint types format pages client docs console-libraries screenshot fuzz fuzz-parsers mutants seeds lives chaos power storm soak bench lock dist clean distclean
+.PHONY: help install dev rqlited disk-tools test-tools django-tests run test check test-slow newest-python test-newest test-oldest test-real long lint types format pages client docs console-libraries screenshot fuzz fuzz-parsers mutants seeds lives chaos power storm soak bench lock dist clean distclean
 
 help: ## This list
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1\t/p' $(firstword $(MAKEFILE_LIST)) | expand -t 18
@@ -75,8 +75,14 @@ newest-python: $(UV)
 	@[ -x $(NEWEST)/conda/bin/python ] || micromamba create --quiet --yes --prefix $(abspath $(NEWEST))/conda --channel conda-forge python=3.13
 	@$(MAKE) --no-print-directory dev VENV=$(NEWEST)/venv PYTHON=$(NEWEST)/conda/bin/python
 
-test-newest: newest-python ## The smoke tests on Python 3.13 from conda-forge (needs micromamba)
-	$(NEWEST)/venv/bin/python -m pytest tests/test_smoke.py
+# These tests run at both ends of the ranges of Django and SQLAlchemy in runtime/client/pyproject.toml.
+FRAMEWORKS := $(wildcard tests/examples/test_django*.py) tests/client/test_tutorials.py tests/client/test_sqlalchemy.py -k "not pytest_fixtures"
+
+test-newest: newest-python ## The smoke tests, and the newest Django and SQLAlchemy, on Python 3.13 from conda-forge (needs micromamba)
+	$(NEWEST)/venv/bin/python -m pytest tests/test_smoke.py $(FRAMEWORKS)
+
+test-oldest: dev $(VENV)/.oldest ## The examples with the oldest Django and SQLAlchemy that the client allows
+	PYTHONPATH=$(abspath $(VENV))/oldest $(PY) -m pytest $(FRAMEWORKS)
 
 test-real: dev test-tools ## The other tests with real processes: clusters, other projects' clients, the browser
 	$(REAL) --tier real $(ARGS)
@@ -194,6 +200,10 @@ $(VENV)/.dev: $(LOCK)/dev.txt $(LOCK)/build.txt $(PROJECTS) | $(UV)
 
 $(VENV)/.mutants: $(LOCK)/mutants.txt $(VENV)/.dev
 	@$(INSTALL) --requirement $<
+	@touch $@
+
+$(VENV)/.oldest: $(LOCK)/oldest.txt | $(UV)
+	@$(INSTALL) --target $(VENV)/oldest --requirement $<
 	@touch $@
 
 # An environment of its own, so that its versions need not agree with those of the node.

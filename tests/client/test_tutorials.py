@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
 import sys
 from pathlib import Path
@@ -12,13 +11,10 @@ import trio
 
 from tests.gateway.gateway_world import World
 
-ROOT = Path(__file__).parents[2]
-
 
 async def output_of(program: str, address: str) -> str:
     done = await trio.run_process(
         [sys.executable, str(Path(__file__).with_name(program)), address],
-        env=os.environ | {"PYTHONPATH": str(ROOT)},
         capture_stdout=True,
         stderr=subprocess.STDOUT,
         check=False,
