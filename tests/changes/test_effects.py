@@ -22,6 +22,7 @@ SCHEMA = """
     CREATE TRIGGER indexed AFTER INSERT ON posts BEGIN INSERT INTO search VALUES (new.body); END;
     INSERT INTO users VALUES (1, 'a', 1), (2, 'b', 2);
     INSERT INTO posts VALUES (1, 1, 'x'), (2, 1, 'y'), (3, 2, 'z')"""
+USES_UP_IDS = "INSERT OR IGNORE INTO users VALUES (9223372036854775807, 'a', 0)"
 
 
 @pytest.fixture
@@ -184,6 +185,7 @@ def test_reads_that_follow_a_dry_run_in_its_group_see_nothing_of_it(
         ("UPDATE sqlite_stat1 SET stat = 9 WHERE tbl = 'posts'", {"sqlite_stat1": (0, 1, 0)}),
         ("INSERT INTO posts VALUES (4, 1, 'new')", {"posts": (1, 0, 0), "search": (1, 0, 0)}),
         ("DROP TABLE IF EXISTS main.USERS", {"users": (0, 0, 2)}),
+        (USES_UP_IDS, {"sqlite_sequence": (0, 1, 0)}),
         ("DROP TABLE search", {"search": (0, 0, 3)}),
         ("CREATE TEMP TABLE users (a); DROP TABLE users; CREATE TABLE t (a)", {}),
         ("EXPLAIN DROP TABLE users; CREATE TABLE t (a)", {}),
@@ -270,6 +272,7 @@ def test_transactions_within_the_row_limit_commit(db: Logged, sql: str) -> None:
             "would change 4 rows",
         ),
         ("UPDATE sqlite_sequence SET seq = 9223372036854775807", "may not change sqlite_sequence"),
+        (USES_UP_IDS, "may not change sqlite_sequence"),
         ("DELETE FROM search WHERE rowid = 1", "cannot be counted"),
         ("BEGIN; UPDATE users SET n = 0; DELETE FROM search; COMMIT", "cannot be counted"),
         ("DROP TABLE log", "schema"),

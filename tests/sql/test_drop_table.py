@@ -95,6 +95,13 @@ LOSSY = ";".join(REBUILD).replace("FROM users", "FROM users WHERE age > 18")
     "script",
     [
         LOSSY,
+        f"{LOSSY}; SELECT * FROM missing",
+        f"{LOSSY}; BEGIN; ROLLBACK",
+        LOSSY.replace(REBUILD[2], "BEGIN; DROP TABLE users; COMMIT"),
+        f"BEGIN; {LOSSY}; ALTER TABLE users RENAME TO people; COMMIT",
+        f"BEGIN; {LOSSY}; DROP TABLE old; COMMIT".replace(
+            REBUILD[2], "ALTER TABLE users RENAME TO old"
+        ),
         f"BEGIN; {LOSSY}; COMMIT; INSERT INTO users (email) VALUES ('would inherit a post')",
         f"SAVEPOINT s; {LOSSY}; RELEASE s; INSERT INTO users (email) VALUES ('so would this')",
         f"PRAGMA case_sensitive_like = ON; BEGIN; {LOSSY}; {LOSSY.replace('age', '19')}; COMMIT",
@@ -102,7 +109,7 @@ LOSSY = ";".join(REBUILD).replace("FROM users", "FROM users WHERE age > 18")
 )
 def test_rebuild_that_loses_a_parent_changes_nothing(sandbox: Sandbox, script: str) -> None:
     write(sandbox, family())
-    assert "the row (id = 2) of posts has no parent in Users" in write(sandbox, script)
+    assert ") of posts has no parent in" in write(sandbox, script)
     assert rows_of(sandbox.read("SELECT name FROM users")) == [("Ada",), ("Bo",)]
 
 
@@ -112,7 +119,7 @@ def test_rebuild_that_loses_a_parent_changes_nothing(sandbox: Sandbox, script: s
         f"PRAGMA foreign_keys = OFF; BEGIN; {LOSSY}; COMMIT",
         f"BEGIN; {LOSSY}; DELETE FROM posts WHERE author = 2; COMMIT",
         f"BEGIN; SAVEPOINT s; {LOSSY}; RELEASE s; INSERT INTO users VALUES (2, 'bo@x'); COMMIT",
-        f"BEGIN; DELETE FROM posts; {LOSSY}; ROLLBACK",
+        f"BEGIN; DELETE FROM posts; {LOSSY}; ROLLBACK; UPDATE users SET age = 1",
         "BEGIN; DROP TABLE users; COMMIT",
     ],
 )

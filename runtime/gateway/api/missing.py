@@ -29,6 +29,7 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from runtime.changes.operations import Preview
+from runtime.gateway.api.statements import COMMIT
 from runtime.gateway.routing.executor import Executor
 from runtime.requests.calls import Call
 from runtime.requests.problems import ApiError
@@ -83,7 +84,9 @@ def _may_create(executor: Executor, call: Call) -> bool:
     return executor.config.writes_create and caller.may("write") and not caller.incarnation
 
 
-def _has_written(request: Request, rehearsed: Outcome) -> bool:
+async def _has_written(
+    executor: Executor, call: Call, request: Request, control: list[Statement], rehearsed: Outcome
+) -> bool:
     """Return whether a request has committed a change in its rehearsal, or has made one in a
     transaction that stays open. Only such a request creates its database."""
     verbs = [statement.verb for statement in request.statements]
@@ -93,8 +96,15 @@ def _has_written(request: Request, rehearsed: Outcome) -> bool:
         return True
     if not rehearsed.in_transaction or rehearsed.state is None or request.state is None:
         return False
-    has_changed_rows = rehearsed.state.total_changes != request.state.total_changes
-    return has_changed_rows or not _DEFINING.isdisjoint(verbs[: len(rehearsed.results)])
+    if rehearsed.state.total_changes != request.state.total_changes:
+        return True
+    succeeded = len(rehearsed.results)
+    if _DEFINING.isdisjoint(verbs[:succeeded]):
+        return False
+    # Only a commit shows whether a statement such as DROP TABLE IF EXISTS has changed anything.
+    committing = replace(request, statements=[*request.statements[:succeeded], COMMIT])
+    committed = await _rehearse(executor, call, committing, control)
+    return committed.error is not None or committed.preview != _NO_CHANGE
 
 
 async def _resume(
@@ -126,8 +136,9 @@ async def _without_database(
         # A local copy keeps the pages that it gets, so they must be those of a real database.
         raise _needs_database(request, "a local copy")
 
-    outcome = await _rehearse(executor, call, request, _control(earlier))
-    if _has_written(request, outcome):
+    control = _control(earlier)
+    outcome = await _rehearse(executor, call, request, control)
+    if await _has_written(executor, call, request, control, outcome):
         return await _on_database(executor, replace(call, creates=True), request, earlier)
     outcome.preview = b""
     if request.step is None:

@@ -116,6 +116,8 @@ class Effects:
         """See :meth:`has_written`."""
         self._definitions: dict[str, str] | None = None
         """The tables before the first statement that could change them."""
+        self._high_counters: set[tuple[Any, ...]] | None = None
+        """See :meth:`note_counters`."""
         self._altered: set[str] = set()
         self._verbs: set[str] = set()
         self._noted = self._held = 0
@@ -140,6 +142,18 @@ class Effects:
         self._verbs.add(statement.verb)
         words = lexer.words(statement.sql, 6)
         self._adds_column = words[5 if words[3] == "." else 3] == "add"
+
+    def note_counters(self) -> None:
+        """Prepare a complete effect for a write. An INSERT can use up the ids of a table, even if
+        its row is ignored, and the preupdate hook does not report that. Raises apsw.Error."""
+        if self._high_counters is None:
+            self._high_counters = tables.high_counters(self._db)
+
+    def dropped_tables(self) -> set[str]:
+        """Return the tables that existed at the beginning of this effect, and no longer do. Their
+        names are in lower case. Raises apsw.Error."""
+        before = {name.lower() for name in self._definitions or ()}
+        return before - {name.lower() for name in tables.definitions(self._db)}
 
     def authorized(self, action: int, first: str, second: str) -> None:
         """Take a call of the authorizer with one of the actions :data:`DEFINING`."""
@@ -211,6 +225,8 @@ class Effects:
             self._known, self._age = {}, age
         self._large = written_bytes > _FEW_BYTES
         try:
+            if self._high_counters is not None:
+                self._count_high_counters(self._high_counters)
             names = [name for name in self._counts if complete or not tables.is_internal(name)]
             effect = self._effect(names, schema_changed=schema_changed)
             if complete:
@@ -253,6 +269,13 @@ class Effects:
         changes.sort(key=lambda change: -_OPS.index(change["op"]))
         effect.rows = orjson.dumps(changes).decode() if changes else ""
         return effect
+
+    def _count_high_counters(self, before: set[tuple[Any, ...]]) -> None:
+        if raised := len(tables.high_counters(self._db) - before):
+            counts = self._counts["sqlite_sequence"]
+            updated = _PLACE[apsw.SQLITE_UPDATE]
+            counts[updated] = max(counts[updated], raised)
+            self._lost.add("sqlite_sequence")
 
     def _count_virtual_rows(self, effect: Effect) -> None:
         """The preupdate hook sees only the shadow tables of a virtual table. Those of a full-text

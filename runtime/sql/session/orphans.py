@@ -7,6 +7,7 @@ row that a rebuild has not copied would belong to the next row that gets its id.
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Container, Iterable
 from typing import Any, Final, NamedTuple
 
 import apsw
@@ -28,22 +29,16 @@ class _Orphan(NamedTuple):
 
 class Orphans:
     """The rows that have no parent when this object is created. A database may have had such rows
-    for years, so only an increase is an error. All methods may raise apsw.Error.
+    for years, so only an increase is an error. All methods may raise apsw.Error."""
 
-    Args:
-        db: The connection.
-        parent: If this is given, only the references to that table count.
-    """
-
-    def __init__(self, db: Any, parent: str | None = None) -> None:
+    def __init__(self, db: Any) -> None:
         self._db = db
-        self._parent = parent
-        self._counts, self._known = self._find(set())
+        self._counts, self._known = self._find(set(), ())
 
-    def check(self, advice: str) -> None:
+    def check(self, advice: str, dropped: Iterable[str] = ()) -> None:
         """Raise :class:`Failed` if a table has more orphans now. The error names one of them, and
-        ends with ``advice``."""
-        counts, new = self._find(self._known)
+        ends with ``advice``. References to the tables in ``dropped`` do not count."""
+        counts, new = self._find(self._known, {name.lower() for name in dropped})
         for name, more in (counts - self._counts).items():
             if name.startswith("foreign key mismatch"):
                 raise Failed("sql-error", name, "SQLITE_ERROR")
@@ -60,20 +55,18 @@ class Orphans:
                 "SQLITE_CONSTRAINT_FOREIGNKEY",
             )
 
-    def _find(self, known: set[_Orphan]) -> tuple[Counter[str], set[_Orphan]]:
+    def _find(
+        self, known: set[_Orphan], dropped: Container[str]
+    ) -> tuple[Counter[str], set[_Orphan]]:
         """Return how many orphans each table has, and some of those that are not ``known``. A
         foreign key that names no unique index is counted under SQLite's error."""
         counts = Counter[str]()
         examples = set[_Orphan]()
-        tables = "SELECT name FROM main.sqlite_schema WHERE type = 'table' AND rootpage"
-        for (name,) in self._db.execute(f"{tables} AND instr(lower(sql), 'references')").fetchall():
-            keys = self._db.execute(f"PRAGMA main.foreign_key_list({quoted(name)})").fetchall()
-            if not any(self._concerns(key[2]) for key in keys):
-                continue
+        for name in _children(self._db):
             try:
                 for row in self._db.execute(f"PRAGMA main.foreign_key_check({quoted(name)})"):
                     orphan = _Orphan(*row[:3])
-                    if self._concerns(orphan.parent):
+                    if orphan.parent.lower() not in dropped:
                         counts[name] += 1
                         if orphan not in known and len(examples) < _REMEMBERED:
                             examples.add(orphan)
@@ -81,13 +74,25 @@ class Orphans:
                 counts[str(error)] = 1
         return counts, examples
 
-    def _concerns(self, parent: str) -> bool:
-        return self._parent is None or parent.lower() == self._parent.lower()
-
     def _key_of(self, table: str, rowid: int) -> str:
         key = key_expression(self._db, table)
         select = f"SELECT {key} FROM main.{quoted(table)} WHERE _rowid_ = ?"
         return shortened(str(self._db.execute(select, (rowid,)).get))
+
+
+def is_parent(db: Any, table: str) -> bool:
+    """Return whether a foreign key references a table."""
+    return any(
+        key[2].lower() == table.lower()
+        for child in _children(db)
+        for key in db.execute(f"PRAGMA main.foreign_key_list({quoted(child)})").fetchall()
+    )
+
+
+def _children(db: Any) -> list[str]:
+    """Return the tables that may have a foreign key."""
+    tables = "SELECT name FROM main.sqlite_schema WHERE type = 'table' AND rootpage"
+    return [name for (name,) in db.execute(f"{tables} AND instr(lower(sql), 'references')")]
 
 
 def key_expression(db: Any, table: str, row: str = "") -> str:

@@ -314,10 +314,22 @@ class Runner:
             outcome.left_no_transaction = not connection.in_transaction
         connection.rollback()
         connection.check_row_limit()  # It forgets what was rolled back.
+        if connection.file.writable:
+            self._check_script(outcome.error)
         outcome.state = connection.state()
         if dry_run:
             outcome.preview = _preview(connection.end_dry_run(), request.form)
             self._bytes_left -= len(outcome.preview)
+
+    def _check_script(self, failure: Failure | None) -> None:
+        """Check the rebuilds that a request has made without a transaction. ``failure`` is the
+        error at which it has stopped, if any. Raises :class:`Aborted`."""
+        try:
+            self._connection.check_rebuilds()
+        except Aborted as error:
+            if failure is None:
+                raise
+            raise Aborted(failure.type, f"{failure.detail}; {error}", failure.code) from None
 
     def _admit(self, request: Request, outcome: Outcome) -> bool:
         """Prepare for a request, and return whether it should run. If not, ``outcome`` has the
@@ -346,7 +358,6 @@ class Runner:
     ) -> Result:
         connection, form = self._connection, request.form
         max_rows = self._max_rows(form, fetch)
-        ends_script = statement is request.statements[-1] and statement.verb != "rollback"
         statement = parameters.bound(statement) if form.hrana else statement
         try:
             counts, cursor, rows = connection.run(
@@ -362,8 +373,7 @@ class Runner:
                 connection.check_row_limit()
             raise
         connection.check_row_limit()
-        # A script may rebuild a table without a transaction, so its end counts as a commit.
-        if connection.file.writable and (ends_script or statement.verb in ("commit", "release")):
+        if statement.verb in lexer.CONTROL:
             connection.check_rebuilds()
         self._bytes_left -= len(rows)
         if cursor is not None and not cursor.done:

@@ -139,6 +139,14 @@ def is_internal(name: str) -> bool:
     return name[:7].lower() == "sqlite_"
 
 
+def high_counters(db: Any) -> set[tuple[Any, ...]]:
+    """Return the AUTOINCREMENT counters that have used up more than half of their table's ids, each
+    as its row id in ``sqlite_sequence`` and its value."""
+    if not db.execute("PRAGMA main.table_list(sqlite_sequence)").fetchall():
+        return set()
+    return set(db.execute("SELECT rowid, seq FROM main.sqlite_sequence WHERE seq > 1 << 62"))
+
+
 def virtual_tables(db: Any) -> dict[str, str]:
     """Return the statement that creates each virtual table of the main schema."""
     select = "SELECT name, sql FROM main.sqlite_schema WHERE type = 'table' AND rootpage = 0"

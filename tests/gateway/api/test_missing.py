@@ -29,7 +29,7 @@ FAILS = ["INSERT INTO t VALUES (1)", "CREATE TABLE u (a, a)", "DROP TABLE t", "n
 CREATES = ["CREATE TABLE t (a)", "INSERT INTO t VALUES (1)"]
 SCRIPTS = {
     "autocommit": [*READS, *FAILS, "PRAGMA foreign_keys = OFF", "PRAGMA foreign_keys"],
-    "deferred": ["BEGIN", *READS, *FAILS, "COMMIT"],
+    "deferred": ["BEGIN", *READS, *FAILS, "DROP TABLE IF EXISTS u", "COMMIT"],
     "immediate": ["BEGIN IMMEDIATE", *READS, *FAILS, "ROLLBACK"],
     "savepoints": ["SAVEPOINT a", *READS, "SAVEPOINT b", *FAILS, "ROLLBACK TO b", "RELEASE a"],
 }

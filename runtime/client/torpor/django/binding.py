@@ -16,6 +16,7 @@ Django has a public hook only for routing. :func:`install` lists all that is wra
 from __future__ import annotations
 
 import hmac
+import os
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from copy import copy
@@ -89,6 +90,8 @@ def install() -> None:
 
     _wrap(Thread, "start", scope.start_thread)
     _wrap(ThreadPoolExecutor, "submit", scope.submit_job)
+    if hasattr(os, "register_at_fork"):  # Windows cannot fork.
+        os.register_at_fork(after_in_child=scope.after_fork)
 
 
 def _wrap(owner: Any, name: str, wrapper: Callable[..., Any]) -> None:

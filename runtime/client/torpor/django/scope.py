@@ -89,7 +89,7 @@ def current_tenant(using: str = DEFAULT_DB_ALIAS) -> str | None:
     name = current_tenants().get(using)
     if name == _UNKNOWN:
         raise ProgrammingError(
-            "this thread was started inside a tenant, but has none itself: pass it "
+            "this thread or process was started inside a tenant, but has none itself: pass it "
             "current_tenant(), and enter tenant() there"
         )
     return name
@@ -127,9 +127,19 @@ def _running_import() -> FrameType | None:
 def start_thread(start: Any, thread: Any) -> None:
     """Wrap ``Thread.start``, so that a tenant's thread does not use the database in ``NAME``. The
     thread cannot inherit the tenant, because it may be a worker that later serves others."""
-    if unknown := {alias: _UNKNOWN for alias, name in current_tenants().items() if name}:
+    if unknown := _unknown_tenants():
         thread.run = partial(_run_in, _Scope(unknown), thread.run)
     start(thread)
+
+
+def after_fork() -> None:
+    """Treat a forked process like a new thread. A pool forks its workers at its first job."""
+    if unknown := _unknown_tenants():
+        _scope.set(_Scope(unknown))
+
+
+def _unknown_tenants() -> Tenants:
+    return {alias: _UNKNOWN for alias, name in current_tenants().items() if name}
 
 
 def submit_job(submit: Any, pool: Any, job: Any, /, *args: Any, **options: Any) -> Any:
