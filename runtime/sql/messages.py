@@ -343,7 +343,7 @@ class Progress(Struct, frozen=True, array_like=True):
 
     base: int | None
     for_turso: bool = False
-    """The client has Turso's engine, which cannot open a file with a vector index."""
+    """The client has Turso's engine, which gets other definitions of triggers and indexes."""
     head: int | None = None
     through: int = 0
 

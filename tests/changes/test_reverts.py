@@ -309,6 +309,14 @@ CONFLICTS = {
         "the trigger t cannot check it without writing",
     ),
     "text that the program has indexed": Case(EXTRACTED, FIRST_DOC, [NEW_DOC], NOT_RESTORED),
+    "indexed value of another table that has changed since": Case(
+        "CREATE TABLE author (name); INSERT INTO author VALUES ('ada');"
+        + indexed(options="").replace("new.body", "(SELECT name FROM author)")
+        + TWO_DOCS,
+        "DELETE FROM docs",
+        ["UPDATE author SET name = 'eve'"],
+        NOT_RESTORED,
+    ),
     "later vector that the revert would discard": Case(
         DISCARDED, PUBLISH.format(1), ["INSERT INTO e (rowid, v) VALUES (1, '[1,1]')"], NOT_RESTORED
     ),

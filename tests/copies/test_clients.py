@@ -240,14 +240,15 @@ def test_deleted_values_reach_no_reader(tenant: Tenant, tmp_path: Path, imported
 def test_trigger_fires_once_and_a_vector_index_does_not_matter(tenant: Tenant) -> None:
     tenant.database.execute(
         f"""{TABLE} CREATE TABLE log (id INTEGER PRIMARY KEY, x);
-        CREATE TRIGGER g AFTER INSERT ON t BEGIN INSERT INTO log (x) VALUES (new.id); END;
+        CREATE TRIGGER g AFTER INSERT ON t BEGIN INSERT INTO log (x)
+          WITH RECURSIVE c(x) AS (SELECT new.id UNION SELECT x FROM c) SELECT x FROM c; END;
         CREATE TABLE e (id INTEGER PRIMARY KEY, x F32_BLOB(2));
         CREATE INDEX ex ON e (libsql_vector_idx(x));
         INSERT INTO e VALUES (1, vector32('[1,0]')), (2, vector32('[0,1]'))"""
     )
     copies = tenant.copies()
     for number, copy in enumerate(writers(tenant), 3):
-        copy.write(f"INSERT INTO t VALUES ('{copy.kind}', 2)")
+        copy.rows(f"INSERT INTO t VALUES ('{copy.kind}', 2)")
         copy.write(f"INSERT INTO e VALUES ({number}, vector32('[{number},1]'))")
     assert tenant.rows("SELECT x FROM log") == [["libsql"], ["turso"]]
     tenant.follow(copies, "SELECT * FROM log")

@@ -190,3 +190,13 @@ def test_trail_is_bounded_and_an_old_copy_gets_all_pages(filled: tuple[Replica, 
     assert 256 <= replica.db.execute("SELECT count(*) FROM trail").get < 1000
     assert copy.sync(sandbox).rows("SELECT v FROM t WHERE id = 9") == [(1499,)]
     assert copy.received == len(copy.pages)
+
+
+def test_only_the_triggers_of_tables_are_emptied(filled: tuple[Replica, Sandbox]) -> None:
+    _, sandbox = filled
+    of_view = "CREATE TRIGGER h INSTEAD OF DELETE ON w BEGIN DELETE FROM t; END"
+    head = "CREATE TRIGGER begin AFTER UPDATE ON t WHEN new.v = 'begin é' BEGIN"
+    sandbox.write(request("CREATE VIEW w AS SELECT 1", of_view, f"{head} DELETE FROM t; END"))
+    copy = Copy(for_turso=True).sync(sandbox)
+    definitions = copy.rows("SELECT sql FROM sqlite_schema WHERE type = 'trigger'")
+    assert [" ".join(sql.split()) for (sql,) in definitions] == [of_view, f"{head} SELECT 0; END"]

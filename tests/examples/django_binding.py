@@ -5,9 +5,10 @@ Django's users, sessions and sites. Each database has a note, a user and a group
 
 import asyncio
 import pickle
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from contextlib import nullcontext
 from importlib import import_module
+from multiprocessing import get_context
 from threading import Thread
 
 import django
@@ -270,6 +271,13 @@ def test_job_of_a_pool_runs_in_the_tenant_that_submits_it():
         assert_each_tenant_reads_its_own(lambda: pool.submit(text).result())
         assert_each_tenant_reads_its_own(lambda: asyncio.run(in_executor()))
         assert pool.submit(text).result() == "of None"
+
+
+def test_forked_worker_does_not_stay_in_the_tenant_of_its_first_job():
+    with ProcessPoolExecutor(1, get_context("fork")) as pool:
+        for name in ("t-a", "t-b"):
+            with tenant(name), pytest.raises(ProgrammingError, match="or process"):
+                pool.submit(text).result()
 
 
 def test_signatures_tokens_and_messages_are_valid_only_in_their_tenant():

@@ -162,9 +162,9 @@ def _adapt(view: _View, schema: list[_Definition]) -> None:
     """Rewrite the definitions that Turso's client must not get. Each text keeps its length in
     bytes, so SQLite overwrites it in place, and no other page changes."""
     updates: list[tuple[bytes, int]] = []
-    for rowid, _, _, stored in schema:
+    for rowid, kind, _, stored in schema:
         sql = (stored or b"").decode("latin-1")  # So each character is one byte.
-        adapted = _without_vectors(sql)
+        adapted = _without_body(sql) if kind == "trigger" else _without_vectors(sql)
         if adapted != sql:
             updates.append((adapted.encode("latin-1"), rowid))
     if updates:
@@ -174,6 +174,21 @@ def _adapt(view: _View, schema: list[_Definition]) -> None:
                 "UPDATE sqlite_schema SET sql = CAST(? AS TEXT) WHERE rowid = ?", updates
             )
             db.execute("COMMIT")
+
+
+def _without_body(sql: str) -> str:
+    """Make a table's trigger do nothing. The client compiles a write before it sends that to the
+    server, and fails if a trigger has SQL that its engine lacks."""
+    before = ""
+    for begin, end in lexer.spans(sql):
+        word = sql[begin:end].lower()
+        if (before, word) == ("instead", "of"):
+            break
+        # A trigger or a column can have the name "begin", but no statement follows those.
+        if word == "begin" and before not in (".", "trigger") and lexer.verb(sql[end:]):
+            return f"{sql[:end]} SELECT 0;".ljust(len(sql) - len("END")) + "END"
+        before = word
+    return sql
 
 
 def _without_vectors(sql: str) -> str:

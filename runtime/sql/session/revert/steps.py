@@ -66,6 +66,8 @@ class Revert:
         """The same, without the tables that have only got other triggers."""
         self._virtual_writes = defaultdict[str, set[str]](set)
         """For each virtual table, the other requests of this batch or a later one that wrote it."""
+        self._written_later: set[str] = set()
+        """The ordinary tables that later requests have changed."""
         self._cancelled: set[str] = set()
         """The later requests that were reverted, and their reverts."""
         self._reverted_by = ""
@@ -132,6 +134,7 @@ class Revert:
             return
         if effect is None or (effect.schema and not effect.version):
             effect = Effect(altered=[*self._tables, *self._effect.tables, *self._effect.virtual])
+        self._written_later.update(effect.tables)
         for name in effect.altered:
             self._altered.setdefault(name.lower(), request.position)
             if not effect.same_tables:
@@ -213,10 +216,11 @@ class Revert:
             for number, name in enumerate(tables.virtual_tables(self._db))
             if name in effect.virtual or triggers.writing(name)
         ]
+        # The old bytes would be stale if triggers copy values from a table that has changed since.
         self._shadows = {
             name: self._shadow_tables(name)
             for name in effect.virtual
-            if not self._virtual_writes[name]
+            if not (self._virtual_writes[name] or triggers.joined(name) & self._written_later)
         }
         self._shared.update(it.name for it in self._contents if it.shares_rows())
         compared = self._unrecorded() + effect.virtual

@@ -58,6 +58,10 @@ class Triggers:
     def writing(self, table: str) -> list[Trigger]:
         return [trigger for trigger in self._all if table in trigger.writes]
 
+    def joined(self, table: str) -> set[str]:
+        """Return the tables that the triggers which write ``table`` read, besides their own."""
+        return {name for it in self.writing(table) for name in it.reads if name != it.table}
+
     def allows_reinsertion(self, table: str) -> bool:
         """Return whether a delete and an insert may stand in for an update of a table."""
         return not any(trigger.validates for trigger in self._of(table, "update"))
