@@ -70,8 +70,10 @@ class Relay:
         copied = 0
         with suppress(OSError):
             target.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            while data := source.recv(65536):
-                if source in self.accepted and copied <= STALL_BYTES < copied + len(data):
+            # The end of the TLS handshake can arrive together with the request. It has to pass
+            # before the stall, or the gateway would end the connection.
+            while data := source.recv(STALL_BYTES - copied if copied < STALL_BYTES else 65536):
+                if source in self.accepted and copied == STALL_BYTES:
                     if self.dies_in_request:
                         self.fall_silent()
                         return
