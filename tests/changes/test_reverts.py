@@ -174,6 +174,33 @@ EXACT = {
         TEA,
     ),
     "text that the program has indexed": Case(EXTRACTED, "DELETE FROM docs", [], TEXTS),
+    "swapped unique values that a trigger validates": Case(
+        """CREATE TABLE t (a UNIQUE); INSERT INTO t VALUES (1), (2), (3);
+        CREATE TRIGGER v BEFORE UPDATE ON t WHEN new.a IS NULL BEGIN SELECT RAISE(ABORT, 'no'); END""",
+        "UPDATE t SET a = -a; UPDATE t SET a = 4 + a",
+        [],
+        "SELECT rowid, a FROM t ORDER BY 1",
+    ),
+    "tree whose parents a trigger validates": Case(
+        """CREATE TABLE t (id INTEGER PRIMARY KEY, parent);
+        CREATE TRIGGER v BEFORE INSERT ON t WHEN new.parent AND new.parent NOT IN (SELECT id FROM t)
+          BEGIN SELECT RAISE(ABORT, 'no parent'); END;
+        INSERT INTO t VALUES (5, NULL), (2, 5), (3, 2), (1, 3)""",
+        "DELETE FROM t",
+        [],
+        "SELECT * FROM t",
+    ),
+    "stock that triggers validate and maintain": Case(
+        """CREATE TABLE stock (id INTEGER PRIMARY KEY, n); CREATE TABLE orders (id REFERENCES stock, n);
+        CREATE TRIGGER v BEFORE INSERT ON orders BEGIN
+          SELECT RAISE(ABORT, 'sold out') FROM stock WHERE n < new.n; END;
+        CREATE TRIGGER i AFTER INSERT ON orders BEGIN UPDATE stock SET n = n - new.n; END;
+        CREATE TRIGGER d AFTER DELETE ON orders BEGIN UPDATE stock SET n = n + old.n; END;
+        INSERT INTO stock VALUES (1, 5); INSERT INTO orders VALUES (1, 4)""",
+        "DELETE FROM orders",
+        [],
+        "SELECT * FROM stock, orders",
+    ),
     "soft delete": Case(
         f"""{DOCS} {TWO_DOCS} CREATE VIRTUAL TABLE search USING fts5(body);
         INSERT INTO search SELECT body FROM docs; CREATE TRIGGER hidden AFTER UPDATE ON docs BEGIN

@@ -42,6 +42,10 @@ class Trigger(NamedTuple):
     def validates(self) -> bool:
         return "raise" in map(str.lower, lexer.tokens(self.sql))
 
+    @property
+    def is_after(self) -> bool:
+        return lexer.words(self.sql, 4)[3] == "after"
+
 
 class Triggers:
     """The triggers of some tables. Foreign keys must be off. Methods raise apsw.Error."""
@@ -63,8 +67,14 @@ class Triggers:
         return {name for it in self.writing(table) for name in it.reads if name != it.table}
 
     def allows_reinsertion(self, table: str) -> bool:
-        """Return whether a delete and an insert may stand in for an update of a table."""
-        return not any(trigger.validates for trigger in self._of(table, "update"))
+        """Return whether a delete and an insert may stand in for an update of a table that has
+        violated a unique index. Only the BEFORE triggers have validated that update."""
+        return not any(it.validates and it.is_after for it in self._of(table, "update"))
+
+    def validates_before_writing(self, table: str) -> bool:
+        """Return whether the triggers of another table validate by this one, and also write it."""
+        readers = {it.table for it in self._all if it.validates and table in it.reads}
+        return any(it.table in readers - {table} for it in self.writing(table))
 
     def derives_rows(self, table: str) -> bool:
         """Return whether an update of a table may write something that a revert does not follow."""
@@ -91,7 +101,7 @@ def _aborting(trigger: Trigger) -> str:
     sql = trigger.sql
     words = [*map(str.lower, lexer.tokens(sql))]
     actions = {"fail": "ABORT", "rollback": "ABORT"}
-    if words[3] != "after":
+    if not trigger.is_after:
         actions["ignore"] = "ABORT, " + literal(f"the trigger {trigger.name} ignores it")
     for at, (start, end) in reversed([*enumerate(lexer.spans(sql))]):
         if words[at] in actions and words[at - 2 : at] == ["raise", "("]:

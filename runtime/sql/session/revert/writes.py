@@ -17,6 +17,7 @@ from runtime.sql.session.revert.triggers import Triggers
 _CHUNK: Final = 1024
 """The changes in one statement. If that violates a constraint, each is tried alone."""
 _IN_CHUNK: Final = "u.n BETWEEN ?1 AND ?2 AND u.conflict IS NULL"
+_DUPLICATE: Final = "UNIQUE constraint failed"
 
 _Failures = dict[int, str]
 """SQLite's error for each change that has violated a constraint, by its number."""
@@ -38,9 +39,14 @@ class Writes:
         failures = {changes: _Failures() for changes in tables}
         for changes in reversed(tables):
             failures[changes] |= self._delete(changes, "insert")
+        # A trigger that checks an order against the stock must not see that order deducted already.
+        deferred = [it for it in tables if self._triggers.validates_before_writing(it.table.name)]
         for changes in tables:
-            failures[changes] |= self._update(changes)
+            if changes not in deferred:
+                failures[changes] |= self._update(changes)
             failures[changes] |= self._restore(changes)
+        for changes in deferred:
+            failures[changes] |= self._update(changes)
         return [
             conflicts for changes in tables for conflicts in _by_error(changes, failures[changes])
         ]
@@ -76,8 +82,10 @@ class Writes:
                         f"{of_chunk} AND u.mask = {literal(mask)} AND {changes.locates('t', 'u')}"
                     )
                     failures |= self._run_chunk(update, chunk)
-        if failures and self._triggers.allows_reinsertion(changes.table.name):
-            return self._reinsert(changes, failures)
+        duplicates = {number for number, error in failures.items() if error.startswith(_DUPLICATE)}
+        if duplicates and self._triggers.allows_reinsertion(changes.table.name):
+            others = {number: failures[number] for number in failures.keys() - duplicates}
+            return others | self._reinsert(changes, duplicates)
         return failures
 
     def _reinsert(self, changes: Changes, numbers: Iterable[int]) -> _Failures:
@@ -147,7 +155,14 @@ class Writes:
         failures = _Failures()
         for chunk in self._chunks(changes, op):
             failures |= self._run_chunk(sql, chunk)
-        return failures
+        # A trigger may accept a row only after another one, such as its parent in a tree.
+        while True:
+            remaining = _Failures()
+            for number in reversed(failures):
+                remaining |= self._run_chunk(sql, (number, number))
+            if len(remaining) == len(failures):
+                return failures
+            failures = remaining
 
     def _run_chunk(self, sql: str, chunk: tuple[int, int]) -> _Failures:
         first, last = chunk
