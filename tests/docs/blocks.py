@@ -34,7 +34,7 @@ EXAMPLES: Final = {
     "specs/guide/develop.md": ("Give each test a database",),
     "specs/guide/changes.md": ("Mirror your data",),
     "specs/guide/local-copies.md": (
-        "Work offline with Turso Sync",
+        "Read offline with Turso Sync",
         "Read from an embedded replica",
         "A copy in Python's memory",
     ),
