@@ -20,7 +20,7 @@ from rich.console import Console
 
 from protocol.limits import REPLICA_COUNTS, WHY_REPLICA_COUNTS
 from runtime.rqlited.binary import RqlitedMissing, find_binary
-from runtime.spawned.node import NodeDidNotStart
+from runtime.spawned.node import NodeDidNotStart, until_interrupted
 from tests.bench import attacks, figures, tenants
 from tests.bench.baseline import BaselineFailed
 from tests.bench.copies import copies
@@ -56,7 +56,7 @@ def _run(given: Any, directory: Path) -> int:
     )
     try:
         find_binary()
-        found: list[Figure] = trio.run(given.run, directory, given, console)
+        found = trio.run(_measure, directory, given, console)
     except RqlitedMissing as missing:
         console.print(f"torpor: {missing}", soft_wrap=True, markup=False)
         return 2
@@ -65,9 +65,10 @@ def _run(given: Any, directory: Path) -> int:
         if not failures:
             raise
         for failure in failures:
-            console.print(
-                f"torpor: {failure or type(failure).__name__}", soft_wrap=True, markup=False
-            )
+            because = str(failure)
+            if isinstance(failure, httpx.RequestError):  # The text of a timeout is empty.
+                because = f"{failure.request.url}: {failure!r}"
+            console.print(f"torpor: {because}", soft_wrap=True, markup=False)
         return 1
     if given.json:
         what = {key: getattr(given, key) for key in given.shown}
@@ -79,6 +80,21 @@ def _run(given: Any, directory: Path) -> int:
     for line in broken:
         console.print(f"torpor: missed: {line}", soft_wrap=True, markup=False)
     return 1 if broken else 0
+
+
+async def _measure(directory: Path, given: Any, console: Console) -> list[Figure]:
+    """Run the benchmark. A signal cancels it, so that its nodes are stopped, and then this raises
+    :class:`BenchFailed`."""
+    measured: list[Figure] | None = None
+
+    async def work() -> None:
+        nonlocal measured
+        measured = await given.run(directory, given, console)
+
+    await until_interrupted(work)
+    if measured is None:
+        raise BenchFailed("the benchmark was interrupted by a signal")
+    return measured
 
 
 def _parsed(arguments: Sequence[str] | None) -> Any:
@@ -170,13 +186,7 @@ def _add_tenants(command: argparse.ArgumentParser) -> None:
         "--rate",
         type=_at_least(1),
         default=50,
-        help="requests a second; for overload, the high rate (default: 50)",
-    )
-    command.add_argument(
-        "--normal-rate",
-        type=_at_least(1),
-        default=50,
-        help="requests a second before and after an overload (default: 50)",
+        help="requests a second, except for overload (default: 50)",
     )
     command.add_argument(
         "--seconds", type=_at_least(1), help=f"that are measured {_defaults('seconds')}"
@@ -184,7 +194,7 @@ def _add_tenants(command: argparse.ArgumentParser) -> None:
     command.add_argument(
         "--warm-up",
         type=_at_least(1),
-        help=f"seconds of load before a measurement, and around an overload {_defaults('warm_up')}",
+        help=f"seconds of load before a measurement {_defaults('warm_up')}",
     )
     command.add_argument(
         "--set",
@@ -209,7 +219,7 @@ def _add_tenants(command: argparse.ArgumentParser) -> None:
     command.add_argument(
         "--keep", type=Path, metavar="DIR", help="keep the prepared cluster here, or reuse it"
     )
-    shown = ("case", "tenants", "rate", "normal_rate", "seconds", "warm_up", "set", "against")
+    shown = ("case", "tenants", "rate", "seconds", "warm_up", "set", "against")
     command.set_defaults(run=_tenants, shown=(*shown, "runs"), beside="against")
 
 
@@ -301,7 +311,7 @@ async def _tenants(directory: Path, given: Any, console: Console) -> list[Figure
     case = tenants.CASES[given.case]
     given.tenants, given.seconds = given.tenants or case.tenants, given.seconds or case.seconds
     given.warm_up = given.warm_up or case.warm_up
-    load = tenants.Load(given.tenants, given.rate, given.normal_rate, given.seconds, given.warm_up)
+    load = tenants.Load(given.tenants, given.rate, given.seconds, given.warm_up)
     return await tenants.tenants(
         directory,
         case,

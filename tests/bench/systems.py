@@ -9,6 +9,7 @@ may differ. It uses this environment's packages and rqlited."""
 from __future__ import annotations
 
 import json
+import math
 import os
 import shutil
 import sys
@@ -20,6 +21,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
+import httpx
 import psutil
 import trio
 from attrs import Factory, define, field
@@ -72,9 +74,13 @@ class Run:
         """Send each request at its time after ``begins``, a time of ``time.monotonic``."""
         return self._noted(await generate(traffic.send_all, self.client, requests, begins))
 
-    async def send_in_turn(self, requests: Sequence[Request], users: int = 1) -> list[Response]:
-        """Send the requests as fast as so many users can."""
-        return self._noted(await generate(traffic.send_in_turn, self.client, requests, users))
+    async def send_in_turn(
+        self, requests: Sequence[Request], users: int = 1, seconds: float = math.inf
+    ) -> list[Response]:
+        """Send the requests as fast as so many users can, for at most ``seconds``."""
+        return self._noted(
+            await generate(traffic.send_in_turn, self.client, requests, users, seconds)
+        )
 
     def _noted(self, responses: list[Response]) -> list[Response]:
         for response in responses:
@@ -84,6 +90,9 @@ class Run:
 
     async def wake(self, tenants: int) -> None:
         """Wake the first tenants, if the system has such a thing as a wake."""
+
+    def wakes(self) -> int | None:
+        """Return how many wakes of replicas have completed, or None if the system has no wakes."""
 
     async def checks(self) -> list[Figure]:
         """Return the figures that show whether the system has worked correctly."""
@@ -134,9 +143,15 @@ class TorporRun(Run):
             await eventually(partial(woken, tenant), WITHIN, f"tenant {tenant} is not awake", 1)
             self.acknowledged[tenant].add(0)
 
+    def wakes(self) -> int:
+        """Count them in the logs, because an overloaded node may not answer a request."""
+        return sum(node.log.read_bytes().count(b'"event": "woken"') for node in self.ours.nodes)
+
     async def checks(self) -> list[Figure]:
-        """Count the acknowledged rows that a strong read misses. Raises :class:`BenchFailed`."""
-        lost = 0
+        """Count the acknowledged rows that a strong read misses. If a tenant stays unreadable, the
+        rows that were not checked count as lost, so that the other figures are still reported."""
+        total = sum(map(len, self.acknowledged.values()))
+        lost = total
 
         async def checked(tenant: int) -> bool:
             nonlocal lost
@@ -146,12 +161,16 @@ class TorporRun(Run):
             reply = await self.ours.client.post("/v1/database/query", json=body)
             if reply.is_success:
                 present = json.loads(reply.json()["items"][0]["ids"])
-                lost += len(self.acknowledged[tenant].difference(present))
+                lost -= len(self.acknowledged[tenant].intersection(present))
             return reply.is_success
 
+        note = f"of {total} that were acknowledged"
         for tenant in self.acknowledged:
-            await eventually(partial(checked, tenant), WITHIN, f"tenant {tenant} is unreadable", 1)
-        note = f"of {sum(map(len, self.acknowledged.values()))} that were acknowledged"
+            try:
+                await eventually(partial(checked, tenant), WITHIN, "its reads fail", 1)
+            except (BenchFailed, httpx.HTTPError) as error:
+                note = f"unknown, at most so many: tenant {tenant} is unreadable ({error!r})"
+                break
         return [Figure("lost_writes", lost, "", None, NONE_LOST, note)]
 
     def footprint(self) -> list[Figure]:

@@ -4,7 +4,7 @@
     awake     the same while every tenant has a slot and is awake
     pages     an ORM's page for a busy, a hibernating and a quiet tenant, and a busy tenant's reads
     rest      the CPU time of awake databases that nobody uses, against that of none
-    overload  how long the cluster needs to recover from more requests than it can serve
+    overload  the goodput at 0.5, 1, 2 and 4 times the measured capacity, and the time to recover
 
 The same work can run beside it on other settings, on another checkout or on PostgreSQL
 (:mod:`tests.bench.systems`). Each run of Torpor ends with a check that every acknowledged write is
@@ -39,6 +39,17 @@ NO_FAILURE: Final = Objective(most=0)
 AT_REST: Final = Objective(most=1.3)
 AFTER_QUIET: Final = Objective(most=1.3)
 RECOVERY: Final = Objective(most=10)
+LAST_FAILURE: Final = Objective(most=20, binding=True)
+GOODPUT: Final = Objective(least=0.8, binding=True)
+WAKES: Final = Objective(least=1, binding=True)
+BUSY_READS: Final = Objective(least=95, binding=True)
+"""These four bind, because the load is relative to the capacity of the machine."""
+_MULTIPLES: Final = (0.5, 1, 2, 4)
+_BUSIEST: Final = 10
+_CAPACITY_USERS: Final = 8
+"""So many users measure the capacity. Each waits for its response, so no queue can build up."""
+_MAX_RATE: Final = 3_000
+"""The measurement of the capacity has so many requests for each of its seconds."""
 QUIET_S: Final = 3.0
 """The time between two pages of a quiet tenant."""
 _BUSY_PAGES: Final = 25
@@ -58,7 +69,6 @@ class Load:
 
     tenants: int
     rate: int
-    normal_rate: int
     seconds: int
     warm_up: int
 
@@ -212,31 +222,75 @@ def _median_ms(responses: Sequence[Response]) -> float:
     return statistics.median(served)
 
 
-async def _overload(run: Run, load: Load) -> list[Figure]:
-    normal, ended = (load.normal_rate, load.warm_up), load.warm_up + load.seconds
-    requests = traffic.zipf_schedule(load.tenants, [normal, (load.rate, load.seconds), normal])
-    responses = await run.send(requests, _soon())
-    # The first half of the warm-up has the wakes of the busy tenants, and the overload delays the
-    # requests of its last second.
-    before = between(responses, load.warm_up / 2, load.warm_up - 1)
-    during = between(responses, load.warm_up, ended)
-    after = between(responses, ended, ended + load.warm_up)
-    if all(response.failure for response in before):
-        raise BenchFailed("no request was served before the overload: raise --warm-up")
-    seconds = traffic.recovery(before, after, ended)
-    note = "not recovered when the run ended" if seconds >= load.warm_up else ""
-    served = sum(
-        not response.failure and response.request.at + response.ms / 1e3 < ended
-        for response in during
-    )
+async def _capacity(run: Run, load: Load) -> tuple[float, int]:
+    """Return the goodput of users who send without a pause, and how many requests they have sent.
+    Raises :class:`BenchFailed`."""
+    requests = traffic.zipf_schedule(load.tenants, [(_MAX_RATE, load.warm_up)])
+    sent = len(await run.send_in_turn(requests, _CAPACITY_USERS, load.warm_up))
+    requests = traffic.zipf_schedule(load.tenants, [(_MAX_RATE, load.seconds)], after=sent)
+    responses = await run.send_in_turn(requests, _CAPACITY_USERS, load.seconds)
+    if not (good := sum(response.is_good for response in responses)):
+        raise BenchFailed(f"nothing was served in time: {failures('', responses, None).note}")
+    seconds = sum(response.ms for response in responses) / 1e3 / _CAPACITY_USERS
+    return good / seconds, sent + len(responses)
+
+
+def phase_figures(
+    responses: Sequence[Response], multiple: float, capacity: float, seconds: float
+) -> list[Figure]:
+    """Return the figures of a phase that has offered a multiple of the capacity."""
+    goodput = sum(response.is_good for response in responses) / seconds
+    note = f"of the capacity: {goodput:.1f} of {len(responses) / seconds:.1f} a second"
+    reads = [it for it in responses if it.request.tenant <= _BUSIEST and not it.request.row]
+    percent = 100 * sum(read.is_good for read in reads) / max(1, len(reads))
+    objective = GOODPUT if multiple > 1 else None
     return [
-        Figure("recovery", seconds, "s", None, RECOVERY, note, {"recovered": not note}),
-        Figure("served_in_overload", served / load.seconds, "/s", note=f"of {load.rate}"),
-        failures("failures_before", before, NO_FAILURE),
-        failures("failures_in_overload", during, None),
+        Figure(f"goodput_at_{multiple:g}x", goodput / capacity, "", None, objective, note),
+        Figure(f"busy_reads_at_{multiple:g}x", percent, "%", None, BUSY_READS),
+        failures(f"failures_at_{multiple:g}x", responses, None),
+    ]
+
+
+async def _overload(run: Run, load: Load) -> list[Figure]:
+    """Offer each multiple of the capacity without a pause, and then the lowest one again."""
+    capacity, sent = await _capacity(run, load)
+    phases = [(multiple * capacity, load.seconds) for multiple in (*_MULTIPLES, _MULTIPLES[0])]
+    requests = traffic.zipf_schedule(load.tenants, phases, after=sent)
+    begins = _soon()
+    observed = defaultdict[float, list[Figure]](list)
+
+    async def observe() -> None:
+        await trio.sleep(max(0, begins - time.monotonic()))
+        for number, multiple in enumerate(_MULTIPLES, 1):
+            earlier = run.wakes()
+            cores = await run.cores(max(0, begins + number * load.seconds - time.monotonic()))
+            observed[multiple].append(Figure(f"cores_at_{multiple:g}x", cores, ""))
+            if earlier is not None:
+                name = f"wakes_at_{multiple:g}x"
+                wakes = (run.wakes() or 0) - earlier
+                observed[multiple].append(Figure(name, wakes, "", None, WAKES, "of replicas"))
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(observe)
+        responses = await run.send(requests, begins)
+    *of_phases, after = (
+        between(responses, number * load.seconds, (number + 1) * load.seconds)
+        for number in range(len(phases))
+    )
+    figures = [Figure("capacity", capacity, "/s", note=f"with {_CAPACITY_USERS} users")]
+    for multiple, of_phase in zip(_MULTIPLES, of_phases, strict=True):
+        figures += [*phase_figures(of_phase, multiple, capacity, load.seconds), *observed[multiple]]
+    if all(response.failure for response in of_phases[0]):
+        raise BenchFailed("no request was served at half of the capacity")
+    ended = len(_MULTIPLES) * load.seconds
+    last_failure = max((it.request.at - ended for it in after if it.failure), default=0)
+    recovery = traffic.recovery(of_phases[0], after, ended)
+    note = "not recovered when the run ended" if recovery >= load.seconds else ""
+    return [
+        *figures,
         failures("failures_after", after, None),
-        *(evolve(figure, name=f"{figure.name}_before") for figure in latencies(before)),
-        *(evolve(figure, name=f"{figure.name}_after") for figure in latencies(after)),
+        Figure("last_failure", last_failure, "s", None, LAST_FAILURE, "after the overload"),
+        Figure("recovery", recovery, "s", None, RECOVERY, note, {"recovered": not note}),
     ]
 
 
@@ -258,7 +312,7 @@ CASES: Final[Mapping[str, Case]] = {
     "awake": Case(_awake, 150, 24, 8, (_STAY_AWAKE, "database.max_databases=300")),
     "pages": Case(_pages, 25, 6),
     "rest": Case(_rest, 100, 15, settings=(_STAY_AWAKE,)),
-    "overload": Case(_overload, 150, 60),
+    "overload": Case(_overload, 1_000, 60, warm_up=90),
 }
 
 

@@ -15,6 +15,7 @@ import trio
 from runtime.spawned.node import NodeDidNotStart, port_blocks
 from tests.bench.figures import Figure, Objective, as_json, broken
 from tests.spawned.leftovers import REPOSITORY, leftovers
+from tests.waits import until
 
 
 async def bench(directory: Path, *arguments: str) -> tuple[int, Any]:
@@ -186,3 +187,23 @@ async def test_tenants_benchmark_sends_the_same_pages_to_torpor_and_postgres(
     figures = report["figures"]
     assert (figures["failures"]["value"], figures["failures"]["beside"]) == (0, 0)
     assert all(figures[f"{name}_page"]["ratio"] > 0 for name in ("busy", "first", "quiet"))
+
+
+@pytest.mark.real
+@pytest.mark.long
+def test_terminated_benchmark_says_so_and_leaves_no_node(tmp_path: Path) -> None:
+    with subprocess.Popen(
+        [sys.executable, "-m", "tests.bench", "lifecycle", "--runs", "1000"],
+        cwd=REPOSITORY,
+        env=os.environ | {"TMPDIR": str(tmp_path)},
+        stdout=subprocess.PIPE,
+        text=True,
+    ) as process:
+        try:
+            until(lambda: any("rqlited" in command for command in leftovers(tmp_path)))
+        finally:
+            process.terminate()
+        output, _ = process.communicate()
+    assert process.returncode == 1
+    assert "interrupted by a signal" in output
+    assert leftovers(tmp_path) == []

@@ -8,7 +8,7 @@ import pytest
 
 from tests.bench.figures import Figure, broken
 from tests.bench.systems import NONE_LOST
-from tests.bench.tenants import NO_FAILURE, compared, failures, latencies, medians
+from tests.bench.tenants import NO_FAILURE, compared, failures, latencies, medians, phase_figures
 from tests.bench.traffic import Request, Response, recovery, zipf_schedule
 
 
@@ -29,6 +29,21 @@ def test_schedule_has_a_zipf_distribution_and_is_the_same_in_every_run() -> None
     assert by_gateway == pytest.approx(dict.fromkeys(range(3), 10_000), rel=0.05)
     rows = [request.row for request in requests if request.row]
     assert len(set(rows)) == len(rows) == pytest.approx(3_000, rel=0.05)
+
+
+def test_later_schedule_repeats_no_row() -> None:
+    first = zipf_schedule(150, [(50, 4)])
+    second = zipf_schedule(150, [(50, 4)], after=len(first))
+    assert {request.row for request in first} & {request.row for request in second} == {0}
+
+
+def test_goodput_counts_neither_failed_nor_late_responses() -> None:
+    of_quiet_tenant = Response(Request(0, 11, 0), 5)
+    responses = [response(5), response(8_001), response(5, "busy", row=1), of_quiet_tenant]
+    assert broken(phase_figures(responses, 2, capacity=2, seconds=2)) == [
+        "goodput_at_2x: 0.50, accepted is ≥ 0.8",
+        "busy_reads_at_2x: 50 %, accepted is ≥ 95",
+    ]
 
 
 def test_failures_are_counted_by_type_and_have_no_latency() -> None:

@@ -26,6 +26,8 @@ GATEWAYS: Final = 3
 EXPONENT: Final = 1.2
 """Of the Zipf distribution: the tenant of rank n gets requests in proportion to n ** -1.2."""
 WRITES: Final = 0.1
+GOOD_MS: Final = 8_000
+"""A response that takes longer is of no use to whoever has waited for it."""
 _SEED: Final = 1
 _TIMEOUT_S: Final = 35.0
 """A gateway responds within its ``query_timeout``, which is 30 s."""
@@ -86,18 +88,26 @@ class Response:
     failure: str = ""
     late_ms: float = 0.0
 
+    @property
+    def is_good(self) -> bool:
+        """Whether it counts towards the goodput."""
+        return not self.failure and self.ms <= GOOD_MS
 
-def zipf_schedule(tenants: int, phases: Sequence[tuple[float, float]]) -> list[Request]:
+
+def zipf_schedule(
+    tenants: int, phases: Sequence[tuple[float, float]], *, after: int = 0
+) -> list[Request]:
     """Return Poisson arrivals, which are the same in every run. Each phase is a number of requests
-    a second, and the seconds for which it lasts."""
-    chance, requests, began = random.Random(_SEED), list[Request](), 0.0
+    a second, and the seconds for which it lasts. A schedule that comes ``after`` so many requests
+    of another one has other tenants and rows."""
+    chance, requests, began = random.Random(_SEED + after), list[Request](), 0.0
     ranks = range(1, tenants + 1)
     weights = list(itertools.accumulate(rank**-EXPONENT for rank in ranks))
     for rate, seconds in phases:
         at = began
         while (at := at + chance.expovariate(rate)) < began + seconds:
             (tenant,) = chance.choices(ranks, cum_weights=weights)
-            row = len(requests) + 1 if chance.random() < WRITES else 0
+            row = after + len(requests) + 1 if chance.random() < WRITES else 0
             requests.append(Request(at, tenant, chance.randrange(GATEWAYS), row))
         began += seconds
     return requests
@@ -145,13 +155,16 @@ async def send_all(client: Client, requests: Sequence[Request], begins: float) -
     return await asyncio.gather(*sent)
 
 
-async def send_in_turn(client: Client, requests: Sequence[Request], users: int) -> list[Response]:
-    """Let each of ``users`` send the next request as soon as it has its last response. Run this
-    with :func:`tests.bench.load.generate`."""
+async def send_in_turn(
+    client: Client, requests: Sequence[Request], users: int, seconds: float
+) -> list[Response]:
+    """Let each of ``users`` send the next request as soon as it has its last response, for at
+    most ``seconds``. Run this with :func:`tests.bench.load.generate`."""
     remaining, responses = iter(requests), list[Response]()
+    deadline = time.monotonic() + seconds
 
     async def user() -> None:
-        for request in remaining:
+        while time.monotonic() < deadline and (request := next(remaining, None)):
             responses.append(await _timed(client, request, time.monotonic()))
 
     await asyncio.gather(*(user() for _ in range(users)))
