@@ -68,14 +68,22 @@ async def run(executor: Executor, call: Call, request: Request) -> Outcome:
     """Run a request as :meth:`Executor.execute` does, but by the rules above if its database does
     not exist and a write of this caller could create it. Raises :class:`ApiError`."""
     session = "" if request.step is None else request.step.session
-    if session and session.startswith(PENDING):
+    if session.startswith(PENDING):
         return await _resume(executor, call, request, _steps_of(session))
     try:
         return await executor.execute(call, request)
     except ApiError as problem:
-        is_missing = problem.type == "no-such-database" and not call.doubt.exists
-        if session or not (is_missing and _may_create(executor, call)):
-            raise
+        return await after_failure(executor, call, request, problem)
+
+
+async def after_failure(
+    executor: Executor, call: Call, request: Request, problem: ApiError
+) -> Outcome:
+    """Go on with a request for which :meth:`Executor.execute` has raised ``problem``. Raises that
+    again unless the rules above apply, and any other :class:`ApiError`."""
+    is_missing = problem.type == "no-such-database" and not call.doubt.exists
+    if request.resumes or not (is_missing and _may_create(executor, call)):
+        raise problem
     return await _without_database(executor, call, request, [])
 
 

@@ -213,6 +213,8 @@ async def test_no_database_name_escapes_its_application(
                 kinds = ("invalid-name", "max-databases", "invalid-file", "no-such-database")
                 if endpoint == "session" and answer.is_success:  # It has seen an empty database.
                     assert answer.json()["error"]["detail"] == "no such table: t"
+                elif kind_of(answer) == "sql-error":  # So has the rehearsal of a write.
+                    assert "no such table" in answer.json()["detail"]
                 else:
                     assert kind_of(answer) in kinds, (endpoint, name, answer.text)
     assert {frame.app for frame in world.engine.of(DatabaseRequest)} == {"one", "two"}

@@ -58,7 +58,10 @@ class Runs:
         try:
             if step is not None and (not step.session or step.session.startswith(missing.PENDING)):
                 return await self._begin(call, request)
-            return await missing.run(self._executor, call, request)
+            try:  # Calling `missing.run` would cost each read another coroutine.
+                return await self._executor.execute(call, request)
+            except ApiError as problem:
+                return await missing.after_failure(self._executor, call, request, problem)
         except ApiError as problem:
             raise call.failure(problem) from None
         finally:
