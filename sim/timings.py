@@ -90,6 +90,18 @@ QUERY_WORK: Final = 1 * MILLISECOND
 many, and 2 ms if it comes alone."""
 WORKER_WORK: Final = 100
 """The CPU time that a gateway worker needs for one message from its node."""
+START_WORK: Final = 72 * MILLISECOND
+"""With ``full_costs``, a start takes this much more CPU time in each of the node, rqlited and the
+sandboxes. On a busy machine, a wake with its write cost three nodes 402 ms, their rqlited 348 ms
+and the other processes 255 ms. The costs above explain only 185, 150 and 2 ms of that."""
+
+# These numbers of flushes apply to scenarios that set ``flush``. They were counted with strace.
+START_FLUSHES: Final = 9
+"""The flushes of an rqlited before its Raft runs."""
+LOG_FLUSHES: Final = 2
+"""The flushes of one transaction in Raft's log file, which stores entries or a new term."""
+VOTE_FLUSHES: Final = 2 * LOG_FLUSHES
+"""Raft stores the term and the candidate of a vote in separate transactions."""
 
 # The node's process.
 HOUR: Final = 3600 * SECOND

@@ -111,7 +111,7 @@ def _clients(world: World) -> list[tuple[Client, Group]]:
 
 def _all_ended(world: World) -> bool:
     histories = world.histories.values()
-    return all(it.attempted == it.answered + len(it.failed) for it in histories)
+    return all(len(it.begun) == it.answered + len(it.failed) for it in histories)
 
 
 def _check_reads(world: World, run: Run) -> None:

@@ -53,6 +53,10 @@ class Host:
     """The direction in which connections to the Raft port are blocked."""
     cpu: Cpu | None = None
     """The machine's CPU, or None if it has an unlimited number of cores."""
+    full_costs: bool = False
+    """Whether starts take ``START_WORK``, and the node's backlog delays its timers."""
+    flush: int = 0
+    """The additional time of each flush of the disk, in µs."""
     needs_reserve: Callable[[str], bool] = lambda _incarnation: False
     """Returns whether the node lets this database start in its disk's reserve (P37)."""
     node_responds: Callable[[], bool] = lambda: False

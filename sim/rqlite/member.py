@@ -80,6 +80,8 @@ class Member(ABC):
         self._schedule = host.schedule
         self._random = host.rng.random
         self._committed_at = 0
+        self.flushed_at = 0
+        """The time until which Raft's main thread waits for the disk, and handles no request."""
         self._held: list[tuple[Callable[..., None], tuple[Any, ...]]] = []
 
     def log_leader(self, node_id: str) -> None:
@@ -151,11 +153,30 @@ class Member(ABC):
         """Call ``done(*arguments)`` when a new log entry has committed, whose statement takes
         ``lasts`` µs. The log is one queue, so an entry commits only after those before it."""
         took = lasts + (_WRITE_FROM + int(self._random() * _WRITE_SPAN)) * self.host.disk.slowness
+        # The leader stores an entry before it sends it to the followers, which store it too.
+        took += (2 if self.replicated else 1) * timings.LOG_FLUSHES * self.host.flush
         now = self._schedule.now
         at = self._committed_at = max(self._committed_at + 1, now + took)
         self.host.after(self, at - now, timings.REQUEST_WORK, done, *arguments)
 
+    # Flushes.
+
+    def flush(self, count: int) -> None:
+        """Begin ``count`` flushes, one after the other, after those that are under way."""
+        self.flushed_at = max(self.flushed_at, self._schedule.now) + count * self.host.flush
+
+    def after_flushes(self, call: Callable[..., None], *arguments: object) -> None:
+        """Call ``call(*arguments)`` when the flushes that are under way have ended."""
+        self.not_before(self.flushed_at, call, *arguments)
+
     # Time.
+
+    def not_before(self, time: int, call: Callable[..., None], *arguments: object) -> None:
+        """Call ``call(*arguments)`` at ``time``, or at once if that has come."""
+        if time > self._schedule.now:
+            self._schedule.at(time, self._happen, call, arguments)
+        else:
+            call(*arguments)
 
     def after(self, bounds: timings.Range, call: Callable[..., object], *arguments: object) -> None:
         """Wait for a random time within ``bounds``, and then call ``call(*arguments)``."""

@@ -354,6 +354,7 @@ class Group:
     def adopt_term(self, member: Member, term: int) -> None:
         """Make a member a follower without a leader, because it has learned of a later term."""
         self.terms[member.start.node_id] = term
+        member.flush(timings.LOG_FLUSHES)
         if self.leader is member:
             self._lose_leader()
         member.leader = member.candidate = False
@@ -451,8 +452,28 @@ class Group:
             if may_vote and _log_length(other) <= _log_length(member):
                 self.voted_in[node_id] = term
                 electors.append(other)
-        if 2 * len(electors) > len(self.voters):
+        for elector in electors:
+            elector.flush(timings.VOTE_FLUSHES)
+        stored_at = max((elector.flushed_at for elector in electors), default=0)
+        if stored_at > member.host.schedule.now:
+            member.not_before(stored_at, self._count_votes, member, term, electors, reached)
+        elif 2 * len(electors) > len(self.voters):
             self._elect(member, [member, *reached])
+        self.disturbed()
+
+    def _count_votes(
+        self, member: Member, term: int, electors: list[Member], reached: list[Member]
+    ) -> None:
+        """End a campaign that has waited for slow disks. Members that have meanwhile gone on to a
+        later term do not count, because they would depose the winner at once."""
+        remaining = [
+            other
+            for other in (member, *reached)
+            if self.is_live(member, other) and self.term_of(other) == term
+        ]
+        votes = sum(elector in remaining for elector in electors)
+        if member in remaining and 2 * votes > len(self.voters):
+            self._elect(member, remaining)
         self.disturbed()
 
     def _elect(self, leader: Member, electors: list[Member]) -> None:

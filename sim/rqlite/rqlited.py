@@ -147,7 +147,9 @@ class Rqlited(Member):
             self.after((fault.lasts, fault.lasts), self._bind)
             return
         soonest, latest = timings.PROCESS_UP
-        self.work((soonest + host.start_lag, latest + host.start_lag), self._bind)
+        longer = host.start_lag + (timings.START_WORK if host.full_costs else 0)
+        self.flush(timings.START_FLUSHES)
+        self.work((soonest + longer, latest + longer), self.after_flushes, self._bind)
 
     def _bind(self) -> None:
         self.restoring = False
@@ -183,9 +185,10 @@ class Rqlited(Member):
             self.group.adopt_term(self, self.group.term_of(self) + 1)
             self.group.voted_in[self.start.node_id] = self.group.term_of(self)
             self.candidate = True
-            self.after(timings.ELECTION, self.group.timeout_now, self)
+            self.after(timings.ELECTION, self.after_flushes, self.group.timeout_now, self)
         else:
-            self.after(timings.ELECTION, self._elected)
+            self.flush(timings.LOG_FLUSHES + timings.VOTE_FLUSHES)
+            self.after(timings.ELECTION, self.after_flushes, self._elected)
 
     def raise_term(self) -> None:
         if self.group is not None and self.listening and self.replicated:

@@ -62,12 +62,19 @@ class Expectations:
         return self
 
     def _check(self, number: int, expect: Expect) -> None:
-        self._early[number] = KINDS[expect.kind](self, expect)
+        self._early[number] = self._evaluate(expect)
+
+    def _evaluate(self, expect: Expect) -> Finding:
+        finding = KINDS[expect.kind](self, expect)
+        if expect.known_failure:
+            text = f"known failure: it is not true yet that {finding.text}"
+            return Finding(text, not finding.held, finding.found)
+        return finding
 
     def findings(self) -> list[Finding]:
         """Return all findings, in the scenario's order. Call this when the scenario has ended."""
         return [
-            self._early.get(number) or KINDS[expect.kind](self, expect)
+            self._early.get(number) or self._evaluate(expect)
             for number, expect in enumerate(self.scenario.expect)
         ]
 
@@ -78,10 +85,12 @@ class Expectations:
         return [machines[expect.node]] if expect.node else list(machines.values())
 
     def _histories(self, expect: Expect) -> list[Answers]:
+        numbered = {f"{expect.database}{number}" for number in range(expect.among)}
+        names = numbered or {expect.database}
         found = {
             id(client.history): client.history
             for (node, database), client in self.world.clients.items()
-            if expect.node in ("", node) and expect.database in ("", database)
+            if expect.node in ("", node) and (database in names or not expect.database)
         }
         return list(found.values())
 
@@ -94,8 +103,7 @@ class Expectations:
             and entry.event == event
             and expect.node in ("", entry.node)
             and internal in ("", entry.database)
-            and entry.at >= expect.after
-            and (expect.at is None or entry.at <= expect.at)
+            and _is_in_period(expect, entry.at)
         ]
 
     # These methods name the subject and the time of an expectation in its text.
@@ -108,6 +116,8 @@ class Expectations:
     def _sent(self, expect: Expect) -> str:
         """Return where queries were sent. All clients of a database share one history, so a node
         only selects databases."""
+        if expect.among:
+            return f" to {expect.database}0…{expect.among - 1}"
         if expect.database:
             return f" to {expect.database}"
         return f" to the databases that clients of {expect.node} use" if expect.node else ""
@@ -147,6 +157,9 @@ class Expectations:
         count = len(self._decisions(expect, expect.text))
         held = count == expect.times if expect.times is not None else count > 0
         times = "" if expect.times is None else f" {_times(expect.times)}"
+        if expect.at_most is not None:
+            held = held and count <= expect.at_most
+            times += f" at most {_times(expect.at_most)}"
         return Finding(
             f"“{expect.text}”{self._whose(expect)} was decided{times}{self._when(expect)}",
             held,
@@ -171,17 +184,24 @@ class Expectations:
 
     def answered(self, expect: Expect) -> Finding:
         histories = self._histories(expect)
-        answered, attempted = (
-            sum(history.answered for history in histories),
-            sum(history.attempted for history in histories),
+        attempted = sum(
+            _is_in_period(expect, begun) for history in histories for begun in history.begun
         )
+        answered = sum(
+            _is_in_period(expect, begun) and (not expect.within or waited <= expect.within)
+            for history in histories
+            for begun, waited in history.waits
+        )
+        limits = f" within {duration(expect.within)}" if expect.within else ""
+        if period := self._when(expect):
+            limits += f", of those sent{period}"
         if expect.times == -1:
             return Finding(
-                f"every query{self._sent(expect)} was answered",
+                f"every query{self._sent(expect)} was answered{limits}",
                 answered == attempted > 0,
                 f"{answered} of {attempted}",
             )
-        text = f"at least {self._queries_were(expect)} answered"
+        text = f"at least {self._queries_were(expect)} answered{limits}"
         return Finding(text, answered >= (expect.times or 0), f"{answered} of {attempted}")
 
     def cold(self, expect: Expect) -> Finding:
@@ -340,6 +360,10 @@ class Expectations:
         verb = "accepted" if wanted else "rejected"
         text = f"every worker{self._whose(expect)} {verb} the key {expect.text}{self._at(expect)}"
         return Finding(text, not other, f"not those of {', '.join(other)}" if other else "")
+
+
+def _is_in_period(expect: Expect, time: int) -> bool:
+    return time >= expect.after and (expect.at is None or time <= expect.at)
 
 
 def _times(count: int | None) -> str:

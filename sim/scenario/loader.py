@@ -244,6 +244,9 @@ def _machines(node: yaml.Node) -> Machines:
             "leader": _text,
             "zones": _list(_text),
             "cores": _number,
+            "shared_cores": _flag,
+            "full_costs": _flag,
+            "flush": _duration,
             "asleep": _number,
             "megabytes": _number,
             "release": _one_of(VERBS["install"]),
@@ -368,6 +371,9 @@ def _expect(node: yaml.Node) -> Expect:
         "at": _duration,
         "after": _duration,
         "times": _number,
+        "at_most": _number,
+        "among": _number,
+        "known_failure": _flag,
     }
     keys |= {"and": _text, "within": _duration}
     found = _mapping(node, keys)

@@ -175,6 +175,9 @@ def settings(machines: Machines, name: str, rng: Random | None = None) -> Settin
         swarm="one" if machines.count else name,
         founds=number == founder,
         cores=machines.cores,
+        shared_cores=machines.shared_cores,
+        full_costs=machines.full_costs,
+        flush=machines.flush,
         file_bytes=machines.megabytes * 10**6,
         late=name in machines.late,
         follows=machines.leader not in ("", name),
@@ -236,7 +239,9 @@ def play(
         world.start()
         _run(world, until if early and until is not None else scenario.end)
         findings = [] if early else expectations.findings()
-        if not early and (not fail_fast or all(finding.held for finding in findings)):
+        has_failed = fail_fast and not all(finding.held for finding in findings)
+        is_known_to_fail = any(expect.known_failure for expect in scenario.expect)
+        if not (early or has_failed or is_known_to_fail):
             length = len(world.story)
             states = {database: [*rows] for database, rows in states.items()}
             workload.stopped = True

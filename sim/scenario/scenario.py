@@ -191,6 +191,12 @@ class Machines:
     """The zones, to which the nodes are assigned round-robin."""
     cores: int = 0
     """The number of CPU cores of each machine. With 0 the CPU is unlimited."""
+    shared_cores: bool = False
+    """Whether all nodes run on the same ``cores``, as they do in a benchmark."""
+    full_costs: bool = False
+    """Whether ``cores`` has the costs that were measured on a busy machine."""
+    flush: int = 0
+    """The additional time of each flush of a disk."""
     asleep: int = 0
     """The number of hibernating databases that exist from the start (``sim.scenario.preload``)."""
     megabytes: int = 0
@@ -227,9 +233,10 @@ class Expect:
 
     - ``state``: the database's state is ``text``, ``at`` that time.
     - ``seen``, ``never``: the decision ``text`` was made (exactly ``times`` times, when given) or
-      never made, between ``after`` and ``at``.
+      never made, between ``after`` and ``at``. ``at_most`` limits how often it was made.
     - ``acknowledged``: at least ``times`` writes were acknowledged, and none of them is lost.
-    - ``answered``: at least ``times`` queries were answered. With -1, all of them were.
+    - ``answered``: at least ``times`` queries were answered. With -1, all of them were. Only
+      queries that began between ``after`` and ``at`` count, and only answers ``within`` that time.
     - ``failed``: exactly ``times`` queries were not answered.
     - ``error``: some client got an error that contains ``text``.
     - ``slowest``: no answer took longer than ``within``.
@@ -255,6 +262,11 @@ class Expect:
     after: int = 0
     times: int | None = None
     within: int = 0
+    at_most: int | None = None
+    among: int = 0
+    """An expectation about queries covers this many databases, as in :class:`Traffic`."""
+    known_failure: bool = False
+    """Whether the engine does not meet this expectation yet. The scenario fails if it does."""
 
 
 @frozen

@@ -42,6 +42,7 @@ _DURATIONS = frozenset(
         "evict_after",
         "health_interval",
         "skew",
+        "flush",
         "slowest",
     )
 )

@@ -25,7 +25,10 @@ class Answers(ABC):
         """Every value that a client has tried to write."""
         self.acknowledged = 0
         self.answered = 0
-        self.attempted = 0
+        self.begun: list[int] = []
+        """The time at which each query began."""
+        self.waits: list[tuple[int, int]] = []
+        """For each answered query, when it began and how long it took."""
         self.failed: list[tuple[int, Query]] = []
         """All queries that failed, each with the time at which it ended."""
         self.sealed_reads = 0

@@ -68,11 +68,11 @@ class Client:
         world.queries += 1
         value = 0
         history = self.history
-        history.attempted += 1
         if writes:
             value = world.values = world.values + 1
             history.sent.add(value)
         now = self._schedule.now
+        history.begun.append(now)
         return Query(self, world.queries, value, strong, lasts, now, cold)
 
     def _connect(self, query: Query) -> None:
@@ -102,6 +102,7 @@ class Client:
         history, waited = self.history, now - query.begun
         if verdict == "ok":
             history.answered += 1
+            history.waits.append((query.begun, waited))
             source = query.incarnation, query.generation
             if waited > history.slowest:
                 history.slowest = waited

@@ -82,6 +82,10 @@ class Executor:
         retained = self._files.begins(action.incarnation)
         rqlited = self.machine.spawn(action, self._ready, self._exited)
         rqlited.on_leader = self._leader_changed
+        if self.machine.host.full_costs:
+            sandboxes = object()
+            for process in (self._node, sandboxes):
+                self.machine.host.run(process, timings.START_WORK, lambda: None)
         self.runs[action.incarnation] = (action.run, rqlited)
         if rqlited.directory.pid == rqlited.pid:
             rqlited.directory.retained = retained
@@ -138,10 +142,13 @@ class Executor:
     def _call(self, rqlited: Rqlited, leader: str, deadline: int, transfer: bool) -> None:
         if self._node.alive and self._schedule.now < deadline:
             if (rqlited.known_leader or "").partition(".")[0] in (leader, ""):
-                if rqlited.has_campaigned:
-                    rqlited.raise_term()
-                rqlited.has_campaigned = True
-                rqlited.timeout_now(transfer=transfer)
+                rqlited.after_flushes(self._timeout_now, rqlited, transfer)
+
+    def _timeout_now(self, rqlited: Rqlited, transfer: bool) -> None:
+        if rqlited.has_campaigned:
+            rqlited.raise_term()
+        rqlited.has_campaigned = True
+        rqlited.timeout_now(transfer=transfer)
 
     def check_leader(self, action: effects.CheckLeader) -> None:
         self._pauses.check_leader(action)

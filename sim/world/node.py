@@ -16,6 +16,7 @@ from protocol import inputs
 from protocol.effects import NOTHING, Effects
 from protocol.node import Node
 from sim import timings
+from sim.schedule import Call
 from sim.streams import between
 from sim.world import paths
 from sim.world.execute import HANDLERS, Executor
@@ -67,6 +68,8 @@ class NodeProcess:
         self._rng = machine.streams["node"]
         self._timers = self.engine.state.timers
         self._queue: deque[tuple[type, tuple[Any, ...]]] = deque()
+        self._backlog: list[tuple[Call, tuple[object, ...]]] = []
+        """With ``full_costs``, the inputs and ticks that wait for CPU time."""
         self._committing = False
         self._stepping = False
         self._own_clock = bool(machine.settings.offset or machine.settings.drift)
@@ -82,7 +85,30 @@ class NodeProcess:
     def feed(self, kind: type, *fields: Any) -> None:
         """Queue an input. Its ``now`` is set when the engine steps it."""
         if self.alive:
-            self.machine.host.run(self, timings.STEP_WORK, self._take, kind, fields)
+            self._work(self._take, kind, fields)
+
+    def _work(self, call: Call, *arguments: object) -> None:
+        """Call ``call(*arguments)`` after the CPU time of one step."""
+        if not self.machine.host.full_costs:
+            self.machine.host.run(self, timings.STEP_WORK, call, *arguments)
+            return
+        self._backlog.append((call, arguments))
+        if len(self._backlog) == 1:
+            self._begin_iteration()
+
+    def _begin_iteration(self) -> None:
+        """Work on the whole backlog, as one iteration of the real event loop does. If the engine
+        stepped after each input, its timers would overtake the backlog, and it would measure
+        hardly any lag while its messages wait for seconds."""
+        count = len(self._backlog)
+        self.machine.host.run(self, count * timings.STEP_WORK, self._end_iteration, count)
+
+    def _end_iteration(self, count: int) -> None:
+        for call, arguments in self._backlog[:count]:
+            call(*arguments)
+        del self._backlog[:count]
+        if self._backlog:
+            self._begin_iteration()
 
     def _take(self, kind: type, fields: tuple[Any, ...]) -> None:
         if not self.alive:
@@ -197,7 +223,7 @@ class NodeProcess:
     def _tick(self, at: int) -> None:
         if self._tick_at == at:
             self._tick_at = None
-            self.machine.host.run(self, timings.STEP_WORK, self._pump)
+            self._work(self._pump)
 
     # Durability.
 
@@ -209,7 +235,7 @@ class NodeProcess:
         for step in batch:
             if step.writes:
                 disk.write(step.writes)
-        delay = between(self._rng, timings.STORE_COMMIT) * disk.slowness
+        delay = between(self._rng, timings.STORE_COMMIT) * disk.slowness + self.machine.host.flush
         self._schedule.after(delay, self._committed, batch)
         if "Write" in self.machine.moments.names:
             self.machine.moments.seen(self.machine.name, "Write", "")

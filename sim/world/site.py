@@ -42,6 +42,11 @@ class Settings:
     first boot."""
     cores: int = 0
     """The number of CPU cores, or 0 for an unlimited number."""
+    shared_cores: bool = False
+    """Whether this machine uses the CPU of the first machine."""
+    full_costs: bool = False
+    flush: int = 0
+    """See :class:`sim.rqlite.host.Host` for these two settings."""
     file_bytes: int = 0
     """The size in bytes that probes report for every database."""
     late: bool = False
@@ -131,6 +136,9 @@ class Site(ABC):
         self.moments = world.moments
         self.disk = Disk(world.streams["disk"])
         self.disk.on_durable = self._durable
+        cpu = Cpu(world.schedule, settings.cores) if settings.cores else None
+        if settings.shared_cores and sites:
+            cpu = next(iter(sites.values())).host.cpu
         self.host = Host(
             world.schedule,
             world.streams["rqlite"],
@@ -138,7 +146,9 @@ class Site(ABC):
             settings.binary,
             timings.HEAD_START if settings.follows else 0,
             name=name,
-            cpu=Cpu(world.schedule, settings.cores) if settings.cores else None,
+            cpu=cpu,
+            full_costs=settings.full_costs,
+            flush=settings.flush,
         )
         self.founds = settings.founds
         """Whether the next boot founds the cluster. This is cleared as soon as the node has made
