@@ -22,6 +22,7 @@ class Bucket:
     ) -> None:
         self.objects: dict[str, tuple[bytes, datetime]] = {}
         self.fault: Fault = ""
+        self.rejects_segments = False
         self.requests = 0
         self.now = now
         self._chance = chance
@@ -51,6 +52,8 @@ class Client:
 
     def put(self, path: str, data: bytes, **_: object) -> None:
         def store() -> None:
+            if self._bucket.rejects_segments and "/db/" in path:
+                raise OSError("the bucket rejects this segment")
             self._objects[path] = data, datetime.fromtimestamp(self._bucket.now(), UTC)
 
         self._serve(f"put {path} {len(data)}", store)

@@ -11,8 +11,8 @@ import os
 import random
 import ssl
 from collections import Counter, defaultdict
-from collections.abc import Callable
-from contextlib import nullcontext, suppress
+from collections.abc import Callable, Generator
+from contextlib import contextmanager, nullcontext, suppress
 from functools import lru_cache, partial
 from pathlib import Path
 from types import SimpleNamespace
@@ -75,6 +75,8 @@ _NOT_RUN = (Monitor, Rotation, Placement, Successors)
 """These services poll often, and have no part in a tenant's life."""
 _UNDATED_S = 600
 """New files are dated only before a longer jump. The runtime compares their ages with days."""
+_FOLLOWER_TIMEOUT_S = 1.25
+"""How long :func:`runtime.rqlited.raft.check_followers` waits for a member behind a partition."""
 MACHINE = contextvars.ContextVar[str]("machine", default="")
 
 
@@ -134,6 +136,9 @@ class Cluster:
         self.armed: dict[tuple[str, Machine | None], int] = {}
         """For each fault that waits, how many occasions it still lets pass."""
         self.counts = Counter[str]()
+        self.isolated: Machine | None = None
+        """The machine that a partition separates from the others. Clients still reach it."""
+        self._endpoints: list[Endpoint] = []
         self._machines = 0
         self._jumped_at = self.now()
         self.machines = [self.new_machine() for _ in range(3)]
@@ -160,6 +165,31 @@ class Cluster:
 
     def running(self) -> list[Machine]:
         return [machine for machine in self.machines if machine.parts is not None]
+
+    def connection(
+        self, client: Machine, server: Machine, latency: float = 0.0
+    ) -> tuple[Endpoint, Endpoint]:
+        """Return the two ends of a new connection, which stalls during a partition."""
+        ends = Endpoint.pair(latency)
+        if client is not server:
+            for end in ends:
+                end.is_cut = lambda: not client.reaches(server)
+            self._endpoints += ends
+        return ends
+
+    @contextmanager
+    def partition(self, machine: Machine) -> Generator[None]:
+        """Isolate a machine within this context. Neither side is notified."""
+        self.trace("fault", "isolate", machine)
+        self.counts["partition"] += 1
+        self.isolated = machine
+        yield
+        self.trace("fault", "reconnect", machine)
+        self.isolated = None
+        for endpoint in self._endpoints:
+            endpoint.transmit()
+        for group in self.groups.values():
+            group.notify()
 
     def strikes(self, fault: str, machine: Machine | None = None) -> bool:
         """Return whether an armed fault happens at this occasion."""
@@ -198,6 +228,9 @@ class Machine:
 
     def __repr__(self) -> str:
         return self.name
+
+    def reaches(self, other: Machine) -> bool:
+        return other is self or self.cluster.isolated not in (self, other)
 
     def wall_ns(self) -> int:
         return round((EPOCH + self.clock_offset) * 1e9) + self._uptime_ns()
@@ -377,17 +410,17 @@ class Machine:
             ours, theirs = Endpoint.pair()
             self.rqliteds[port].accept(theirs)
             return ours
-        for other in cluster.running():
+        for other in filter(self.reaches, cluster.running()):
             for process in other.rqliteds.values():
                 spec = process.spec
                 local = other is self and (host, port) == ("127.0.0.1", spec.raft_port)
                 relayed = f"{host}:{port}" == spec.raft_address
                 if (local or relayed) and server_name == tls.server_name(spec.incarnation):
-                    ours, theirs = Endpoint.pair()
+                    ours, theirs = cluster.connection(self, other)
                     process.accept_batches(theirs, relayed=not local)
                     return ours
             if other.host == host and port in other.listeners:
-                ours, theirs = Endpoint.pair(cluster.chance.random() / 1000)
+                ours, theirs = cluster.connection(self, other, cluster.chance.random() / 1000)
                 if port == _MEMBER_PORT:
                     ours.certificate, theirs.certificate = self.certificate, other.certificate
                 other.listeners[port](theirs)
@@ -498,7 +531,8 @@ class _Log(Log):
 
 
 class Network:
-    """Stands for libp2p. It loses only what a node that is killed has not received yet."""
+    """Stands for libp2p. It loses what is sent across a partition, and what a node that is killed
+    has not received yet."""
 
     def __init__(self, machine: Machine, *_: object, offer: Callable[..., bool], **__: object):
         self.offer = offer
@@ -510,7 +544,7 @@ class Network:
         machine.tasks.start_soon(self._receive)
 
     def _others(self) -> dict[str, Network]:
-        machines = self._cluster.running()
+        machines = filter(self._machine.reaches, self._cluster.running())
         networks = {machine.peer: machine.parts.node.network for machine in machines}
         return networks if networks.pop(self._machine.peer, None) is self else {}
 
@@ -631,9 +665,9 @@ class RaftSupervisor(Supervisor):
 
     async def check_leader(self, run: Run, address: str, within: float) -> bool:
         await trio.sleep(0.002)
-        if not await _leads(run.process.group.at(address)):
+        if not await _leads(run.process.member_at(address)):
             await trio.sleep(within)
-        return await _leads(run.process.group.at(address))
+        return await _leads(run.process.member_at(address))
 
     async def check_followers(
         self, run: Run, addresses: tuple[str, ...]
@@ -641,6 +675,8 @@ class RaftSupervisor(Supervisor):
         process = run.process
         end = process.end
         await trio.lowlevel.checkpoint()
+        if self._machine.cluster.isolated is not None:
+            await trio.sleep(_FOLLOWER_TIMEOUT_S)
 
         def state_of(follower: Rqlited | None) -> FollowerState:
             if follower is None:
@@ -649,13 +685,13 @@ class RaftSupervisor(Supervisor):
                 return "later term"
             return "current" if follower.end >= end else "behind"
 
-        return tuple(state_of(process.group.at(address)) for address in addresses)
+        return tuple(state_of(process.member_at(address)) for address in addresses)
 
     async def depose(self, run: Run, addresses: tuple[str, ...], needed: int) -> bool:
         await trio.sleep(0.002)
-        group = run.process.group
-        members = [member for address in addresses if (member := group.at(address))]
-        if len(members) < needed or group.leader is not None:
+        process = run.process
+        members = [member for address in addresses if (member := process.member_at(address))]
+        if len(members) < needed or any(it.leader is it for it in (process, *members)):
             return False
         for member in members:
             with member.relayed():

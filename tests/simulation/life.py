@@ -56,6 +56,7 @@ _PASSING = (
 """The problems that a fault may cause. A client repeats its request after one of these."""
 _TRIES_WITH_FAULTS = 2
 _TRIES = 40
+_READ_INTERVAL_S = 0.1
 
 
 @frozen
@@ -579,6 +580,51 @@ class Life:
 
         self._crash = crash
 
+    async def partition(self, tenant: int, node: int) -> None:
+        """Isolate a tenant's leader until the others have acknowledged a write. Its clients go on
+        reading, and must not miss that write. They also send a write, which has to wait."""
+        await self._settle()
+        await self.write(tenant, node, ["insert"], keyed=True)
+        cluster = self.cluster
+        chosen = self._tenant(tenant)
+        processes = [it for machine in cluster.machines for it in machine.rqliteds.values()]
+        (leader,) = (it for it in processes if it.spec.incarnation == chosen.id and it.leader is it)
+        isolated = cluster.machines.index(leader.machine)
+        follower = isolated + 1 + node % 2
+        chosen.may_change(cluster.now())
+
+        async def write(through: int) -> None:
+            mark = next(self._marks)
+            script = _script("transfer", mark, chosen)
+            fields = {"database": chosen.name, "queries": script}
+            await self._insist(through, "POST database/transaction", f"write-{mark}", **fields)
+            chosen.write(mark, script)
+
+        async def keep_reading(seconds: float) -> None:
+            for _ in range(round(seconds / _READ_INTERVAL_S)):
+                for consistency in ("weak", "strong"):
+                    clients.start_soon(self._read_once, chosen, isolated, consistency)
+                await trio.sleep(_READ_INTERVAL_S)
+
+        async with trio.open_nursery() as clients:
+            await keep_reading(0.3)
+            with cluster.partition(leader.machine):
+                clients.start_soon(keep_reading, 1)
+                await write(follower)
+                clients.start_soon(write, isolated)
+                await keep_reading(1)
+        await self._observe(chosen, isolated)
+
+    async def _read_once(self, tenant: Tenant, node: int, consistency: str) -> None:
+        """Send a read. It may fail, but must not lack a row that was acknowledged before."""
+        acknowledged = tenant.now.rows
+        fields = {"sql": EVERYTHING, "format": "rows", "consistency": consistency}
+        response = await self._request(node, "POST database/query", database=tenant.name, **fields)
+        assert response.problem in ("", *_PASSING), response
+        if not response.problem:
+            missing = acknowledged.keys() - rows_from(response.body["rows"]).keys()
+            assert not missing, f"a {consistency} read is stale: it lacks {missing}"
+
     async def lose_response(self, passes: int) -> None:
         """Lose rqlited's response to a write, after so many others."""
         self.cluster.armed["lost response", None] = passes
@@ -598,9 +644,14 @@ class Life:
     async def bucket(self, fault: Fault) -> None:
         self.cluster.bucket.fault = fault
 
+    async def reject_segments(self) -> None:
+        """Fail the uploads of segments, while those of the journal succeed."""
+        self.cluster.bucket.rejects_segments = True
+
     async def heal(self) -> None:
         """End all faults."""
         self.cluster.bucket.fault = ""
+        self.cluster.bucket.rejects_segments = False
         self.cluster.armed.clear()
         for machine in self.cluster.machines:
             machine.lags = False

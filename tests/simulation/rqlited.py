@@ -2,7 +2,8 @@
 
 Raft is reduced to what the runtime can observe. A follower copies its leader's log after a delay,
 an entry commits once a majority of the voters has it, and only a member with the longest log of a
-majority wins an election. There are no partitions, so a group never has two leaders.
+majority wins an election. A leader that is deposed behind a partition still believes that it leads,
+and appends entries that never commit.
 
 No timer starts an election, and the followers do not notice that their leader has gone. A process
 does nothing between SIGSTOP and SIGCONT, so a request that its node does not know of hangs.
@@ -52,16 +53,13 @@ class Group:
     def __init__(self) -> None:
         self.members: dict[str, Rqlited] = {}
         self.leader: Rqlited | None = None
+        """The leader whose entries the members accept."""
         self.term = 0
         self.changed = trio.Event()
 
     def notify(self) -> None:
         self.changed.set()
         self.changed = trio.Event()
-
-    def at(self, address: str) -> Rqlited | None:
-        """Return the member with this Raft address, if it has a process."""
-        return next((it for it in self.members.values() if it.spec.raft_address == address), None)
 
 
 class Rqlited(Process):
@@ -76,6 +74,8 @@ class Rqlited(Process):
         self.id = run.spec.node_id
         self.stderr, self._stderr = Endpoint.pair()
         self.leader: Rqlited | None = None
+        self._term = 0
+        """The last term in which this process was elected."""
         self._usage = run.usage
         self._continued: trio.Event | None = None
         """While the process is stopped, the event of its next SIGCONT."""
@@ -226,31 +226,43 @@ class Rqlited(Process):
         voters = [server["ID"] for server in self.servers if server["Suffrage"] == 0]
         return self.id in voters and 2 * sum(voter in node_ids for voter in voters) > len(voters)
 
+    def _reaches(self, member: Rqlited) -> bool:
+        return self.machine.reaches(member.machine)
+
+    def _reachable(self) -> list[Rqlited]:
+        return [member for member in self.group.members.values() if self._reaches(member)]
+
+    def member_at(self, address: str) -> Rqlited | None:
+        """Return the member with this Raft address, if it has a process and is reachable."""
+        return next((it for it in self._reachable() if it.spec.raft_address == address), None)
+
     def learn(self, leader: Rqlited | None) -> None:
         if leader is not self.leader:
             self.leader = leader
             self._print(f"node {leader.id} is now Leader" if leader else "Leader is now unknown")
 
     def step_down(self) -> None:
-        """Begin a later term. A leader that there is finds that, and steps down too."""
+        """Begin a later term. A reachable leader finds that, and steps down too. An isolated
+        leader is deposed without noticing it."""
         group = self.group
-        if group.leader is not None:
+        if group.leader is not None and self._reaches(group.leader):
             group.leader.learn(None)
-        group.leader = None
+            group.leader = None
+        elif self.machine is not self.machine.cluster.isolated:
+            group.leader = None
         self.learn(None)
         group.notify()
 
     def campaign(self) -> None:
         """Request votes in a later term, which ends that of any leader even if this member loses."""
         group = self.group
-        for member in group.members.values():
+        for member in self._reachable():
             with member.relayed():
                 member.step_down()
-        if self._is_majority(
-            [key for key, voter in group.members.items() if voter.end <= self.end]
-        ):
+        if self._is_majority([voter.id for voter in self._reachable() if voter.end <= self.end]):
             group.term = max(group.term, self.end[0]) + 1
             group.leader = self
+            self._term = group.term
             self._matched = {}
             self.learn(self)
             self._append(NO_OP, None)
@@ -259,11 +271,11 @@ class Rqlited(Process):
         group = self.group
         while True:
             leader = group.leader
-            if leader is not None and leader._has_news_for(self):
+            if leader is not None and self._reaches(leader) and leader._has_news_for(self):
                 await trio.sleep(self._chance.random() * (2 if self.machine.lags else 0.002))
                 with self.relayed():
                     await self.running()
-                    if group.leader is leader:
+                    if group.leader is leader and self._reaches(leader):
                         self._copy_from(leader)
             else:
                 await group.changed.wait()
@@ -275,6 +287,8 @@ class Rqlited(Process):
         return (member.leader, member.end, member.commit) != (self, self.end, self.commit)
 
     def _copy_from(self, leader: Rqlited) -> None:
+        if self.leader is self:
+            self.group.notify()  # This fails the requests that wait in a deposed leader.
         self.learn(leader)
         if self.end != leader.end:
             index = min(self.end[1], leader.end[1])
@@ -299,7 +313,7 @@ class Rqlited(Process):
         index = self.end[1] + 1
         time = datetime.fromtimestamp(self.machine.wall_ns() / 1e9, UTC)
         fields = (msgspec.Raw(msgspec.msgpack.encode(value)) for value in (data, time))
-        self.log[index] = Entry(self.group.term, index, kind, *fields)
+        self.log[index] = Entry(self._term, index, kind, *fields)
         self._store_log()
         self.servers = self._servers_at(index)
         self._matched[self.id] = index
@@ -317,12 +331,12 @@ class Rqlited(Process):
 
     async def _propose(self, kind: int, data: bytes) -> Any:
         index = self._append(kind, data)
-        term = self.group.term
+        term = self._term
         try:
             while self.commit < index:
                 await self.group.changed.wait()
                 await self.running()
-                if self.group.leader is not self or self.group.term != term:
+                if self.leader is not self or self._term != term:
                     raise Failed("leadership lost while committing log")
             return self._results[index]
         finally:
@@ -337,7 +351,7 @@ class Rqlited(Process):
             server["ID"] == self.id for server in leader.servers
         ):
             await trio.sleep(0.05)
-            if leader is not None and leader is self.group.leader:
+            if leader is not None and leader is self.group.leader and self._reaches(leader):
                 others = [server for server in leader.servers if server["Address"] != address]
                 own = {"Suffrage": int(not self.spec.votes), "ID": self.id, "Address": address}
                 try:
@@ -438,7 +452,7 @@ class Rqlited(Process):
         try:
             await self.running()
             server = self if local else self.leader
-            if server is None or server.exited.is_set():
+            if server is None or server.exited.is_set() or not self._reaches(server):
                 raise Failed("leader not found")
             with nullcontext() if server is self else server.relayed():
                 await server.running()

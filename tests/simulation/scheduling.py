@@ -182,6 +182,9 @@ class Endpoint(asyncio.Transport):
         super().__init__()
         self.certificate = b""
         """What this end shows to the other one."""
+        self.is_cut: Callable[[], bool] = lambda: False
+        """Returns whether a partition separates the two ends."""
+        self._unsent: list[bytes] = []
         self._latency = latency
         self._sender, self._receiver = trio.open_memory_channel[bytes](math.inf)
         self._loop: EventLoop | None = None
@@ -204,17 +207,24 @@ class Endpoint(asyncio.Transport):
 
     def write(self, data: bytes) -> None:
         if data and not self._closed:
-            self.peer._arrive(bytes(data))
+            self._unsent.append(bytes(data))
+            self.transmit()
 
     def close(self) -> None:
         if not self._closed:
             self._closed = True
-            self.peer._arrive(b"")
+            self._unsent.append(b"")
+            self.transmit()
             if (loop := self._loop) is not None:
                 del loop.endpoints[self]
                 loop.call_soon(self._protocol.connection_lost, None, context=loop.context)
 
     abort = close
+
+    def transmit(self) -> None:
+        """Send what has been written. As with TCP, a partition only delays it."""
+        while self._unsent and not self.is_cut():
+            self.peer._arrive(self._unsent.pop(0))
 
     def _arrive(self, data: bytes) -> None:
         """Take data from the other end. Empty data says that it has closed the connection."""

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from runtime.sql.leases import Leases
 from tests.ablations.runtime import BUGS
 from tests.simulation.search import Results, search
 from tests.simulation.story import play
@@ -27,6 +28,14 @@ def test_stored_life_holds(path: Path) -> None:
 def test_stored_life_fails_if_its_bug_is_put_back(bug: str) -> None:
     with BUGS[bug](), pytest.raises(AssertionError):
         play(STORIES / f"{bug}.jsonl")
+
+
+def test_deposed_leader_serves_a_stale_read_if_its_lease_never_ends(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(Leases, "covers", lambda *_: True)
+    with pytest.raises(AssertionError, match="a weak read is stale"):
+        play(STORIES / "deposed_leader_serves_no_stale_read.jsonl")
 
 
 @pytest.mark.parametrize("seed", [1, 2])
