@@ -345,6 +345,20 @@ def test_requests_that_share_a_batch_are_reverted_one_by_one(clients: list[Clien
     }
 
 
+def test_list_of_changed_databases_names_only_those_of_the_key(
+    nodes: list[Node], clients: list[Client]
+) -> None:
+    for name in ("listed-own", "listed-other"):
+        created(clients[0], name)
+    key = blocking(answer, nodes[0], "key", "create", "--app", APP, "--database", "*-own")["key"]
+    response = httpx.get(
+        f"{nodes[0].gateway}/v1/admin/database/changed?match=listed-*",
+        headers={"authorization": f"Bearer {key}"},
+        timeout=60,
+    )
+    assert response.json()["databases"] == ["listed-own"]
+
+
 def test_follower_stays_with_the_node_of_its_token_when_another_request_fails_over(
     nodes: list[Node], clients: list[Client]
 ) -> None:

@@ -100,6 +100,23 @@ async def test_replica_that_has_missed_a_batch_takes_no_snapshot(
         assert row(await w.start("restart")).batches == (0 if ablated else 1)
 
 
+async def test_snapshot_fails_if_a_batch_is_missed_after_its_first_check(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with world(tmp_path) as w:
+        run = await w.start()
+        http = w.supervisor.running()[0].http
+        snapshot = http.snapshot
+
+        async def miss_a_batch_first(kept: int, within: float) -> None:
+            with failing(w.supervisor.pids().values()):
+                await run.to_raft_port(FIRST)
+            await snapshot(kept, within)
+
+        monkeypatch.setattr(http, "snapshot", miss_a_batch_first)
+        assert not (await w.supervisor.snapshot(INCARNATION, 10)).ok
+
+
 async def test_orderly_stop_does_not_make_a_missed_batch_permanent(tmp_path: Path) -> None:
     """Later versions of rqlite take a snapshot when they stop."""
     async with world(tmp_path) as w:

@@ -128,6 +128,21 @@ def test_waiter_that_holds_least_is_served_first() -> None:
     asyncio.run(story())
 
 
+def test_waiter_that_is_cancelled_after_its_grant_releases_the_unit() -> None:
+    async def story() -> None:
+        shares = Shares("sandboxes", 1, ignore)
+        shares.take(("a", "first"))
+        waiter = asyncio.create_task(shares.wait(("a", "second"), math.inf))
+        await asyncio.sleep(0)
+        shares.release(("a", "first"))
+        assert shares.used == 1
+        waiter.cancel()
+        await asyncio.wait([waiter])
+        assert shares.used == 0
+
+    asyncio.run(story())
+
+
 def entered(admission: Admission, name: str, **fields: bool) -> Ticket:
     ticket = Ticket(("shop", name), **fields)
     admission.enter(ticket)

@@ -12,11 +12,13 @@ import pytest
 import uvloop
 from msgspec.structs import replace
 
+from protocol.workers import Hop
 from runtime.gateway.routing import link as link_module
+from runtime.gateway.routing.forwarding import Forwarding
 from runtime.gateway.routing.link import PIECE, Abandoned, Answer, IncomingLink, Link
 from runtime.gateway.routing.messages import Export, Work
 from runtime.requests.calls import Call, Caller
-from runtime.requests.problems import ApiError
+from runtime.requests.problems import ApiError, Retry
 from runtime.sql.messages import Outcome, Request, Result, Statement
 from runtime.sql.upstream.connection import Broken, NotSent
 
@@ -166,6 +168,27 @@ def test_late_or_abandoned_call_does_not_break_the_link_for_others() -> None:
         await link.submit(call(), request("next"))
         assert kept.cancel()
         await closed(link, incoming)
+
+    play(story())
+
+
+@pytest.mark.parametrize("writes", [True, False])
+def test_abandoned_call_may_have_committed_if_it_writes(writes: bool) -> None:
+    async def story() -> None:
+        forwarding = Forwarding(None, time.monotonic)
+
+        async def lose_leadership(call: Call, work: Work) -> Outcome:
+            forwarding.abandon("incarnation")
+            return await echo(call, work)
+
+        link, incoming = await connected(lose_leadership)
+        hop = Hop("leader", "leader:8443", b"")
+        forwarding._links[hop] = link
+        sent = replace(call(), writes=writes)
+        with pytest.raises(Retry) as retry:
+            await forwarding.send([hop], sent, request("wait"), "incarnation")
+        await closed(link, incoming)
+        assert sent.failure(retry.value.problem).may_have_committed == writes
 
     play(story())
 
