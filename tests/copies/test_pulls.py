@@ -51,7 +51,9 @@ def rows_in(copy: MemoryCopy, sql: str) -> list[list[Any]]:
 
 
 def test_one_changed_row_of_50_megabytes_costs_at_most_16_kilobytes(tenant: Tenant) -> None:
-    tenant.database.execute(TABLE + fill(49_000))
+    tenant.database.execute(TABLE)
+    for prefix in "klmnopq":  # One write of this size would test the speed of the machine.
+        tenant.database.execute(fill(7_000, prefix))
     copies = tenant.copies(("libsql", "turso"))
     assert tenant.proxy.downloaded > 2 * 50_000_000
     tenant.database.execute("UPDATE t SET v = hex(randomblob(480)) WHERE id = 'k500'")
