@@ -87,6 +87,9 @@ in one database."""
 # fmt: on
 
 _TABLES = ["t0", "t1", "t2", "t3"]
+*_PARENTS, _DROPPED = _TABLES
+"""No foreign key references the table that is dropped and created again. Torpor rejects that if it
+leaves orphans, which is a deliberate difference from SQLite (``test_drop_table.py``)."""
 _TYPES = ["", "INTEGER", "REAL", "TEXT", "BLOB", "DATETIME", "BOOLEAN", "TEXT COLLATE NOCASE"]
 _KEYS = [
     ("INTEGER PRIMARY KEY", ")"),
@@ -126,7 +129,7 @@ class Generator:
 
     def column(self) -> str:
         action = self.one("CASCADE", "SET NULL", "NO ACTION")
-        refers = f"REFERENCES {self.one(*_TABLES)}(k) ON DELETE {action} ON UPDATE CASCADE"
+        refers = f"REFERENCES {self.one(*_PARENTS)}(k) ON DELETE {action} ON UPDATE CASCADE"
         constraints = (
             "UNIQUE",
             "UNIQUE ON CONFLICT REPLACE",
@@ -166,7 +169,7 @@ class Generator:
             ],
             [f"ALTER TABLE {t} ADD c{n % 2} REAL DEFAULT {n}"],
             [f"ALTER TABLE {t} DROP c{n % 2}"],
-            [f"DROP TABLE {t}", self.table(t)],
+            [f"DROP TABLE {_DROPPED}", self.table(_DROPPED)],
             [
                 f"ALTER TABLE {t} RENAME TO moved",
                 "INSERT INTO moved(a, b) VALUES (1, 2)",
