@@ -511,7 +511,7 @@ def test_vector_does_not_belong_to_a_skipped_row_that_has_its_id_by_chance(db: L
         db.revert(wrong, skip=True)
 
 
-def test_index_keeps_what_other_requests_of_the_batch_have_written() -> None:
+def test_index_keeps_the_documents_of_other_requests_in_the_batch() -> None:
     with logged() as db:
         for script in (indexed() + TWO_DOCS, NEW_DOC, FIRST_DOC, NEW_DOC):
             db.write(script)

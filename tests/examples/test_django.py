@@ -105,7 +105,7 @@ def test_tenants_stay_apart_in_threads_tasks_streams_and_caches(here: Project) -
     here.run("cd saas && python manage.py shell -c 'import django_checks; django_checks.check()'")
 
 
-def test_what_comes_from_a_tenant_stays_bound_to_it(here: Project) -> None:
+def test_objects_signatures_and_caches_stay_in_their_tenant(here: Project) -> None:
     shutil.copy(Path(__file__).with_name("django_binding.py"), here.directory / "saas")
     settings = here.directory / "saas/settings.py"
     settings.write_text(settings.read_text() + MORE_SETTINGS)

@@ -28,7 +28,7 @@ from runtime.sql.session import pragmas
 from runtime.sql.session.changed_rows import ChangedRows
 from runtime.sql.session.errors import Aborted, Failed, failed
 from runtime.sql.session.migration_record import MigrationRecord
-from runtime.sql.session.orphans import Orphans, key_expression, shortened
+from runtime.sql.session.orphans import Orphans, abbreviated, key_expression
 
 _COPY: Final = re.compile(r"""INSERT INTO ["`]?(?:__new_|new_|_alembic_tmp_)""")
 """How drizzle-kit, Prisma and Alembic begin to copy the rows of a table that they rebuild."""
@@ -191,7 +191,7 @@ class Migrator:
                 with suppress(apsw.Error, ValueError, IndexError):
                     creates = lexer.verb(sql) == "create"
                     detail += self._duplicates(sql) if creates else self._failing_row(sql)
-            shown = shortened(" ".join(sql.split()))
+            shown = abbreviated(" ".join(sql.split()))
             raise _reworded(error, f"{detail} (statement {n}: {shown})") from None
         finally:
             self._db.config(apsw.SQLITE_DBCONFIG_DQS_DML, int(strings))
@@ -308,7 +308,7 @@ class Migrator:
             )
             self._db.execute(sql).fetchall()
         except apsw.ConstraintError:
-            return f", in the row ({shortened(last[0])})"
+            return f", in the row ({abbreviated(last[0])})"
         finally:
             self._db.create_scalar_function(_NOTE, None, 1)
         return ""
@@ -333,7 +333,7 @@ class Migrator:
             f"SELECT min({key}), max({key}) FROM main.{quoted(table)} WHERE {where} "
             f"GROUP BY {', '.join(values)} HAVING count(*) > 1 LIMIT 1"
         ).fetchall()[0]
-        return f", in the rows ({shortened(first)}) and ({shortened(last)})"
+        return f", in the rows ({abbreviated(first)}) and ({abbreviated(last)})"
 
 
 @contextmanager

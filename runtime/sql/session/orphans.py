@@ -7,7 +7,7 @@ row that a rebuild has not copied would belong to the next row that gets its id.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Container, Iterable
+from collections.abc import Container
 from typing import Any, Final, NamedTuple
 
 import apsw
@@ -35,10 +35,11 @@ class Orphans:
         self._db = db
         self._counts, self._known = self._find(set(), ())
 
-    def check(self, advice: str, dropped: Iterable[str] = ()) -> None:
+    def check(self, advice: str, dropped: Container[str] = ()) -> None:
         """Raise :class:`Failed` if a table has more orphans now. The error names one of them, and
-        ends with ``advice``. References to the tables in ``dropped`` do not count."""
-        counts, new = self._find(self._known, {name.lower() for name in dropped})
+        ends with ``advice``. References to the tables in ``dropped``, whose names are in lower
+        case, do not count."""
+        counts, new = self._find(self._known, dropped)
         for name, more in (counts - self._counts).items():
             if name.startswith("foreign key mismatch"):
                 raise Failed("sql-error", name, "SQLITE_ERROR")
@@ -77,7 +78,7 @@ class Orphans:
     def _key_of(self, table: str, rowid: int) -> str:
         key = key_expression(self._db, table)
         select = f"SELECT {key} FROM main.{quoted(table)} WHERE _rowid_ = ?"
-        return shortened(str(self._db.execute(select, (rowid,)).get))
+        return abbreviated(str(self._db.execute(select, (rowid,)).get))
 
 
 def is_parent(db: Any, table: str) -> bool:
@@ -105,6 +106,6 @@ def key_expression(db: Any, table: str, row: str = "") -> str:
     return " || ', ' || ".join(parts)
 
 
-def shortened(text: str) -> str:
+def abbreviated(text: str) -> str:
     """Truncate a statement or a key for an error message."""
     return text if len(text) <= _SHOWN else f"{text[: _SHOWN - 1]}…"
