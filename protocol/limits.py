@@ -312,6 +312,8 @@ first one can fail, for example on an epoch that a restarted member has fenced."
 LAG_STEP: Final = 8 * MILLISECOND
 """A node halves its concurrent starts for each such time by which it handles its deadlines late on
 average."""
+MOST_STRETCH: Final = 4
+"""A node that lags waits up to this many times as long before it suspects a failure."""
 LAG_HALF_LIFE: Final = 1 * SECOND
 """That average is halved for each such time without a deadline."""
 LAG: Final = 25 * MILLISECOND

@@ -35,6 +35,13 @@ def lags(state: NodeState) -> bool:
     return state.lag >= limits.LAG_STEP
 
 
+def stretched(state: NodeState, timeout: int) -> int:
+    """Return a timeout whose expiry causes work, lengthened by this node's own lag (µs). A slow
+    node must not take its own slowness for another's failure (Lifeguard, Dadgar and others 2018).
+    The factor is bounded, so that a node that always lags still notices failures."""
+    return timeout * min(1 + state.lag // limits.LAG_STEP, limits.MOST_STRETCH)
+
+
 def start_slots(state: NodeState) -> int:
     """Return how many starts may run at a time. Starts take all the CPU time that they can get, so
     a node that lags halves their number, which leaves time for queries and pauses."""
