@@ -278,11 +278,14 @@ database is awake (P2)."""
 START_SHARE: Final = 2 * SECOND
 """How long a start holds its admission slot. It may need members whose starts are queued on other
 nodes, so it must not hold the slot until it is ready."""
-STARTS_WAITING: Final = 3
-"""How many starts may be queued for each slot. Further starts are rejected at once, because they
-would wait longer than their clients do."""
-CREATIONS_WAITING: Final = 8
-"""How many creations may be queued for each creation that may run at once."""
+FOLLOWED_STARTS: Final = 3
+"""A node runs up to this many times ``Config.starts`` of the starts that other nodes have admitted,
+because each member of a database admits its own clients."""
+BURST: Final = 3 * SECOND
+"""A queue is *standing* while its oldest request has waited this long. Many clients never retry, so
+a burst must be served, and only its duration tells it from an overload (CoDel, RFC 8289)."""
+STANDING_WAIT: Final = 4 * SECOND
+"""How long a request that finds a standing queue waits for CPU time."""
 KEPT_PART: Final = 10
 """One in this many slots for awake databases is reserved for other applications."""
 SPARE_PART: Final = 20
@@ -297,11 +300,10 @@ sandboxes. Only advice to operators uses this figure."""
 ROOM_POLL: Final = 250 * MILLISECOND
 """The interval at which queued starts are reconsidered."""
 ROOM_DEADLINE: Final = 30 * SECOND - WAKE_DEADLINE
-"""How long a request waits for a slot of ``max_databases``: its timeout, less the time for a wake.
+"""How long a request waits for admission: its timeout, less the time for a wake.
 Otherwise a long queue would only wake databases whose clients have just left."""
 ROOM_WAITING: Final = 64
-"""How many requests may wait for a slot of ``max_databases``. Further requests are rejected at
-once."""
+"""How many requests may wait for admission. Further requests are rejected at once."""
 LEAST_AWAKE: Final = 1 * SECOND
 """A database that was used within this time is not put to sleep to make room for another one."""
 SLEEP_REQUEST_TTL: Final = 3 * SECOND
@@ -317,17 +319,12 @@ MOST_STRETCH: Final = 4
 LAG_HALF_LIFE: Final = 1 * SECOND
 """That average is halved for each such time without a deadline."""
 LAG: Final = 25 * MILLISECOND
-"""A node that handles its deadlines this late on average is strained, if many databases run."""
+"""A node that handles its deadlines this late on average reports that it is overloaded."""
 LAG_OF: Final = 16
 """The average delay is taken over about this many deadlines."""
 LAG_COUNTED: Final = 150 * MILLISECOND
 """A single delay counts for at most this much in the average, so that one pause of the machine does
-not make the node strained."""
-LIGHT: Final = 3
-"""A node that runs at most this many databases for each start slot never counts as strained."""
-CREATION_WAIT: Final = 6 * SECOND
-"""A creation that was queued this long is not begun, because it would end after its clients have
-left."""
+not look like an overload."""
 RESTART_BACKOFF: Final = 200 * MILLISECOND
 RESTART_BACKOFF_MAX: Final = 10 * SECOND
 MIN_HEALTHY_UPTIME: Final = 5 * SECOND
@@ -381,6 +378,7 @@ assert KNOWN_NODES * (PEER_BYTES + 30) < MESSAGE_BYTES / 2, (
 )
 assert OFFER_WINDOW + CREATION_RETRY < CREATION_DEADLINE
 assert OFFER_WINDOW + REBUILD_WINDOW <= OFFERED_SPACE
+assert BURST < STANDING_WAIT, "or a standing queue would be taken for a new burst"
 assert WAKE_REPEAT < WAKE_DEADLINE
 assert READ_LEASE < LEASE_PROMISE < min(SUPPORT_BINDS, LEASE)
 assert DRAIN_WINDOW < VOTE_WINDOW

@@ -175,11 +175,12 @@ class Route:
 @frozen
 class ExtendWake:
     """Notify all workers that a start is making progress, so that queries keep waiting. With
-    ``full`` it waits for a slot of ``max_databases`` instead, for that reason."""
+    a ``shortage``, which is a type of error, it waits for admission instead."""
 
     app: str
     name: str
-    full: str = ""
+    detail: str = ""
+    shortage: str = ""
 
 
 @frozen

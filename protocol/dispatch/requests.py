@@ -5,7 +5,8 @@ The first write to a name creates it (R1), a query wakes it (R5), and traffic ke
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Callable, Container
+from functools import cache
 
 from protocol import limits
 from protocol.cluster import directory, health, quotas
@@ -15,7 +16,7 @@ from protocol.ids import DatabaseName, InvalidName, label_of
 from protocol.inputs import DatabaseRequest, GateAck, Used
 from protocol.membership import join, unhealthy
 from protocol.reconfigure import fence
-from protocol.replica import admission, orphans
+from protocol.replica import admission, orphans, overload
 from protocol.serve import lookup, room, routing
 from protocol.state.node import RoomWait
 from protocol.state.replica import Replica
@@ -62,8 +63,6 @@ def on_request(turn: Turn, query: DatabaseRequest) -> None:
     elsewhere = query.elsewhere or (query.disk_short and health.dispensable(turn, record))
     if replica is not None and replica.starting and _is_bypassed(turn, replica):
         elsewhere = True
-    if replica is not None and not query.forwarded and _is_too_busy_to_start(turn, replica):
-        elsewhere = True
     if query.passive and _is_falling_asleep(record, replica):
         turn.answer(query.request, "busy", f"{label_of(internal)} is falling asleep: retry")
     elif replica is None or _lost(replica) or (elsewhere and routing.serves(turn, record)):
@@ -82,15 +81,6 @@ def on_request(turn: Turn, query: DatabaseRequest) -> None:
         )
 
 
-def _is_too_busy_to_start(turn: Turn, replica: Replica) -> bool:
-    """Return whether admission control would reject the wake of this replica as ``busy``. The
-    database may still be awake on the other members, if this node has just restarted."""
-    if replica.state != "hibernating" or replica.record.phase != "active":
-        return False
-    error = admission.start_error(turn, replica.record.creation.app)
-    return error is not None and error[0] == "busy"
-
-
 def _is_falling_asleep(record: Record, replica: Replica | None) -> bool:
     """Return whether a query would veto a sleep of the database, or end one."""
     if replica is None or _lost(replica):
@@ -99,7 +89,7 @@ def _is_falling_asleep(record: Record, replica: Replica | None) -> bool:
 
 
 def resume(turn: Turn, internal: str) -> None:
-    """Retry the requests that waited for the creation of this name, which exists now."""
+    """Retry the requests that waited for the creation of this name."""
     pending = requester.end_wait(turn, internal)
     if pending is not None:
         _retry(turn, pending.app, pending.name, pending.waiters)
@@ -134,50 +124,50 @@ def _retry(turn: Turn, app: str, name: str, waiters: list[int]) -> None:
 def on_slot_poll(turn: Turn, _key: str) -> None:
     """Retry the first queued request that can proceed, and reject those that are overdue. The next
     request is retried in the same step, once the messages of the first have taken its slot."""
-    full: dict[str, bool] = {}
+    lacks_slot = cache(lambda app: admission.start_error(turn, app) is not None)
+    lacks_cpu = cache(lambda app: overload.shortage(turn, app) is not None)
     for request, wait in room.queue(turn.state):
-        if not _blocked(turn, wait, full):
+        if not _blocked(turn, wait, lacks_slot, lacks_cpu):
             wait.queued = False
             turn.after("slot", "", 0)
             _retry(turn, wait.app, wait.name, [request])
             return
         if room.expired(turn, wait):
-            turn.answer(request, "max-databases", wait.detail)
+            turn.answer(request, wait.shortage, wait.detail)
         else:
             turn.after("slot", "", limits.ROOM_POLL)
 
 
-def _blocked(turn: Turn, wait: RoomWait, full: dict[str, bool]) -> bool:
-    """Return whether a queued request still needs a slot, and would get none. It may need none any
-    more, because another client has woken or created its database. If the CPU is the limit, the
-    request is not held back, since admission control rejects it. ``full`` caches the result for
-    each application."""
+def _blocked(
+    turn: Turn, wait: RoomWait, lacks_slot: Callable[[str], bool], lacks_cpu: Callable[[str], bool]
+) -> bool:
+    """Return whether a queued request still needs admission, and would not get it. It may need none
+    any more, because another client has woken or created its database. The two functions tell
+    whether an application has to wait for a start on this node, and for one on other nodes."""
     state, internal = turn.state, DatabaseName.internal_of(wait.app, wait.name)
     if state.living(internal):
         record = directory.chosen(state, internal)
-        replica = record and state.replicas.get(record.incarnation)
-        if not replica or replica.awake:
+        if record is None:
             return False
-    elif internal in state.pending:
+        replica = state.replicas.get(record.incarnation)
+        if replica is None or _lost(replica):
+            return routing.would_wake(turn, record) and lacks_cpu(wait.app)
+        return not replica.awake and lacks_slot(wait.app)
+    if internal in state.pending:
         return False
-    elif not requester.needs_slot(state, internal):
-        # Only an attempt shows whether the others have room, so one request tries for all.
-        return any(
-            turn.now < other.not_before
-            or (
-                not other.queued
-                and DatabaseName.internal_of(other.app, other.name) in state.pending
-            )
-            for other in state.room_waits.values()
-        )
-    elif turn.now < wait.not_before:
-        return True
-    if wait.app not in full:
-        # Creations that are still waiting have no slot yet, so they are counted as claims.
-        queued = sum(other.waits for other in state.pending.values())
-        error = admission.start_error(turn, wait.app, claimed=queued)
-        full[wait.app] = error is not None and error[0] == "max-databases"
-    return full[wait.app]
+    if requester.needs_slot(state, internal):
+        return turn.now < wait.not_before or lacks_slot(wait.app)
+    return lacks_cpu(wait.app) or any(
+        _tries_others(turn, other) for other in state.room_waits.values()
+    )
+
+
+def _tries_others(turn: Turn, wait: RoomWait) -> bool:
+    """Return whether this request has found the other nodes full, and is about to try them again or
+    is doing so. Only an attempt shows whether they have room, so one request tries for all."""
+    if wait.queued or wait.shortage == "busy":
+        return turn.now < wait.not_before
+    return DatabaseName.internal_of(wait.app, wait.name) in turn.state.pending
 
 
 def _lost(replica: Replica) -> bool:
@@ -233,7 +223,8 @@ def _route_waiters(turn: Turn, replica: Replica, keep: Container[int] = ()) -> N
 
 def on_synced(turn: Turn, _key: str) -> None:
     """This node has finished syncing. Resume the work that had to wait for that."""
-    requester.begin_next(turn)
+    for internal in [name for name, creation in turn.state.pending.items() if creation.waits]:
+        resume(turn, internal)
     offers.on_synced(turn)
     fence.on_synced(turn)
     join.on_synced(turn)

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from protocol import limits
 from protocol.cluster import directory, epochs, health, replica_status
-from protocol.create import requester
 from protocol.ids import Peer
 from protocol.local import hibernation, promises
 from protocol.replica import admission, process
@@ -48,15 +47,11 @@ def _keeps_seal(turn: Turn, replica: Replica) -> bool:
 
 def _refused(turn: Turn, replica: Replica, error: tuple[Shortage, str] | None) -> bool:
     """Return whether ``error`` keeps this node from starting the database now. If it does, the
-    database's clients either wait for a slot or are rejected."""
+    database's clients wait for admission."""
     if error is None or replica.process.state != "none":
         return False
     turn.decide("wake refused", replica, error[1])
-    if error[0] == "max-databases":
-        room.take_waiters(turn, replica, error[1])
-    else:
-        set_error(turn, replica, *error)
-        reject_waiters(turn, replica)
+    room.take_waiters(turn, replica, error)
     return True
 
 
@@ -185,6 +180,7 @@ def on_ready(turn: Turn, replica: Replica) -> None:
     took = (turn.now - began) // limits.MILLISECOND
     if not fire(turn, replica, "served"):
         return
+    room.poll_now(turn)
     because, port = "a strong read passed", replica.process.http
     if created := replica.process.created_at:
         took = (turn.now - created) // limits.MILLISECOND
@@ -192,7 +188,6 @@ def on_ready(turn: Turn, replica: Replica) -> None:
             "new database serves", replica, because, "P13", creation_ms=took, http_port=port
         )
         process.note_creation(replica, 0)
-        requester.begin_next(turn)
     else:
         turn.decide("woken", replica, because, "P41", wakeup_ms=took, http_port=port)
     if replica.record.phase != "active":

@@ -14,7 +14,7 @@ from protocol.ids import Peer
 from protocol.inputs import ProcessExited, StartProgressed
 from protocol.membership import join
 from protocol.planner import observe
-from protocol.replica import admission, process
+from protocol.replica import admission, overload, process
 from protocol.replica.transitions import fire, reject_waiters, set_error
 from protocol.serve import room, sealed
 from protocol.state.replica import Replica
@@ -34,10 +34,14 @@ def on_deadline(turn: Turn, replica: Replica) -> None:
     if replica.requests_copy:
         _keep_requesting(turn, replica)
         return
+    if _is_delayed_by_lag(turn, replica):
+        turn.after("wake", replica.incarnation, limits.QUORUM_POLL)
+        turn.act(ExtendWake(replica.record.creation.app, replica.record.creation.name))
+        return
     if replica.process.queued is not None and sealed.revoked(replica):
         if admission.lacks_slot(turn.state, replica):
-            room.take_waiters(turn, replica, admission.all_in_use(turn.state))
-        set_error(turn, replica, "busy", f"{len(turn.state.queued_starts)} {admission.CROWDED}")
+            room.take_waiters(turn, replica, ("max-databases", admission.all_in_use(turn.state)))
+        set_error(turn, replica, "busy", overload.CROWDED)
         if replica.record.phase == "active":
             # The start keeps its place in the queue, because the other members cannot hibernate the
             # database until it has run here.
@@ -52,6 +56,14 @@ def on_deadline(turn: Turn, replica: Replica) -> None:
     problem = replica.problem if replica.error else "wake-timeout"
     set_error(turn, replica, problem, detail, cause=replica.error_cause, late=True)
     give_up(turn, replica)
+
+
+def _is_delayed_by_lag(turn: Turn, replica: Replica) -> bool:
+    """Return whether this node's own slowness explains why the start is overdue. Ending it would
+    waste its work, and leave a database without a seal, which even a read has to wake."""
+    began = max(replica.process.woken_at, replica.process.progressed_at)
+    timeout = overload.stretched(turn.state, turn.state.config.wake_deadline)
+    return overload.lags(turn.state) and turn.now < began + timeout
 
 
 def _keep_requesting(turn: Turn, replica: Replica) -> None:

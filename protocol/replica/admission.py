@@ -1,9 +1,10 @@
 """Admission control: limits concurrent starts, and evicts idle databases to make room.
 
 A start is CPU-heavy. Hundreds of starts at once would delay each other and the nodes' messages, so
-nothing could hibernate, and the load would never end. So only ``Config.starts`` of them run at a
-time. Starts that a client has requested go first, beginning with the application that has the
-fewest queued.
+nothing could hibernate, and the load would never end. A client's wake or creation therefore waits
+on the client's node, before it has changed anything (:mod:`protocol.serve.room`). Once it is
+admitted, all members start at once. Other starts, such as those after a restart of the node, run
+``Config.starts`` at a time, beginning with the application that has the fewest queued.
 
 A node runs at most ``max_databases`` rqlited processes. To make room, it requests the sleep of the
 database that has been idle longest. The members vote as usual, so a database that is in use on any
@@ -17,7 +18,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
-from typing import Final
 
 from attrs import evolve
 
@@ -34,14 +34,12 @@ from protocol.turn import Turn
 from protocol.wire.messages import RecordUpdate, Shortage, SleepRequest
 from protocol.wire.records import Preference
 
-CROWDED: Final = "databases wait for their start here already"
-
 
 def has_slack(turn: Turn) -> bool:
     """Return whether a background start would delay no start that a client waits for."""
     state = turn.state
     under_way = len(state.starting) + sum(map(_waits, _awake(turn)))
-    return 2 * under_way < overload.start_slots(state) and not overload.strained(state)
+    return 2 * under_way < overload.start_slots(state)
 
 
 def idle_timeout(turn: Turn, replica: Replica) -> int:
@@ -63,10 +61,8 @@ def idle_timeout(turn: Turn, replica: Replica) -> int:
 
 def note_restored(turn: Turn, replica: Replica) -> None:
     """Note how long rqlited took to restore the database. The time is measured from the spawn, so
-    it includes no wait for a slot or for other members. On a strained node it would only measure
-    the load, and is ignored, because keeping databases awake for longer would add to that load."""
-    if not overload.strained(turn.state):
-        replica.process.restore_time = turn.now - replica.process.spawned_at
+    it includes no wait for a slot or for other members."""
+    replica.process.restore_time = turn.now - replica.process.spawned_at
 
 
 def _wake_cost(replica: Replica) -> int:
@@ -81,56 +77,30 @@ def _wakes_slowly(replica: Replica) -> bool:
     return max(_wake_cost(replica), predicted) >= limits.SLOW_RESTORE
 
 
-def start_error(
-    turn: Turn, app: str = "", *, remote: bool = False, claimed: int = 0
-) -> tuple[Shortage, str] | None:
+def start_error(turn: Turn, app: str = "", *, remote: bool = False) -> tuple[Shortage, str] | None:
     """Return why no further database (of ``app``, if given) can be woken or created here now, or
     None.
 
     ``remote`` means that the request comes from another node. That node cannot watch for a free
     slot, so the local queue would take all slots. A remote request may therefore count on the slot
-    of a database that has only just started. ``claimed`` is a number of further slots that count as
-    taken."""
+    of a database that has only just started."""
     state = turn.state
-    if overload.strained(state, app):
-        return (
-            "busy",
-            (
-                f"this node's CPU is overloaded with {overload.running(state)} running databases: "
-                "retry later"
-            ),
-        )
     limit = state.config.max_databases
-    waiting = [
-        replica.record.creation.app
-        for replica in _awake(turn)
-        if replica.process.requested and _waits(replica)
-    ]
-    # Fewer slots do not make the queue much slower, because each start then gets more CPU time.
-    slots = max(overload.start_slots(state), state.config.starts // 2)
-    if room.full(waiting, app, max(0, slots - len(state.starting)) + slots * limits.STARTS_WAITING):
-        return "busy", f"{len(waiting)} {CROWDED}"
-    over = state.load() + claimed - limit
+    over = state.load() - limit
     if over >= 0 and over >= len(_yielding(turn, remote)):
         return "max-databases", all_in_use(state)
-    over = len(_of(app, _awake(turn))) + claimed - _share(state, app)
+    over = len(_of(app, _awake(turn))) - _share(state, app)
     if app and over >= 0 and over >= len(_of(app, _yielding(turn, remote))):
         detail = f"the rest of max_databases ({limit}) is kept for other applications"
         return "max-databases", detail
-    return None
+    return overload.shortage(turn, app, remote=remote)
 
 
 def request_error(turn: Turn, app: str, requests: Sequence[int]) -> tuple[Shortage, str] | None:
-    """Return why these requests get no slot now, or None. New requests do not overtake the queue of
-    their application, because they would otherwise take every slot that becomes free between two
-    polls."""
+    """Return why these requests get no slot now, or None."""
     if shortage := start_error(turn, app):
         return shortage
-    waits = turn.state.room_waits
-    if waits.keys().isdisjoint(requests) and any(w.queued and w.app == app for w in waits.values()):
-        limit = turn.state.config.max_databases
-        return "max-databases", f"max_databases ({limit}) reached: earlier requests wait for a slot"
-    return None
+    return room.earlier_shortage(turn.state, app, requests)
 
 
 def all_in_use(state: NodeState) -> str:
@@ -194,7 +164,7 @@ def admit(turn: Turn) -> None:
 
 def _begin(turn: Turn, evict: bool) -> None:
     state = turn.state
-    if len(state.starting) >= state.config.starts:
+    if len(state.starting) >= overload.most_starts(state):
         return
     waiting = [state.replicas[incarnation] for incarnation in state.queued_starts]
     of_app = Counter(other.record.creation.app for other in waiting)
@@ -223,8 +193,10 @@ def _begin(turn: Turn, evict: bool) -> None:
                     turn, sum(_urgent(turn, other) for other in _of(app, ready[place:])), app
                 )
             continue
-        if len(state.starting) >= overload.start_slots(state):
-            return
+        # A client's start has been admitted already, and the other members wait for this one.
+        slots = overload.most_starts if replica.process.requested else overload.start_slots
+        if len(state.starting) >= slots(state):
+            continue
         process.spawn(turn, replica)
         if _missing_spares(state, app) and not state.timers.is_set("spare", app):
             # The eviction is delayed, so that it takes no CPU time from this start.
@@ -370,8 +342,6 @@ def on_spare_timer(turn: Turn, app: str) -> None:
     if not missing:
         return
     turn.after("spare", app, limits.SPARE_POLL)
-    if overload.strained(turn.state):
-        return
     for whose, count in missing:
         leaving = {replica.incarnation for replica in _of(whose, _leaving(turn))}
         unused: list[Replica] = []
@@ -391,17 +361,16 @@ def _preempt(turn: Turn, queued: list[Replica]) -> None:
     has run here. The other database has this node's slot, and gets no quorum until the first has
     hibernated. So the second database yields, and is queued again. A start that has timed out
     before may be replaying a long log, and is left alone."""
-    if overload.strained(turn.state) or not any(
-        replica.record.phase == "active" for replica in queued
-    ):
+    if not any(replica.record.phase == "active" for replica in queued):
         return
     waking = [replica for replica in _awake(turn) if replica.starting and not replica.needs_copy]
+    timeout = overload.stretched(turn.state, limits.START_SHARE)
     stalled = [
         replica
         for replica in waking
         if (replica.record.phase, replica.process.state) == ("hibernating", "starting")
         if replica.process.queued is None and not replica.process.hung
-        if turn.now >= replica.process.progressed_at + limits.START_SHARE
+        if turn.now >= replica.process.progressed_at + timeout
     ]
     if stalled and not any(replica.process.state == "stopping" for replica in waking):
         last = max(stalled, key=lambda replica: replica.process.run)

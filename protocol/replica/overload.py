@@ -1,23 +1,20 @@
-"""Measures whether this node is short of CPU time, and names the two degrees of that.
+"""Measures how slow this node is, and derives timeouts and the number of starts from that.
 
-The measure is the *lag*: how late the node handles its own deadlines, on average. A database that
-runs takes CPU time even while nobody uses it, and a slow one takes more, for elections and retries.
-So beyond some number of running databases, a machine would never recover
-(``specs/design/overload.md#short-of-cpu-time``).
-
-- A node that *lags* puts off what can wait. It runs fewer starts and pre-votes at a time, and lets
-  paused databases stay awake.
-- A node is *strained* if it lags more, and many databases run. Then it rejects wakes and creations,
-  its gateway workers shed load, and it rarely checks a leader for a slow query. All that ends as
-  soon as enough databases have paused."""
+The measure is the *lag*: how late the node handles its own deadlines, on average. A node that lags
+waits longer before it suspects a failure, and begins fewer wakes and creations at a time. So
+slowness never causes more work (``specs/design/overload.md``)."""
 
 from __future__ import annotations
 
-from collections import Counter
+from collections.abc import Iterator
+from typing import Final
 
 from protocol import limits
 from protocol.state.node import NodeState
-from protocol.state.replica import Replica
+from protocol.turn import Turn
+from protocol.wire.messages import Shortage
+
+CROWDED: Final = "other databases are starting on this node: retry later"
 
 
 def note_lateness(state: NodeState, now: int) -> None:
@@ -49,30 +46,39 @@ def start_slots(state: NodeState) -> int:
     return min(starts, max(1, starts >> state.lag // limits.LAG_STEP))
 
 
-def strained(state: NodeState, app: str = "") -> bool:
-    """Return whether this node is strained. If ``app`` is given, the result is False when most of
-    the running databases belong to one other application, which could otherwise lock it out."""
-    if state.lag < limits.LAG:
-        return False
-    apps = _running_by_app(state)
-    if apps.total() <= state.config.starts * limits.LIGHT:
-        return False
-    most, count = apps.most_common(1)[0]
-    return app in ("", most) or 2 * count <= apps.total()
+def most_starts(state: NodeState) -> int:
+    """Return how many starts may run at a time, including those that other nodes have admitted."""
+    return state.config.starts * limits.FOLLOWED_STARTS
 
 
-def running(state: NodeState) -> int:
-    """Return how many databases take CPU time, whether or not anybody uses them."""
-    return _running_by_app(state).total()
+def shortage(turn: Turn, app: str, *, remote: bool = False) -> tuple[Shortage, str] | None:
+    """Return an error if this node has no CPU time for a further wake or creation of ``app``, or
+    else None. ``remote`` means that another node has admitted it already."""
+    under_way = list(_under_way(turn))
+    # An application's first start here does not wait for those of other applications or nodes,
+    # which could keep it out for ever.
+    is_first = app not in under_way
+    limit = most_starts(turn.state) if remote or is_first else start_slots(turn.state)
+    return ("busy", CROWDED) if len(under_way) >= limit else None
 
 
-def _running_by_app(state: NodeState) -> Counter[str]:
-    started = [state.replicas[incarnation] for incarnation in state.awake - state.queued_starts]
-    return Counter(replica.record.creation.app for replica in started if _takes_cpu(replica))
+def _under_way(turn: Turn) -> Iterator[str | None]:
+    """Yield an item for each wake and creation, from its first message until its database serves.
+    The item is its application if a client of this node waits for it, and otherwise None. One that
+    takes longer than the lag explains is left out, because it probably waits for a member."""
+    state = turn.state
+    recently = turn.now - stretched(state, limits.START_SHARE)
+    for incarnation in state.awake:
+        replica = state.replicas[incarnation]
+        if replica.starting and replica.process.requested and replica.process.woken_at > recently:
+            yield replica.record.creation.app if replica.waiters else None
+    for creation in state.pending.values():
+        if not creation.waits and creation.begun > recently:
+            yield creation.app
+    for incarnation, seeking in state.seeking.items():
+        if seeking.epoch and seeking.begun > recently:
+            yield state.records[incarnation].creation.app
 
 
-def _takes_cpu(replica: Replica) -> bool:
-    """A sole member sends nothing. It is never paused either, so if it counted, nothing would end
-    the strain."""
-    alone = len(replica.record.members) == 1
-    return not (replica.process.ready if alone else replica.process.paused)
+def strained(state: NodeState) -> bool:  # TEMPORARY
+    return state.lag >= limits.LAG

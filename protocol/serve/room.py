@@ -1,9 +1,9 @@
-"""Queues the requests that need a slot of ``max_databases`` while all are in use.
+"""Queues the requests whose wake or creation cannot begin yet, for want of a slot or of CPU time.
 
-A database can be evicted a second after its last query, so a slot is usually free in a moment. Many
-clients never retry, so the request waits here, for at most ``Config.room_deadline``. Until its turn
-it starts nothing and evicts nothing, so a long queue adds no load
-(``specs/design/overload.md#admission-control``)."""
+Either shortage usually ends in a moment. Many clients never retry, so the request waits here, for
+at most ``Config.room_deadline``. Until its turn it starts nothing, evicts nothing and breaks no
+seal, so a long queue adds no load, and a rejection leaves its database readable
+(``specs/design/overload.md#wait-before-spending``)."""
 
 from __future__ import annotations
 
@@ -16,20 +16,51 @@ from protocol.ids import derived
 from protocol.state.node import NodeState, RoomWait
 from protocol.state.replica import Replica
 from protocol.turn import Turn
+from protocol.wire.messages import Shortage
 
 
-def full(waiting: Sequence[str], app: str, most: int) -> bool:
-    """Return whether a queue has no place for ``app``. ``waiting`` lists the application of each
-    entry. The queue has ``most`` places, and as many again for applications that have no entry
-    yet."""
-    return len(waiting) >= most * (1 if app in waiting or not app else 2)
+def _is_full(waiting: Sequence[str], app: str) -> bool:
+    """Return whether the queue has no place for ``app``. ``waiting`` lists the application of each
+    entry. The queue has as many places again for applications that have no entry yet."""
+    return len(waiting) >= limits.ROOM_WAITING * (1 if app in waiting else 2)
+
+
+def earlier_shortage(
+    state: NodeState, app: str, requests: Sequence[int]
+) -> tuple[Shortage, str] | None:
+    """Return what earlier requests of this application wait for, or None. New requests do not
+    overtake them, because they would take every slot that becomes free between two polls."""
+    earlier = _queued(state, app)
+    if earlier and state.room_waits.keys().isdisjoint(requests):
+        return earlier[-1].shortage, earlier[-1].detail
+    return None
+
+
+def _queued(state: NodeState, app: str) -> list[RoomWait]:
+    return [wait for wait in state.room_waits.values() if wait.queued and wait.app == app]
+
+
+def _deadline(turn: Turn, app: str, shortage: Shortage) -> int:
+    """Return until when a new request waits. In an overload, a long wait would make every response
+    late without serving more of them."""
+    longest = turn.state.config.room_deadline
+    is_standing = any(turn.now >= wait.since + limits.BURST for wait in _queued(turn.state, app))
+    if shortage == "busy" and is_standing:
+        return turn.now + min(longest, limits.STANDING_WAIT)
+    return turn.now + longest
 
 
 def wait(
-    turn: Turn, app: str, name: str, requests: Sequence[int], detail: str, *, back_off: bool = False
+    turn: Turn,
+    app: str,
+    name: str,
+    requests: Sequence[int],
+    error: tuple[Shortage, str],
+    *,
+    back_off: bool = False,
 ) -> None:
     """Queue requests that have found no slot, or reject them. A request that has waited before
-    keeps its place and its deadline. ``detail`` is the cause, as the client sees it. ``back_off``
+    keeps its place and its deadline. ``error`` is the cause, as the client sees it. ``back_off``
     adds a pause before the retry, for cases in which only an attempt shows whether other nodes have
     room. The pause has jitter, because two creations can each take the last slot of one node, and
     both fail."""
@@ -38,26 +69,35 @@ def wait(
     if back_off:
         jitter = int(derived(state.entropy, "room", name, turn.now, size=4), 16)
         pause = limits.ROOM_POLL + jitter % limits.CREATION_RETRY
+    shortage, detail = error
     for request in requests:
-        entry = waits.get(request) or RoomWait(app, name, turn.now + state.config.room_deadline)
+        entry = waits.get(request) or RoomWait(app, name, turn.now, _deadline(turn, app, shortage))
         apps = [other.app for other in waits.values() if other.queued]
         if expired(turn, entry):
-            turn.answer(request, "max-databases", detail)
-        elif request not in waits and full(apps, app, limits.ROOM_WAITING):
+            turn.answer(request, shortage, detail)
+        elif request not in waits and _is_full(apps, app):
             turn.answer(request, "busy", f"{len(apps)} requests wait for a slot already: {detail}")
         else:
             if request not in waits:
-                turn.act(ExtendWake(app, name, detail[: limits.DETAIL]))
-            entry.queued, entry.detail, entry.not_before = True, detail, turn.now + pause
+                turn.act(ExtendWake(app, name, detail[: limits.DETAIL], shortage))
+            entry.shortage, entry.detail = error
+            entry.queued = True
+            entry.not_before = turn.now + pause
             waits[request] = entry
             if not state.timers.is_set("slot", ""):
                 turn.after("slot", "", limits.ROOM_POLL)
 
 
-def take_waiters(turn: Turn, replica: Replica, detail: str) -> None:
+def poll_now(turn: Turn) -> None:
+    """Let the next request proceed without delay, because a wake or a creation has ended."""
+    if turn.state.timers.is_set("slot", ""):
+        turn.after("slot", "", 0)
+
+
+def take_waiters(turn: Turn, replica: Replica, error: tuple[Shortage, str]) -> None:
     """Move the requests that wait for this replica to the queue."""
     waiters, replica.waiters = replica.waiters, []
-    wait(turn, replica.record.creation.app, replica.record.creation.name, waiters, detail)
+    wait(turn, replica.record.creation.app, replica.record.creation.name, waiters, error)
 
 
 def expired(turn: Turn, wait: RoomWait) -> bool:
@@ -75,4 +115,4 @@ def queue(state: NodeState) -> list[tuple[int, RoomWait]]:
     fewest."""
     queued = [(request, wait) for request, wait in state.room_waits.items() if wait.queued]
     of_app = Counter(wait.app for _, wait in queued)
-    return sorted(queued, key=lambda entry: (of_app[entry[1].app], entry[1].deadline, entry[0]))
+    return sorted(queued, key=lambda entry: (of_app[entry[1].app], entry[1].since, entry[0]))

@@ -10,6 +10,7 @@ from protocol import limits
 from protocol.cluster.liveness import is_live
 from protocol.effects import Hop, Problem, Route
 from protocol.ids import Peer, derived, label_of
+from protocol.replica import overload
 from protocol.serve import room
 from protocol.state.node import Seeking
 from protocol.turn import Turn
@@ -91,11 +92,21 @@ def _members(turn: Turn, record: Record) -> str:
 # The functions below wait until a member is awake and reachable.
 
 
+def would_wake(turn: Turn, record: Record) -> bool:
+    """Return whether routing a client to this database would begin a wake."""
+    asleep = record.phase == "hibernating" and not serves(turn, record)
+    return asleep and record.incarnation not in turn.state.seeking
+
+
 def _seek(turn: Turn, record: Record, request: int) -> None:
+    creation = record.creation
+    if would_wake(turn, record) and (error := overload.shortage(turn, creation.app)):
+        room.wait(turn, creation.app, creation.name, [request], error)
+        return
     seeking = turn.state.seeking.get(record.incarnation)
     if seeking is None:
         deadline = turn.now + turn.state.config.wake_deadline
-        seeking = turn.state.seeking[record.incarnation] = Seeking(deadline)
+        seeking = turn.state.seeking[record.incarnation] = Seeking(turn.now, deadline)
         _seek_on(turn, record, seeking)
     if len(seeking.waiters) >= limits.WAITERS:
         turn.answer(
@@ -130,9 +141,8 @@ def on_seek(turn: Turn, incarnation: str) -> None:
     live = [hop.peer for hop in gateways(turn, record)]
     if asleep and all(turn.state.peers[peer].full for peer in live):
         detail = f"its members have reached max_databases, and none has woken it: {', '.join(live)}"
-        room.wait(
-            turn, record.creation.app, record.creation.name, end_wait(turn, incarnation), detail
-        )
+        creation, waiters = record.creation, end_wait(turn, incarnation)
+        room.wait(turn, creation.app, creation.name, waiters, ("max-databases", detail))
         return
     problem: Problem = "wake-timeout" if asleep else "members-unheard"
     what = "reported that it is awake" if asleep else "been reachable"
@@ -176,4 +186,7 @@ def end_wait(turn: Turn, incarnation: str) -> list[int]:
     """Stop waiting for this database to wake. The caller must answer the returned requests."""
     turn.cancel("seek", incarnation)
     seeking = turn.state.seeking.pop(incarnation, None)
-    return [] if seeking is None else seeking.waiters
+    if seeking is None:
+        return []
+    room.poll_now(turn)
+    return seeking.waiters

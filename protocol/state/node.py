@@ -28,7 +28,7 @@ from protocol.state.rounds import (
     UploadRound,
 )
 from protocol.timers import Timers
-from protocol.wire.messages import SYNC_START, Condition, SyncCursor
+from protocol.wire.messages import SYNC_START, Condition, Shortage, SyncCursor
 from protocol.wire.records import ApiKey, AppLimit, Attempt, Membership, Record, Stamp
 from protocol.wire.rows import Identity, Known, NamePromise, ProcessMark, UploadReceipt
 from protocol.wire.versions import UNKNOWN, Versions
@@ -50,10 +50,8 @@ class Pending:
     name: str
     attempt: Attempt
     begun: int = -1
-    """When this node requested the creation, or -1 while the creation is queued."""
+    """When this node requested the creation, or -1 while the node is still syncing."""
     waiters: list[int] = Factory(list[int])
-    queued_at: int = 0
-    """When the creation was queued. It is 0 while the node is still syncing."""
 
     @property
     def waits(self) -> bool:
@@ -65,6 +63,7 @@ class Seeking:
     """A remote database for which local clients wait, because it sleeps or none of its members is
     live. This state is volatile."""
 
+    begun: int
     deadline: int
     epoch: int = 0
     """The epoch of the sleep that the wake intent named (P40)."""
@@ -73,11 +72,13 @@ class Seeking:
 
 @define
 class RoomWait:
-    """A request that found no free slot of ``max_databases``. This state is volatile."""
+    """A request whose wake or creation waits for admission. This state is volatile."""
 
     app: str
     name: str
+    since: int
     deadline: int
+    shortage: Shortage = "busy"
     detail: str = ""
     queued: bool = True
     """Whether the request is in the queue. It is not while it is being retried."""

@@ -79,8 +79,11 @@ class Lease:
 
     protocol: int = OLDEST
     """The active protocol version (P75)."""
-    strained: bool = False
-    """Whether the node's databases lack CPU time, so that the worker has to shed load."""
+
+
+@frozen
+class Echo:
+    """A worker sends this frame, and the node returns it at once (:mod:`runtime.channel.lag`)."""
 
 
 @frozen
@@ -453,6 +456,7 @@ ToWorker = (
     | TrustGateways
     | SealedReplica
     | ExtendWake
+    | Echo
     | Names
     | Described
     | Operated
@@ -485,7 +489,7 @@ WorkerInput = (
 
 FromWorker = WorkerInput | ListNames | ReplicaDamaged | RqlitedInUse
 
-ToHost = Alive | Unpinned | Served | Operate | EndPoll | Audited | Submitted
+ToHost = Alive | Echo | Unpinned | Served | Operate | EndPoll | Audited | Submitted
 
 Frame = ToWorker | FromWorker | ToHost
 

@@ -39,6 +39,7 @@ from runtime.channel.frames import (
     Answer,
     Cancel,
     ChannelBroken,
+    Echo,
     FrameReader,
     FromWorker,
     Gate,
@@ -374,8 +375,9 @@ class Worker:
         match frame:
             case Lease():
                 parts.gates.protocol = frame.protocol
-                parts.admission.strained = frame.strained
                 self._channel.send(Alive(parts.gates.worker))
+            case Echo():
+                parts.gates.lag.on_echo()
             case LeaseGranted():
                 parts.gates.leases.grant(frame)
             case Gate():
@@ -408,7 +410,7 @@ class Worker:
             case SealedReplica():
                 parts.sealed_reader.learn(frame)
             case ExtendWake():
-                parts.queues.progressed(frame.app, frame.name, frame.full)
+                parts.queues.progressed(frame.app, frame.name, frame.shortage, frame.detail)
             case TrustGateways():
                 parts.forwarding.keep(frame.fingerprints)
                 parts.member_port.trust(frame.fingerprints)

@@ -30,7 +30,6 @@ from protocol.inputs import (
     UsageChanged,
 )
 from protocol.node import Config, Node
-from protocol.replica import overload
 from protocol.report import views
 from protocol.report.advice import Finding
 from protocol.turn import Turn
@@ -343,7 +342,7 @@ async def assemble(
         stderr=logs.descriptor(),
         bind=platform.bind,
     )
-    gateway.lease = lambda: Lease(engine.state.versions.written, overload.strained(engine.state))
+    gateway.lease = lambda: Lease(engine.state.versions.written)
 
     # The features.
     node = LocalNode(engine.state, monotonic, feed, network, data_dir)

@@ -145,7 +145,6 @@ class Ticket(msgspec.Struct, eq=False):
     essential: bool = False
     """The request continues a transaction or is administrative, so a full pool must not reject
     it."""
-    forwarded: bool = False
     waits: bool = False
     """The request is a long poll."""
     pool: Shares | None = None

@@ -28,7 +28,8 @@ from attrs import define, field
 
 from protocol.wire.versions import OLDEST
 from protocol.workers import GateAck, LeaseWanted, Used
-from runtime.channel.frames import Gate, Hold, RqlitedInUse
+from runtime.channel.frames import Echo, Gate, Hold, RqlitedInUse
+from runtime.channel.lag import Lag
 from runtime.sql.leases import Leases
 
 REPORT_S: Final = 1.0
@@ -69,7 +70,7 @@ class Gates:
 
     worker: int
     lease_s: float
-    send: Callable[[GateAck | Used | LeaseWanted | RqlitedInUse], None]
+    send: Callable[[GateAck | Used | LeaseWanted | RqlitedInUse | Echo], None]
     """Takes each frame for the node, in order."""
     clock: Callable[[], float]
     """Monotonic seconds that go on while the process is stopped. A worker that was paused for a
@@ -89,10 +90,12 @@ class Gates:
     _shut: bool = field(default=False, init=False)
     stopping: bool = field(default=False, init=False)
     """This worker is about to stop. Queries still enter, but new ones should go elsewhere."""
+    lag: Lag = field(init=False)
     leases: Leases = field(init=False)
 
     def __attrs_post_init__(self) -> None:
-        self.leases = Leases(self.send, self.clock)
+        self.lag = Lag(self.send, self.clock)
+        self.leases = Leases(self.send, self.clock, self.lag)
         self._leased_until = self.clock() + self.lease_s
 
     def renew(self) -> None:

@@ -20,14 +20,18 @@ from attrs import define, field
 
 from protocol import limits
 from protocol.workers import LeaseGranted, LeaseWanted
+from runtime.channel.lag import Lag
 from runtime.machine.clock import suspended
 
 RENEW_S: Final = limits.READ_LEASE / limits.SECOND / 2
 """A read that finds less of its lease left than this requests the next one."""
 WAIT_S: Final = 0.5
-"""A read waits this long for a lease. Then it goes through Raft's log, which needs no node."""
+"""A read waits this long for a lease, and longer if the node lags. Then it goes through Raft's log,
+which needs no node, but resumes the whole group."""
 _REPEAT_S: Final = 0.025
 """The time until a request is first repeated. It doubles with each repetition."""
+_ROUND_TRIPS: Final = 10
+"""A lease takes up to this many times the lag, so an earlier repetition would only add to it."""
 _SUSPENSION_S: Final = (limits.LEASE_PROMISE - limits.READ_LEASE) / limits.SECOND / 2
 """A shorter suspension does no harm, because a promise outlasts its lease."""
 
@@ -46,7 +50,10 @@ class _Lease:
 class Leases:
     """``send`` queues a frame for the node. ``clock`` is the node's monotonic clock, in seconds."""
 
-    def __init__(self, send: Callable[[LeaseWanted], None], clock: Callable[[], float]) -> None:
+    def __init__(
+        self, send: Callable[[LeaseWanted], None], clock: Callable[[], float], lag: Lag
+    ) -> None:
+        self._lag = lag
         self._send = send
         self._clock = clock
         self._leases: dict[str, _Lease] = {}
@@ -91,12 +98,16 @@ class Leases:
     async def wait(self, incarnation: str, arrived: float) -> bool:
         """Return whether a lease comes in time that :meth:`covers` the time ``arrived``."""
         lease = self._of(incarnation)
-        repeat_at, give_up_at = self._clock() + _REPEAT_S, self._clock() + WAIT_S
-        interval = _REPEAT_S
+        began = self._clock()
+        interval = _REPEAT_S + _ROUND_TRIPS * self._lag.seconds
+        repeat_at = began + interval
+        give_up_at = began + WAIT_S
         while self._leases.get(incarnation) is lease and not lease.has_failed:
             now = self._clock()
             if arrived < lease.until:
                 return True
+            if now >= min(repeat_at, give_up_at):
+                give_up_at = began + self._lag.stretched(WAIT_S)
             if now >= give_up_at:
                 lease.has_failed = True
                 break

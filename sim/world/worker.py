@@ -188,8 +188,9 @@ class Worker(Gateway):
         self.sealed.learn(copy)
 
     def on_waking(self, order: ExtendWake) -> None:
-        wait = timings.QUERY_TIMEOUT if order.full else timings.GATE_TIMEOUT
-        self._extended[order.app, order.name] = self._schedule.now + wait, order.full
+        wait = timings.QUERY_TIMEOUT if order.shortage else timings.GATE_TIMEOUT
+        error = order.shortage and f"{order.shortage}: {order.detail}"
+        self._extended[order.app, order.name] = self._schedule.now + wait, error
 
     # Queries.
 
@@ -242,14 +243,14 @@ class Worker(Gateway):
 
     def _waited(self, query: Query) -> None:
         waiting = self._waiting.get((query.database, query.forwarded), [])
-        extended, full = self._extended.get(query.database, (0, ""))
+        extended, error = self._extended.get(query.database, (0, ""))
         until = min(query.begun + timings.QUERY_TIMEOUT, extended)
         if query in waiting and until > self._schedule.now:
             self._schedule.at(until, self.do, self._waited, query)
         elif query in waiting:
             waiting.remove(query)
-            if full and extended > query.begun:
-                self.reject(query, "problem", f"max-databases: {full}")
+            if error and extended > query.begun:
+                self.reject(query, "problem", error)
             else:
                 self.reject(query, "timeout", "no gate opened in time")
 

@@ -257,7 +257,7 @@ class Gateway:
         """Answer a call of another gateway or worker. Raises :class:`ApiError`."""
         began, app, ticket = clock.monotonic(), call.caller.app, call.ticket
         status, problem_type = 200, ""
-        ticket.tenant, ticket.forwarded = (app, work.database), True
+        ticket.tenant = app, work.database
         ticket.essential = isinstance(work, Request) and work.resumes
         call = replace(call, caller=self._callers.checked(call.caller))
         try:

@@ -3,11 +3,6 @@
 A request holds one unit of the pool of requests, and the bytes of a large body. Long polls and
 WebSockets count there too, because each takes a connection. A request is charged to its database as
 soon as that is known, which for a key of all databases may be only after its body has arrived.
-
-A worker may be prompt while the databases behind it are not. Each request that waits for them keeps
-a database running, and is retried. So while the node is strained, an application may have only a
-few requests in flight, and the others are rejected at once
-(``specs/design/overload.md#short-of-cpu-time``).
 """
 
 from __future__ import annotations
@@ -15,12 +10,8 @@ from __future__ import annotations
 from typing import Final
 
 from runtime.requests.calls import Ticket
-from runtime.requests.problems import ApiError
 from runtime.requests.shares import Report, Shares, Tenant
 
-STRAINED_LIMIT: Final = 32
-"""While the node is strained, an application with this many requests in flight may add only one for
-each further database, and only until as many of its databases have one."""
 BODIES: Final = 512 << 20
 """The most bytes that the large requests of a worker may have together."""
 MANAGEMENT: Final = "(management)"
@@ -39,18 +30,11 @@ class Admission:
         """Takes the essential requests for which the first pool has no room."""
         self._sockets = Shares("WebSockets", max(1, limit // 2), report)
         """Sockets may have only half of the first pool, so that their own requests find room."""
-        self.strained = False
-        """Whether the node has last reported that it is strained."""
         self._tickets: set[Ticket] = set()
-        self._working: dict[str, dict[str, int]] = {}
-        """The number of requests, without long polls, for each application and database."""
 
     def enter(self, ticket: Ticket) -> None:
         """Count a request as in flight until :meth:`leave`. Raises :class:`ApiError` (``busy``)."""
-        tenant = app, name = ticket.tenant
-        # The work of another gateway would be wasted, like that of an open transaction.
-        if self.strained and not (ticket.essential or ticket.forwarded or ticket.waits):
-            self._check_strain(tenant)
+        tenant = ticket.tenant
         if self.requests.try_take(tenant):
             ticket.pool = self.requests
         elif ticket.essential and self._essential.try_take(tenant):
@@ -58,32 +42,17 @@ class Admission:
         else:
             raise self.requests.rejection(tenant)
         self._tickets.add(ticket)
-        if not ticket.waits:
-            working = self._working.setdefault(app, {})
-            working[name] = working.get(name, 0) + 1
-
-    def _check_strain(self, tenant: Tenant) -> None:
-        working = self._working.get(tenant[0], {})
-        count = sum(working.values()) if tenant[1] in working else len(working)
-        if count >= STRAINED_LIMIT:
-            raise ApiError("busy", "this node is short of CPU time: retry later")
 
     def leave(self, ticket: Ticket) -> None:
         """Give back all that a request holds. Does nothing if it holds nothing."""
         if ticket.pool is None:
             return
-        tenant = app, name = ticket.tenant
+        tenant = ticket.tenant
         ticket.pool.release(tenant)
         if ticket.bytes:
             self.bodies.release(tenant, ticket.bytes)
         ticket.pool, ticket.bytes = None, 0
         self._tickets.remove(ticket)
-        if not ticket.waits:
-            working = self._working[app]
-            if count := working.pop(name) - 1:
-                working[name] = count
-            elif not working:
-                del self._working[app]
 
     def hold(self, ticket: Ticket, size: int) -> None:
         """Count ``size`` more bytes of a request's body until :meth:`leave`. Raises
@@ -101,13 +70,6 @@ class Admission:
             ticket.tenant = ticket.tenant[0], name
             self.enter(ticket)
             self.hold(ticket, size)
-
-    def begin_waiting(self, ticket: Ticket) -> None:
-        """Count a request as a long poll from now on. Raises :class:`ApiError` (``busy``)."""
-        if not ticket.waits:
-            self.leave(ticket)
-            ticket.waits = True
-            self.enter(ticket)
 
     def open_socket(self, tenant: Tenant) -> None:
         """Count a WebSocket until :meth:`close_socket`. Raises :class:`ApiError` (``busy``)."""

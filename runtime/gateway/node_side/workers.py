@@ -31,6 +31,7 @@ from runtime.channel.frames import (
     SNAPSHOT_WAIT_S,
     Alive,
     Audited,
+    Echo,
     EndPoll,
     FromWorker,
     Hold,
@@ -503,6 +504,9 @@ class GatewayHost:
         check_sender(frame, worker.number)
         worker.last_seen = trio.current_time()
         if isinstance(frame, Alive):
+            return
+        if isinstance(frame, Echo):
+            worker.send(pack(frame))
             return
         if isinstance(frame, Unpinned):
             self.snapshots.on_frame(frame)

@@ -4,6 +4,7 @@ Start with ``executor``, which is the path of every statement, and go on with ``
 finds the Raft leader and retries.
 
 - ``queues`` holds the queries that wait for a wake. ``sealed`` reads hibernating databases.
+- ``limiter`` bounds the number of databases that are written, or read while they hibernate.
 - ``sessions`` keeps open transactions, and finds the worker that has one.
 - ``forwarding`` sends calls to other nodes, whose addresses ``routes`` caches. ``siblings`` sends
   them to other workers of this node. Both use a ``link``, on which ``messages`` travel.

@@ -63,8 +63,8 @@ class _Queue:
     """The request to the node that is outstanding for all of them."""
     extended: float = 0.0
     """The loop time to which the queries' wait was extended, because the wake has made progress."""
-    full: str = ""
-    """Why the request waits for a slot of ``max_databases``, if it does or did."""
+    shortage: ApiError | None = None
+    """Why the request waits for the node's admission control, if it does or did."""
     waiters: dict[asyncio.Future[None], None] = field(factory=dict[asyncio.Future[None], None])
     """The keys are in the order of arrival, in which their queries also go on."""
 
@@ -182,18 +182,18 @@ class Queues:
         try:
             while True:
                 await asyncio.wait((waiter,), timeout=until - loop.time())
-                extended = deadline if queue.full else queue.extended
+                extended = deadline if queue.shortage else queue.extended
                 before, until = until, max(until, min(deadline, extended))
                 if waiter.done():
                     # The node counts the wait for a slot from the first query of this queue. One
                     # that came later, and has most of its time left, requests a slot again.
                     problem, early = waiter.exception(), 2 * loop.time() < began + deadline
                     full = isinstance(problem, ApiError) and problem.type == "max-databases"
-                    if not (full and queue.full and early):
+                    if not (full and queue.shortage and early):
                         waiter.result()
                     return until
-                if until == before and queue.full:
-                    raise ApiError("max-databases", queue.full)
+                if until == before and queue.shortage:
+                    raise evolve(queue.shortage)
                 if until == before:
                     raise ApiError(
                         "wake-timeout",
@@ -205,13 +205,14 @@ class Queues:
             del queue.waiters[waiter]
             self._drop_if_over(key, queue)
 
-    def progressed(self, app: str, name: str, full: str) -> None:
+    def progressed(self, app: str, name: str, shortage: str, detail: str) -> None:
         """Restart the timeout of the waiting queries, because the wake of this database has made
-        progress. If ``full`` is not empty, the wake waits for a slot of ``max_databases``, and the
-        queries wait until their own deadlines."""
+        progress. If ``shortage`` is not empty, the wake waits for admission. The queries then wait
+        until their own deadlines, and get an error of that type."""
         until = asyncio.get_running_loop().time() + self._config.wait_timeout_s
         for queue in self._queues_of(app, name):
-            queue.extended, queue.full = until, full
+            queue.extended = until
+            queue.shortage = ApiError(shortage, detail) if shortage else None
 
     def _queues_of(self, app: str, name: str) -> list[_Queue]:
         keys = (_Key(app, name, *flags) for flags in product((False, True), repeat=3))

@@ -10,6 +10,7 @@
 - An rqlited may keep leading while its node or gateway is down. If no member reaches the leader's
   gateway, the reachable one with the lowest peer id stands in. That comes last, because beside a
   leader that others still reach, the two writers would keep fencing each other.
+- A call that resumes a Raft group first waits for a slot (:mod:`runtime.gateway.routing.limiter`).
 - A call that is slow, or finds no leader, is reported to the node, which checks the leader and
   starts an election if it is dead.
 - Every call ends by its deadline (R37).
@@ -32,6 +33,7 @@ from runtime.channel.frames import Gate, ReplicaDamaged
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.callers.tokens import DROPPED, unauthorized
 from runtime.gateway.routing.forwarding import Forwarding, most_useful
+from runtime.gateway.routing.limiter import Limiter
 from runtime.gateway.routing.messages import Work
 from runtime.gateway.routing.queues import Queues
 from runtime.gateway.routing.routes import ROUTES, Routes
@@ -40,7 +42,7 @@ from runtime.gateway.routing.suspicion import Suspicion
 from runtime.requests.calls import Call
 from runtime.requests.problems import NODE, ApiError, Retry
 from runtime.sql.gates import Permit
-from runtime.sql.messages import Outcome
+from runtime.sql.messages import Outcome, Request
 from runtime.sql.replica import Replica
 from runtime.sql.upstream.client import Upstream
 from runtime.sql.write_lock import FINAL, Services, Writer
@@ -110,6 +112,14 @@ def _addressed(call: Call, role: Role) -> Call:
     return msgspec.structs.replace(call, relay=relay, stand_in=stand_in)
 
 
+def _needs_slot(work: Work, place: Place) -> bool:
+    """Return whether this is a new request that goes through Raft's log. A transaction waits only
+    before its first step, because it may hold the write lock afterwards."""
+    if type(work) is not Request:
+        return place == "writer"
+    return (place == "writer" or work.consistency == "strong") and not work.resumes
+
+
 def _certain(call: Call, result: T) -> T:
     """Return the result of a call whose earlier attempt may have written. A result that shows that
     the idempotency key is stored settles the doubt, because the earlier attempt can no longer
@@ -145,6 +155,10 @@ class Router:
         self._leaving = False
         self._send = send
         self._suspicion = Suspicion(send)
+        self._own_calls = Limiter(self._gates.lag)
+        self._forwarded_calls = Limiter(self._gates.lag)
+        """Forwarded calls have slots of their own. Otherwise two gateways could fill all their
+        slots with calls that wait for each other's."""
         self._loop = asyncio.get_running_loop()
         self._clock = self._loop.time
 
@@ -218,14 +232,20 @@ class Router:
         on another node or worker, ``work`` is sent there instead. Raises :class:`ApiError`."""
         detours_from = math.inf if call.relay else self._clock() + DETOUR_AFTER_S
         until, name = call.deadline - _MIN_RETRY_S, work.database
+        limiter = self._forwarded_calls if call.caller.forwarded else self._own_calls
         tries = 0
         while True:
             way = await self.way(call, name, tries)
             permit, hops = (way, ()) if isinstance(way, Permit) else (None, way)
             served = False
-            if permit is not None:
-                self._suspicion.watch(permit)
+            slot = None
             try:
+                if _needs_slot(work, place):
+                    queued_at = self._clock()
+                    slot = await limiter.acquire(call, name)
+                    detours_from += self._clock() - queued_at
+                if permit is not None:
+                    self._suspicion.watch(permit)
                 call.check()  # It may have waited for a wake, or for a leader.
                 attempt = _Try(work, place, here, permit)
                 result = await self._round(call, attempt, hops, detours_from, tries)
@@ -236,6 +256,8 @@ class Router:
                 if permit is not None:
                     self._suspicion.report(permit.incarnation)
             finally:
+                if slot is not None:
+                    limiter.release(slot)
                 if permit is not None:
                     self._suspicion.end(permit, served=served)
                     self._gates.leave(permit)

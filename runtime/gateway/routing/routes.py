@@ -36,6 +36,10 @@ class Routes:
         until, hops = self._known.get((app, name), (0.0, ()))
         return hops if self._clock() < until else ()
 
+    def was_routed(self, app: str, name: str) -> bool:
+        """Return whether the database has a route, even one that has expired."""
+        return (app, name) in self._known
+
     def drop(self, app: str, name: str) -> None:
         """Forget a route that was wrong or has failed."""
         self._known.pop((app, name), None)

@@ -29,6 +29,7 @@ from protocol import limits
 from protocol.workers import ReadSealed, SealedAck, SealedReadServed
 from runtime.channel.frames import SealedReplica
 from runtime.channel.worker_config import WorkerConfig
+from runtime.gateway.routing.limiter import Limiter
 from runtime.gateway.routing.routes import Routes
 from runtime.machine.file_stat import is_sealed
 from runtime.requests.calls import Call
@@ -100,6 +101,10 @@ class SealedReader:
     _readings: set[_Reading] = field(factory=set[_Reading], init=False)
     _tallies: dict[str, _Tally] = field(factory=dict[str, _Tally], init=False)
     """Incarnation → its recent reads during this sleep, of which the node has not been notified."""
+    _limiter: Limiter = field(init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self._limiter = Limiter(self.gates.lag)
 
     # Messages from the node.
 
@@ -113,6 +118,8 @@ class SealedReader:
             return
         if replica.hops:
             self.routes.learn(*name, replica.hops)
+        elif replica.open:
+            self.routes.drop(*name)
         check = self._checks.pop(name, None)
         if check is not None and not check.answer.done():
             check.answer.set_result(replica)
@@ -168,8 +175,26 @@ class SealedReader:
             The reply, or None if the database has to wake.
 
         Raises:
-            ApiError: ``query-timeout``, or what ``run`` raises.
+            ApiError: ``busy``, ``query-timeout``, or what ``run`` raises.
         """
+        if self.routes.was_routed(call.app, name):
+            # Other nodes probably serve the database. If it is awake there, its reads must not
+            # wait behind those of hibernating databases whenever its route has expired.
+            return await self._read(call, name, run, wake_later=wake_later)
+        slot = await self._limiter.acquire(call, name)
+        try:
+            return await self._read(call, name, run, wake_later=wake_later)
+        finally:
+            self._limiter.release(slot)
+
+    async def _read(
+        self,
+        call: Call,
+        name: str,
+        run: Callable[[Source], Coroutine[Any, Any, Reply]],
+        *,
+        wake_later: bool,
+    ) -> Reply | None:
         replica = await self._newest(call, name)
         if replica is None or not call.caller.reaches(replica.incarnation):
             return None
@@ -195,7 +220,7 @@ class SealedReader:
         finally:
             result.cancel()
         if reading.void.result().retry:
-            return await self.read(call, name, run, wake_later=wake_later)
+            return await self._read(call, name, run, wake_later=wake_later)
         return None
 
     async def whole(self, call: Call, name: str, *, as_sql: bool) -> BinaryIO | None:

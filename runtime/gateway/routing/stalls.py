@@ -6,6 +6,7 @@ although other members could serve them in milliseconds.
 - A long statement is not a stall. While a query waits, rqlited is probed on another connection,
   which it answers at once however many statements it runs.
 - Time in which this worker did not run does not count: the whole machine may have been paused.
+  While the node lags, rqlited gets more time too.
 - Nothing is abandoned unless another member is live.
 - Then reads and keyed writes go to the others, and other writes are in doubt. New queries go
   to the others until rqlited answers a probe or is restarted.
@@ -76,10 +77,10 @@ class StallDetector:
         """Send a probe and wait for its response. If it is late, divert queries to other members
         where possible. Return False if the process has exited."""
         probe = asyncio.ensure_future(self._probe(gate.url))
-        steps = round(STALL_S / _STEP_S)
-        while steps and not probe.done():
+        steps = 0
+        while not probe.done() and steps * _STEP_S < self._gates.lag.stretched(STALL_S):
             await asyncio.wait((probe,), timeout=_STEP_S)
-            steps -= 1
+            steps += 1
         while not probe.done():
             deadline = self._clock() + AGAIN_S
             others = await self._queues.elsewhere(gate.app, gate.name, deadline)

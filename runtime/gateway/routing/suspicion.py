@@ -51,7 +51,7 @@ class Suspicion:
         """Stop watching a call. ``served`` says whether a member has answered it."""
         self._watched.pop(permit, None)
         now = self._loop.time()
-        seconds = now - self._began.pop(permit)
+        seconds = now - self._began.pop(permit, now)
         if served and (seconds >= self._slowest_s or now >= self._slowest_until):
             self._slowest_s, self._slowest_until = seconds, now + _RECENT_S
 

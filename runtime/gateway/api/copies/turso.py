@@ -66,7 +66,7 @@ class TursoSync:
                     exchange.begin(200, "application/protobuf")
                     await pages.send(exchange, _header(pages), _framing, b"")
                     return
-            exchange.admission.begin_waiting(exchange.ticket)
+            exchange.ticket.waits = True
             # The first cursor comes at once, and another read follows it. So no write is missed.
             cursor = await self._follow(call, feed.Follow(name, cursor, left_s))
 

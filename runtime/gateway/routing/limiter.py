@@ -1,0 +1,140 @@
+"""Limits for how many databases a worker does expensive work at a time.
+
+A further request for a database that is already being served is cheap, since it joins a batch. One
+for a further database is not: a write resumes three rqlited, and a read of a sealed replica takes a
+round of messages and a new sandbox. So such a request first waits for a *slot*, which all requests
+of its database share. Until then it has cost nothing and changed nothing.
+
+The lag (:mod:`runtime.channel.lag`) decides how long a slot stays taken:
+
+- A slot expires when its request has taken longer than the lag explains. So long statements, slow
+  disks and dead leaders keep nobody waiting on a machine that has CPU time.
+- While the node lags, a slot cools down after its request. That leaves the node time to pause the
+  leader before the next one resumes, and leaves time for the reads that need no slot.
+
+See ``specs/design/overload.md#work-in-progress-is-bounded``.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections import Counter
+from typing import Final
+
+from attrs import define, frozen
+
+from protocol import limits
+from runtime.channel.lag import Lag
+from runtime.machine import clock, cores
+from runtime.requests.calls import Call
+from runtime.requests.problems import ApiError
+from runtime.requests.shares import Tenant
+
+SLOTS_PER_CORE: Final = 2
+EXPIRY_LAGS: Final = 50
+"""A slot expires after this many times the lag, but not before :data:`POLL_S`."""
+TARGET_LAG_S: Final = 0.01
+COOLDOWN_LAGS: Final = 20
+"""A slot cools down for this many times the amount by which the lag exceeds its target."""
+POLL_S: Final = 0.02
+BURST_S: Final = limits.BURST / limits.SECOND
+STANDING_WAIT_S: Final = limits.STANDING_WAIT / limits.SECOND
+
+
+@define(eq=False)
+class Slot:
+    """The admission of one database. Times are monotonic seconds."""
+
+    began: float
+    ended: float = math.inf
+    """When the first of its requests ended."""
+
+    def is_taken(self, now: float, lag: float) -> bool:
+        expires = self.began + max(POLL_S, EXPIRY_LAGS * lag)
+        cooldown = COOLDOWN_LAGS * max(0.0, lag - TARGET_LAG_S)
+        return now < min(expires, self.ended + cooldown)
+
+
+@frozen
+class _Waiter:
+    tenant: Tenant
+    call: Call
+    since: float
+    deadline: float
+    slot: asyncio.Future[Slot]
+
+
+class Limiter:
+    """The slots for one kind of work in one worker."""
+
+    def __init__(self, lag: Lag) -> None:
+        self._lag = lag
+        self._limit = SLOTS_PER_CORE * cores.usable()
+        self._slots: dict[Tenant, Slot] = {}
+        self._waiters: list[_Waiter] = []
+        self._polls = False
+
+    async def acquire(self, call: Call, name: str) -> Slot:
+        """Wait until the database has a slot, which the caller has to :meth:`release`.
+
+        Raises:
+            ApiError: ``busy``. A burst may wait for half of its remaining time, but a request that
+                finds a standing queue of its application only for :data:`STANDING_WAIT_S`.
+        """
+        tenant = call.app, name
+        now = clock.monotonic()
+        self._advance(now)
+        if tenant in self._slots or len(self._slots) < self._limit:
+            return self._slots.setdefault(tenant, Slot(now))
+        wait = (call.deadline - now) / 2
+        oldest = next((other.since for other in self._waiters if other.tenant[0] == call.app), now)
+        if now >= oldest + BURST_S:
+            wait = min(wait, STANDING_WAIT_S)
+        waiter = _Waiter(tenant, call, now, now + wait, asyncio.get_running_loop().create_future())
+        self._waiters.append(waiter)
+        if not self._polls:
+            self._poll()
+        return await waiter.slot
+
+    def release(self, slot: Slot) -> None:
+        """Note that a request with this slot has ended."""
+        now = clock.monotonic()
+        slot.ended = min(slot.ended, now)
+        if self._waiters:
+            self._advance(now)
+
+    def _advance(self, now: float) -> None:
+        """Give the slots that have become free to the next databases."""
+        lag = self._lag.seconds
+        self._slots = {key: slot for key, slot in self._slots.items() if slot.is_taken(now, lag)}
+        while self._waiters and len(self._slots) < self._limit:
+            tenant = self._next()
+            slot = self._slots[tenant] = Slot(now)
+            for waiter in self._waiters:
+                if waiter.tenant == tenant and not waiter.slot.done():
+                    waiter.slot.set_result(slot)
+            self._waiters = [waiter for waiter in self._waiters if not waiter.slot.done()]
+
+    def _next(self) -> Tenant:
+        """Choose the application with the fewest slots, and its oldest request. The age counts
+        from the request's arrival, so one that has already waited for a wake goes first."""
+        of_app = Counter(app for app, _ in self._slots)
+
+        def rank(waiter: _Waiter) -> tuple[int, float]:
+            return of_app[waiter.tenant[0]], waiter.call.deadline - waiter.call.timeout_s
+
+        return min(self._waiters, key=rank).tenant
+
+    def _poll(self) -> None:
+        now = clock.monotonic()
+        self._advance(now)
+        for waiter in self._waiters:
+            if now >= waiter.deadline and not waiter.slot.done():
+                problem = ApiError("busy", "this node is short of CPU time: retry later")
+                waiter.slot.set_exception(problem)
+        self._waiters = [waiter for waiter in self._waiters if not waiter.slot.done()]
+        self._polls = bool(self._waiters)
+        if self._polls:
+            self._lag.measure()
+            asyncio.get_running_loop().call_later(POLL_S, self._poll)
