@@ -205,8 +205,9 @@ class CheckRestore:
 @frozen
 class Probe:
     """Read a ready rqlited's index, leader, voters and sizes, after a strong read if ``strong``.
-    → Probed with the same ``token``, always. A paused rqlited is resumed only if the values may
-    have changed since the last probe."""
+    → Probed with the same ``token``, always. A paused rqlited whose gate is open is not resumed,
+    unless its leader or voters have changed. Its index then covers all its writes, but maybe not
+    the strong reads after them."""
 
     incarnation: str
     run: int

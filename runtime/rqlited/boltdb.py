@@ -86,10 +86,13 @@ class Entry(msgspec.Struct, rename="pascal"):
         nanoseconds, seconds = divmod(int.from_bytes(data[:8]), 1 << 34)
         return max(1, seconds * 10**9 + nanoseconds)
 
+    def is_configuration(self) -> bool:
+        return self.type == _CONFIGURATION
+
     def configuration(self) -> Any:
         """Return the Raft configuration that this entry sets, or None if it does not change the
         members."""
-        if self.type != _CONFIGURATION:
+        if not self.is_configuration():
             return None
         return msgspec.msgpack.decode(_contents(self.data))
 

@@ -110,8 +110,10 @@ class RqliteHttp:
         self.password = password
         """See :mod:`runtime.rqlited.credentials`."""
         self.usage = Usage()
-        self._paused_store: tuple[int, Store] | None = None
-        """The store's state during a pause, and :attr:`Usage.uses` at that time."""
+        self.last_store: Store | None = None
+        """What :meth:`store` has last returned."""
+        self._paused_uses: int | None = None
+        """:attr:`Usage.uses` at that time, if the process was paused."""
         self._host = host
         self._port = port
         self._idle: list[trio.SocketStream] = []
@@ -157,11 +159,10 @@ class RqliteHttp:
         """The store's state. Call it rarely: rqlited walks through its data directory for it, which
         takes a few milliseconds. A paused rqlited is asked only once until its next use."""
         uses, was_paused = self.usage.uses, self.usage.paused
-        if self._paused_store is not None and self._paused_store[0] == uses:
-            return self._paused_store[1]
-        store = await self._request_store(within)
-        self._paused_store = (uses, store) if was_paused else None
-        return store
+        if self.last_store is None or self._paused_uses != uses:
+            self.last_store = await self._request_store(within)
+            self._paused_uses = uses if was_paused else None
+        return self.last_store
 
     async def _request_store(self, within: float) -> Store:
         try:

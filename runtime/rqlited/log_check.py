@@ -126,6 +126,11 @@ class LogCheck:
     def __init__(self, files: ReplicaFiles) -> None:
         self._files = files
         self._anchor: Anchor | None = None
+        self.applied = 0
+        """The index of an entry whose effect was found in the file, so that it is committed and
+        applied. It is the last such entry that a comparison has passed."""
+        self.configured = 0
+        """The entries after this index that a comparison has passed do not change the members."""
 
     def compare(self) -> Comparison:
         """Compare the file with the log. This blocks, and may read all entries since the last
@@ -157,12 +162,18 @@ class LogCheck:
         # The file is read after the anchor was chosen, and before the log is read. So an intact
         # file is neither older than the one nor newer than the other.
         actual = row_of(self._files.database, self._files.wal, self._files.wal_index)
+        if self._anchor is None or start.at > self._anchor.at:
+            self.configured = max(self.configured, start.at)  # The entries up to it are skipped.
         anchor = start
         for entry in entries:
             expected = row_after(anchor.row, entry.write())
             if anchor.row == actual != expected:
                 self._anchor = anchor
                 return Comparison(actual, entry.index, only_last=next(entries, None) is None)
+            if anchor.row != actual == expected:
+                self.applied = max(self.applied, entry.index)
+            if entry.is_configuration():
+                self.configured = max(self.configured, entry.index)
             anchor = Anchor(entry.index, entry.term, expected)
         if anchor.row != actual:
             return Comparison(None, start.at)

@@ -14,14 +14,14 @@ from typing import Final, NamedTuple, Protocol
 
 import structlog
 import trio
-from attrs import Factory, define, field
+from attrs import Factory, define, evolve, field
 
 from protocol import limits
 from runtime.machine import threads
 from runtime.machine.directories import ReplicaFiles, WalState, sync_directory
 from runtime.pages import outer
 from runtime.rqlited import raft_log, verification
-from runtime.rqlited.http import RqliteError, RqliteHttp
+from runtime.rqlited.http import RqliteError, RqliteHttp, Store
 from runtime.rqlited.installs import Installs
 from runtime.rqlited.log_check import Anchor, Comparison, LogCheck, Unknown
 from runtime.rqlited.outcomes import Cause, Probe, Snapshot
@@ -133,6 +133,12 @@ class Run:
         return self.http.usage
 
     @property
+    def is_serving(self) -> bool:
+        """Whether the process is ready, and has neither ended nor been told to."""
+        is_alive = self.process is not None and self.process.returncode is None
+        return self.ready and is_alive and not (self.terminated or self.killed)
+
+    @property
     def paused(self) -> bool:
         """Whether the engine has paused the replica, and nobody has needed it since."""
         return self.http.usage.paused
@@ -180,7 +186,7 @@ class Run:
             try:
                 if strong:
                     await self.http.strong_read(_left(deadline))
-                store = await self.http.store(_left(deadline))
+                store = self._paused_store() or await self.http.store(_left(deadline))
                 await self.sync_received()
             finally:
                 self.probe_lock.release()
@@ -191,6 +197,28 @@ class Run:
         self.applied = store.fsm_index
         seen = store.fsm_index, store.leads, store.voters
         return Probe(True, *seen, "", self.files.bytes_to_copy, self.files.file_bytes)
+
+    def _paused_store(self) -> Store | None:
+        """Return the status of a paused process without a request, or None if it has to be asked.
+
+        Its whole log was compared with its file before the pause. That has shown whether the
+        members have changed since the last status, and which writes are applied. It cannot show
+        whether a strong read after them is, and a hibernation needs that index."""
+        store = self.http.last_store
+        if not self.paused or self.quiet or store is None:
+            return None
+        if store.leader_id != self.leader or store.fsm_index < self.log_check.configured:
+            return None
+        return evolve(store, fsm_index=max(store.fsm_index, self.log_check.applied))
+
+    async def applied_index(self, within: float) -> int:
+        """Return the index of the last applied entry. A paused process is asked only if its log
+        ends with an entry that has left no trace in the file. Raises :class:`RqliteError`."""
+        with suppress(OSError):
+            store = self._paused_store()
+            if store is not None and store.fsm_index == raft_log.end_of(self.files)[1]:
+                return store.fsm_index
+        return (await self.http.store(within)).fsm_index
 
     async def verify(self, within: float = _STATUS_S) -> Comparison:
         """Make sure that the file has every entry that rqlited has applied so far. If it does not,

@@ -16,8 +16,12 @@ from attrs import Factory, define
 
 from runtime.machine.processes import blocked_threads
 from runtime.rqlited import raft, raft_log
+from runtime.rqlited.monitors import logs
+from runtime.rqlited.monitors.damage import DamageMonitor
+from runtime.rqlited.monitors.stall import StallMonitor
 from runtime.rqlited.preparation import TEN_YEARS
 from runtime.rqlited.running import Run
+from runtime.rqlited.snapshot_files import snapshot_index
 from runtime.rqlited.usage import LINGER_S
 from tests.rqlited.rqlited_group import WITHIN, Group, group
 from tests.syscalls import frozen
@@ -98,6 +102,46 @@ async def test_paused_leader_is_resumed_by_whoever_needs_it(tmp_path: Path) -> N
 
         await three.pause()
         assert (await three.group.runs[0].stop()).cause == "stopped"
+
+
+async def test_monitors_and_probes_do_not_resume_a_paused_leader(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with led(tmp_path) as three:
+        leader, supervisor = three.leader, three.group.worlds[0].supervisor
+        monitors = logs.LogMonitor(supervisor), DamageMonitor(supervisor), StallMonitor(supervisor)
+
+        # The leader was the only member at its last status, so this probe has to ask it.
+        await three.pause()
+        assert len((await leader.probe(strong=False, within=WITHIN)).voters) == 3
+
+        await three.group.insert(1)
+        _, written = raft_log.end_of(leader.files)
+        await three.pause()
+        assert await leader.applied_index(WITHIN) == written
+        assert leader.paused
+
+        await leader.http.strong_read(WITHIN)
+        await three.pause()
+        for _ in range(20):
+            for monitor in monitors:
+                await monitor.check()
+            assert leader.paused
+        probe = await leader.probe(strong=False, within=WITHIN)
+        assert (probe.applied_index, probe.leader, len(probe.voters)) == (written, True, 3)
+        assert leader.paused
+        assert three.is_stopped()
+
+        # A hibernation needs the index of the strong read too.
+        supervisor.keep_quiet(leader.spec.incarnation, quiet=True)
+        assert (await leader.probe(strong=False, within=WITHIN)).applied_index == written + 1
+
+        # A log that has grown long before a pause still gets its snapshot.
+        monkeypatch.setattr(logs, "LONG_ENTRIES", 2)
+        await leader.http.strong_read(WITHIN)
+        await three.pause()
+        await monitors[0].check()
+        assert snapshot_index(leader.files) > written
 
 
 async def test_leader_is_in_use_until_it_has_applied_its_log(tmp_path: Path) -> None:

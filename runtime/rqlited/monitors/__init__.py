@@ -4,4 +4,7 @@
 snapshots. ``sizes``: quotas. ``stall``: frozen processes. ``damage``: missed batches and wrong
 pages. ``scrub``: wrong pages of hibernating replicas. ``replication``: followers that get no
 entries. ``program``: whether rqlited starts at all. A monitor's ``run`` repeats its check until
-cancelled."""
+cancelled.
+
+A round that reads files or sends requests for each process goes through ``pacing``. No monitor
+polls a paused process."""

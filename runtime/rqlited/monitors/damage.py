@@ -23,6 +23,7 @@ from runtime.pages import outer
 from runtime.pages.wal_view import FilesReplaced, ViewLost
 from runtime.rqlited import verification
 from runtime.rqlited.http import RqliteError
+from runtime.rqlited.monitors.pacing import visit
 from runtime.rqlited.running import Run
 from runtime.rqlited.supervisor import Supervisor
 
@@ -59,37 +60,24 @@ class DamageMonitor:
                 await self.check()
 
     async def _verify_snapshots(self) -> None:
-        """Kill each rqlited whose suspect snapshot is damaged, so that it sends it to nobody. The
-        next start replaces the snapshot."""
         while True:
             await trio.sleep(INTERVAL_S)
-            for run in self._supervisor.running():
-                try:
-                    if run.files.suspect.exists():
-                        async with run.snapshot_lock:
-                            if not run.killed:  # Otherwise a sync may have failed.
-                                await verification.verify(run.files)
-                except (outer.Damaged, verification.SyncFailed) as damage:
-                    run.end_damaged("crashed", f"its snapshot: {damage}")
-                except OSError:
-                    pass  # The mark stays, so the next round tries again.
+            await visit(self._supervisor.running(), _verify_snapshot, at_once=1)
 
     async def check(self) -> None:
-        checked, self._intact = self._intact, {}
-        # The checks run concurrently, so that an rqlited that hangs does not delay the others.
-        async with trio.open_nursery() as nursery:
-            for run in self._supervisor.running():
-                if not run.ready or run.killed or run.terminated:
-                    continue
-                state = run.wal_state
-                # A replica is paused only once it has applied its log.
-                unchanged = run in checked and state == checked[run]
-                if unchanged and (run.paused or run.has_applied_log()):
-                    self._intact[run] = state
-                else:
-                    nursery.start_soon(self._check, run, state)
+        runs = self._supervisor.running()
+        self._intact = {run: self._intact[run] for run in runs if run in self._intact}
+        await visit(runs, self._check)
 
-    async def _check(self, run: Run, state: WalState | None) -> None:
+    async def _check(self, run: Run) -> None:
+        if not run.is_serving:
+            return
+        state = run.wal_state
+        unchanged = run in self._intact and state == self._intact[run]
+        # A replica is paused only once it has applied its log.
+        if unchanged and (run.paused or run.has_applied_log()):
+            return
+        self._intact.pop(run, None)
         try:
             await run.verify()
             await threads.run(_read, run.files, abandon_on_cancel=True)
@@ -114,7 +102,7 @@ class DamageMonitor:
             self._due.set()
 
     def _repair(self, run: Run, because: str) -> None:
-        if not run.ready or run.killed or run.terminated:
+        if not run.is_serving:
             return
         incarnation, now = run.spec.incarnation, trio.current_time()
         restarted = now - self._restarted.get(incarnation, -math.inf)
@@ -126,6 +114,20 @@ class DamageMonitor:
         elif restarted > RESTART_S:
             self._restarted[incarnation] = now
             run.end_damaged("crashed", because)
+
+
+async def _verify_snapshot(run: Run) -> None:
+    """Kill an rqlited whose suspect snapshot is damaged, so that it sends it to nobody. The next
+    start replaces the snapshot."""
+    try:
+        if run.files.suspect.exists():
+            async with run.snapshot_lock:
+                if not run.killed:  # Otherwise a sync may have failed.
+                    await verification.verify(run.files)
+    except (outer.Damaged, verification.SyncFailed) as damage:
+        run.end_damaged("crashed", f"its snapshot: {damage}")
+    except OSError:
+        pass  # The mark stays, so the next round tries again.
 
 
 def _read(files: ReplicaFiles) -> None:

@@ -6,12 +6,14 @@ data, so it is left running and an error is logged."""
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
 import structlog
 import trio
 
 from runtime.machine.directories import ReplicaFiles
+from runtime.rqlited.monitors.pacing import visit
 from runtime.rqlited.running import Run
 from runtime.rqlited.supervisor import Supervisor
 
@@ -33,24 +35,25 @@ class DeletedFilesMonitor:
     async def run(self) -> None:
         while True:
             await trio.sleep(INTERVAL_S)
-            self.check()
+            earlier, self._checks = self._checks, {}
+            await visit(self._supervisor.running(), partial(self._check, earlier), at_once=1)
 
-    def check(self) -> None:
-        damaged = [run for run in self._supervisor.running() if run.ready and _missing(run.files)]
-        self._checks = {run.spec.run: self._checks.get(run.spec.run, 0) + 1 for run in damaged}
-        for run in damaged:
-            checks = self._checks[run.spec.run]
-            if len(run.spec.sources) > 1:
-                if checks >= CONFIRMATIONS + STAGGER * _rank(run):
-                    run.abort("data_missing", f"{run.files.path} was deleted while it ran")
-            elif checks == CONFIRMATIONS:
-                log.error(
-                    "files deleted",
-                    database=run.files.name,
-                    directory=str(run.files.path),
-                    because="its process may have the only complete data, until it exits: copy "
-                    "db.sqlite and db.sqlite-wal from its /proc/PID/fd now, and import them",
-                )
+    async def _check(self, earlier: dict[int, int], run: Run) -> None:
+        if not run.is_serving or not _missing(run.files):
+            return
+        checks = earlier.get(run.spec.run, 0) + 1
+        self._checks[run.spec.run] = checks
+        if len(run.spec.sources) > 1:
+            if checks >= CONFIRMATIONS + STAGGER * _rank(run):
+                run.abort("data_missing", f"{run.files.path} was deleted while it ran")
+        elif checks == CONFIRMATIONS:
+            log.error(
+                "files deleted",
+                database=run.files.name,
+                directory=str(run.files.path),
+                because="its process may have the only complete data, until it exits: copy "
+                "db.sqlite and db.sqlite-wal from its /proc/PID/fd now, and import them",
+            )
 
 
 def _missing(files: ReplicaFiles) -> bool:

@@ -18,14 +18,14 @@ import structlog
 import trio
 
 from runtime.machine.directories import ReplicaFiles
+from runtime.rqlited import raft_log
+from runtime.rqlited.monitors.pacing import visit
 from runtime.rqlited.running import Run
 from runtime.rqlited.snapshot_files import snapshot_index
 from runtime.rqlited.supervisor import Supervisor
 from runtime.rqlited.wal import Readers, readers
 
 INTERVAL_S: Final = 5.0
-ENTRIES_EVERY: Final = 12
-"""The applied index is read at every nth check only, since ``/status`` is expensive."""
 LONG_ENTRIES: Final = 8_192
 """A snapshot is due after this many log entries. Strong reads add entries too, although they write
 nothing."""
@@ -52,7 +52,8 @@ class LogMonitor:
     ) -> None:
         self._supervisor = supervisor
         self._unpinned = unpinned
-        self._checks = 0
+        self._short_at: dict[Run, int] = {}
+        """The count of each run's uses when it was last found to need no snapshot."""
 
     async def run(self) -> None:
         while True:
@@ -60,16 +61,19 @@ class LogMonitor:
             await self.check()
 
     async def check(self) -> None:
-        self._checks += 1
-        async with trio.open_nursery() as nursery:
-            for run in self._supervisor.running():
-                if run.ready and not run.snapshot_lock.locked():
-                    nursery.start_soon(self._shorten, run, self._checks % ENTRIES_EVERY == 0)
+        runs = self._supervisor.running()
+        self._short_at = {run: self._short_at[run] for run in runs if run in self._short_at}
+        await visit(filter(self._may_be_long, runs), self._shorten)
 
-    async def _shorten(self, run: Run, count: bool) -> None:
+    def _may_be_long(self, run: Run) -> bool:
+        unchanged = run.paused and self._short_at.get(run) == run.usage.uses
+        return run.is_serving and not unchanged and not run.snapshot_lock.locked()
+
+    async def _shorten(self, run: Run) -> None:
         files, long = run.files, self._supervisor.long_log
         size, needed = run.unsnapshotted_bytes, run.installs.repeats
-        if size < long and not needed and not (count and await _many_entries(run)):
+        if size < long and not needed and not _has_many_entries(files):
+            self._short_at[run] = run.usage.uses
             return
         if await _wait_for_short_readers(files):
             # Sessions hold no lock, so the snapshot cannot fail because of them. They lose their
@@ -88,9 +92,11 @@ class LogMonitor:
                 log.warning("snapshot failed", database=files.name, because=taken.error)
 
 
-async def _many_entries(run: Run) -> bool:
-    seen = await run.probe(strong=False, within=READER_WAIT_S)
-    return seen.ok and seen.applied_index - snapshot_index(run.files) >= LONG_ENTRIES
+def _has_many_entries(files: ReplicaFiles) -> bool:
+    try:
+        return raft_log.end_of(files)[1] - snapshot_index(files) >= LONG_ENTRIES
+    except OSError:
+        return False  # A snapshot would fail too.
 
 
 async def _wait_for_short_readers(files: ReplicaFiles) -> bool:

@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import math
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 import structlog
@@ -28,6 +29,7 @@ from runtime.machine import threads
 from runtime.machine.directories import ReplicaFiles
 from runtime.rqlited import raft, raft_log
 from runtime.rqlited.http import RqliteError
+from runtime.rqlited.monitors.pacing import visit
 from runtime.rqlited.running import Run
 from runtime.rqlited.snapshot_files import incoming_bytes
 from runtime.rqlited.supervisor import Supervisor
@@ -62,11 +64,10 @@ class ReplicationMonitor:
         while True:
             await trio.sleep(INTERVAL_S)
             earlier, self._stalls = self._stalls, {}
-            async with trio.open_nursery() as nursery:
-                for run in filter(_follows, self._supervisor.running()):
-                    nursery.start_soon(self._check, run, earlier.get(run))
+            await visit(filter(_follows, self._supervisor.running()), partial(self._check, earlier))
 
-    async def _check(self, run: Run, stall: _Stall | None) -> None:
+    async def _check(self, earlier: dict[Run, _Stall], run: Run) -> None:
+        stall = earlier.get(run)
         with suppress(OSError, RqliteError):
             progress = await threads.run(_progress, run.files, abandon_on_cancel=True)
             if stall is None or stall.progress != progress:
@@ -77,7 +78,9 @@ class ReplicationMonitor:
                 return
             now = trio.current_time()
             if not await _is_behind(run):
-                stall.behind_since = math.inf
+                # The request has resumed the leader, whose node now checks this follower. If a busy
+                # node does that late, the next round must not take it for a reason to ask again.
+                del self._stalls[run]
                 return
             stall.behind_since = min(stall.behind_since, now)
             # The leader of a large database may need long to begin sending its snapshot.
@@ -89,8 +92,7 @@ class ReplicationMonitor:
 
 def _follows(run: Run) -> bool:
     """Return whether this is a follower that may be behind. One that was left alone is not."""
-    is_serving = run.ready and not (run.quiet or run.terminated or run.killed)
-    if not is_serving or run.leader in (None, "", run.spec.node_id):
+    if not run.is_serving or run.quiet or run.leader in (None, "", run.spec.node_id):
         return False
     return not run.paused or run.usage.idle_s() < CHECKED_WITHIN_S
 

@@ -78,23 +78,24 @@ class ScrubMonitor:
 
     async def check(self) -> None:
         """Scrub each replica that is due, for as long as it hibernates."""
-        names = {key: replica.internal for key, replica in self._replicas.items()}
-        for files in await threads.run(self._without_witness, names, abandon_on_cancel=True):
-            await self._compare(files)
-        for files in await threads.run(self._due, names, abandon_on_cancel=True):
+        waiting_since: dict[ReplicaFiles, float] = {}
+        for replica in [*self._replicas.values()]:
+            if replica.state != "hibernating":
+                continue
+            files = self._directories.replica(replica.internal, replica.record.incarnation)
+            try:
+                has_witness, since = await threads.run(_inspect, files, abandon_on_cancel=True)
+            except OSError:
+                continue  # A replica has no files before its first start.
+            if not has_witness and files.incarnation not in self._failed:
+                await self._compare(files)
+            if since is not None:
+                waiting_since[files] = since
+        for files in sorted(waiting_since, key=waiting_since.__getitem__):
             try:
                 await self._scrub(files)
             except (OSError, FilesReplaced, ViewLost) as error:
                 log.warning("replica not scrubbed", database=files.name, because=repr(error))
-
-    def _without_witness(self, names: Mapping[str, str]) -> list[ReplicaFiles]:
-        unchecked: list[ReplicaFiles] = []
-        for incarnation, name in names.items():
-            files = self._directories.replica(name, incarnation)
-            with suppress(OSError):
-                if not files.witness.exists() and incarnation not in self._failed:
-                    unchecked.append(files)
-        return unchecked
 
     async def _compare(self, files: ReplicaFiles) -> None:
         record = None
@@ -107,19 +108,6 @@ class ScrubMonitor:
             self._failed.add(files.incarnation)
             if record is not None and files.incarnation in self._replicas:
                 await self._repair(files, record, str(error))
-
-    def _due(self, names: Mapping[str, str]) -> list[ReplicaFiles]:
-        """Return the replicas whose scrub is due or unfinished, the longest waiting first."""
-        waiting_since: dict[ReplicaFiles, float] = {}
-        for incarnation, name in names.items():
-            files = self._directories.replica(name, incarnation)
-            with suppress(OSError):  # A replica has no files before its first start.
-                last = (files.scrubbed if files.scrubbed.exists() else files.marker).stat().st_mtime
-                # The kernel dates files by the wall clock. If that was once years ahead, the scrub
-                # must not wait for those years.
-                if abs(clock.wall() - last) >= PERIOD_S or _next_page(files) > 1:
-                    waiting_since[files] = last
-        return sorted(waiting_since, key=waiting_since.__getitem__)
 
     async def _scrub(self, files: ReplicaFiles) -> None:
         page: int | None = await threads.run(_next_page, files)
@@ -158,6 +146,16 @@ class ScrubMonitor:
         # The scrub ends even if the repair has failed, or it would keep the database awake for
         # ever. The mark stays for the next start, and the next scrub tries again.
         await threads.run(_store_next_page, files, 1)
+
+
+def _inspect(files: ReplicaFiles) -> tuple[bool, float | None]:
+    """Return whether a replica has a witness, and since when it has waited for its scrub. The time
+    is None unless the scrub is due or unfinished. Raises OSError."""
+    last = (files.scrubbed if files.scrubbed.exists() else files.marker).stat().st_mtime
+    # The kernel dates files by the wall clock. If that was once years ahead, the scrub must not
+    # wait for those years.
+    is_due = abs(clock.wall() - last) >= PERIOD_S or _next_page(files) > 1
+    return files.witness.exists(), last if is_due else None
 
 
 def _verify(files: ReplicaFiles, first: int) -> int | None:

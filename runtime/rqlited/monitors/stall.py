@@ -19,6 +19,7 @@ from attrs import frozen
 from runtime.machine import processes
 from runtime.machine.processes import BlockedThread
 from runtime.rqlited.http import RqliteError
+from runtime.rqlited.monitors.pacing import visit
 from runtime.rqlited.running import Run
 from runtime.rqlited.supervisor import Supervisor
 
@@ -63,12 +64,16 @@ class StallMonitor:
 
     async def check(self) -> None:
         now = trio.current_time()
-        self._waits = {
-            (run, wait): self._waits.get((run, wait), now)
-            for run in self._supervisor.running()
-            if run.ready and run.process is not None and not run.paused
-            for wait in processes.blocked_threads(run.process.pid)
-        }
+        waits: dict[tuple[Run, BlockedThread], float] = {}
+
+        async def find_waits(run: Run) -> None:
+            if run.ready and run.process is not None and not run.paused:
+                for wait in processes.blocked_threads(run.process.pid):
+                    waits[run, wait] = self._waits.get((run, wait), now)
+
+        await visit(self._supervisor.running(), find_waits, at_once=1)
+        self._waits = waits
+        # These requests are not paced, because a disk that hangs stalls all processes together.
         async with trio.open_nursery() as nursery:
             for run, since in self._since().items():
                 if now - since >= KILL_AFTER_S and not run.killed:
