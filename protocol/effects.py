@@ -243,6 +243,8 @@ class CheckFollowers:
     run: int
     token: int
     addresses: tuple[str, ...]
+    timeout: int
+    """How long a member may take to respond (µs)."""
 
 
 @frozen
@@ -252,6 +254,8 @@ class StepDown:
 
     incarnation: str
     run: int
+    timeout: int
+    """How long rqlited may take to respond (µs)."""
 
 
 @frozen
@@ -263,18 +267,26 @@ class Depose:
     run: int
     addresses: tuple[str, ...]
     needed: int
+    timeout: int
+    """How long a member may take to respond (µs)."""
 
 
 @frozen
 class Campaign:
     """Send Raft's ``TimeoutNow`` to this rqlited, so that it starts an election. Nothing is sent
-    after ``deadline`` (µs, the clock of the inputs), or if it knows a leader on another node
-    than ``leader``: the engine may have decided on an outdated view."""
+    after ``deadline`` (µs, the clock of the inputs), or once it has reported a leader more than
+    ``leaders_seen`` times: the pre-vote says nothing about that leader's leases (P80).
+
+    → LeaderChanged if it wins. → CampaignLost with the same ``token`` if nothing was sent, or if a
+    member at one of the Raft addresses ``supporters`` has a longer log or a closed port. Raft does
+    not report a defeat, so any other one has no outcome."""
 
     incarnation: str
     run: int
+    token: int
     deadline: int
-    leader: str
+    leaders_seen: int
+    supporters: tuple[str, ...]
 
 
 @frozen

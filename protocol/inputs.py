@@ -359,6 +359,15 @@ class LeaderChecked:
 
 
 @frozen
+class CampaignLost:
+    """A :class:`protocol.effects.Campaign` has not begun, or lacks the vote of a supporter."""
+
+    now: int
+    incarnation: str
+    token: int
+
+
+@frozen
 class Deposed:
     """A :class:`protocol.effects.Depose` has succeeded."""
 
@@ -589,6 +598,7 @@ Input = (
     | LeaderChanged
     | LeaderSuspected
     | LeaderChecked
+    | CampaignLost
     | Deposed
     | UsageChanged
     | FollowersChecked

@@ -153,7 +153,7 @@ PROMISE_DOUBLES: Final = 2
 
 # These constants concern Raft's elections.
 PRE_VOTE_WINDOW: Final = 300 * MILLISECOND
-"""How long a member supports one candidate. The election itself has to fit into this time too."""
+"""How long a candidate waits for responses, and a supporter for its candidate's next message."""
 PRE_VOTE_ROUNDS: Final = 4
 """How many pre-votes a member holds in quick succession when it has lost its leader."""
 ELECTION_RETRY: Final = 1 * SECOND
@@ -161,15 +161,27 @@ ELECTION_RETRY: Final = 1 * SECOND
 CAMPAIGN_DELAY: Final = 1 * SECOND
 """How long after its pre-vote a campaign may begin. A busy node needs a large part of this time to
 connect to its rqlited, and a campaign that misses it wastes the pre-vote."""
-CAMPAIGN_DOUBLINGS: Final = 2
-"""That time doubles with each campaign of the member, but only this often."""
+CAMPAIGN_TIMEOUT: Final = 2 * SECOND
+"""How long a campaign may take. It needs several round trips, and about eight flushes in a row."""
+CAMPAIGN_NOTICE: Final = PRE_VOTE_WINDOW // 3
+"""At this interval a candidate notifies the members that its campaign goes on."""
+CAMPAIGN_CHECK: Final = PRE_VOTE_WINDOW // 2
+"""A candidate that has not won after this time compares its log with those of its supporters."""
+ELECTION_DOUBLINGS: Final = 3
+"""How often the timeouts of an election may double, for failures and for lag together."""
+ELECTIONS_AT_ONCE: Final = 16
+"""A node that lags is the candidate of at most this many failovers at a time. Each spends most of
+its time waiting for the check of the old leader."""
+RAFT_PORT_TIMEOUT: Final = 1 * SECOND
+"""A member that takes longer to respond at its Raft port counts as unreachable."""
 YIELDED_ROUNDS: Final = 8
 """How many rounds a member that should not lead leaves to the others. They take about 7 s."""
 UNANSWERED_ROUNDS: Final = 5
 """After this many pre-votes in a row without a majority of responses, a candidate turns to the
 members' Raft ports. They take about 4 s."""
-STRAINED_CHECK: Final = 5 * SECOND
-"""On a strained node, slow requests cause a check of a leader at most this often."""
+CONFIRMATION_LASTS: Final = 500 * MILLISECOND
+"""For each step of a node's lag, a successful check answers for this long for all leaders on the
+same node."""
 
 # These constants concern pauses (P81) and leases (P80).
 PAUSE_RETRY: Final = 1 * SECOND
@@ -181,7 +193,10 @@ READ_LEASE: Final = 350 * MILLISECOND
 different speeds."""
 LEASE_SHARED: Final = 10 * MILLISECOND
 """A node sends another one at most one request for a lease within this time."""
-SUPPORT_BINDS: Final = 2 * SECOND + CAMPAIGN_DELAY
+SUPPORT_USABLE: Final = (PRE_VOTE_WINDOW << ELECTION_DOUBLINGS) + CAMPAIGN_DELAY
+"""No campaign begins later than this after the request for its pre-vote. The setting
+``leader_timeout`` is added to this time and the next, since a pre-vote may include a check."""
+SUPPORT_BINDS: Final = SUPPORT_USABLE + CAMPAIGN_TIMEOUT
 """A member that has supported a candidate vouches for no other node for this long."""
 LEADERS_PAGE: Final = 400
 """How many databases one message about leases or leaders names."""

@@ -70,8 +70,6 @@ EXIT_SEEN: Final[Range] = (200, 2 * MILLISECOND)
 PROBE_TIMEOUT: Final = 2 * SECOND
 LINGER: Final = 250 * MILLISECOND
 """An rqlited is unused this long after its last request."""
-FOLLOWER_TIMEOUT: Final = 1250 * MILLISECOND
-"""How long a check of the followers waits for one that does not respond."""
 
 # The CPU costs apply to scenarios that set ``cores`` (``sim.cpu``). They were measured while three
 # nodes created, woke and hibernated databases of three replicas.

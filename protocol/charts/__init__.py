@@ -1,9 +1,10 @@
-"""The engine's five state machines, declared with python-statemachine.
+"""The engine's six state machines, declared with python-statemachine.
 
-Each replica has one of the first four, and only a transition changes their states:
+Each replica has one of the first five, and only a transition changes their states:
 
 - ``lifecycle``: what the database is doing on this node. Users see this state.
 - ``process``: its rqlited process.
+- ``election``: that process's part in Raft's elections.
 - ``hibernation``: this member's part in one attempt to hibernate.
 - ``membership``: the change of members that this node runs as the Raft leader.
 - ``reconfiguration``: the end of a generation that this node coordinates.
@@ -13,10 +14,11 @@ Each replica has one of the first four, and only a transition changes their stat
 
 from typing import Final
 
+from protocol.charts.election import ELECTION
 from protocol.charts.hibernation import HIBERNATION
 from protocol.charts.lifecycle import LIFECYCLE
 from protocol.charts.membership import MEMBERSHIP
 from protocol.charts.process import PROCESS
 from protocol.charts.reconfiguration import RECONFIGURATION
 
-CHARTS: Final = (LIFECYCLE, PROCESS, HIBERNATION, MEMBERSHIP, RECONFIGURATION)
+CHARTS: Final = (LIFECYCLE, PROCESS, ELECTION, HIBERNATION, MEMBERSHIP, RECONFIGURATION)

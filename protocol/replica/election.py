@@ -10,6 +10,11 @@ pre-vote (§9.6), and would depose a live leader. So the nodes hold the pre-vote
    leader, and responds again if the check fails. A member that leads does not respond.
 3. A response supports the candidate if it names no leader, or one that has responded too. With the
    support of a majority, its own included, the candidate campaigns.
+4. A second campaign would end the first. So the candidate keeps notifying the members, and they
+   wait until it has won, has given up, or falls silent.
+
+:mod:`protocol.charts.election` has the states. All timeouts grow with the node's own lag, and
+double after a failed campaign or a late response, so that slow machines elect a leader too.
 
 A round has a token and a deadline, so an old response never counts. Rounds are repeated until the
 member follows a leader that it does not suspect: a few at once, and then at random intervals, as
@@ -35,18 +40,74 @@ from __future__ import annotations
 
 from collections import defaultdict
 
+from attrs import evolve
+
 from protocol import limits
+from protocol.charts.election import ELECTION
 from protocol.cluster import health, liveness, maintenance
 from protocol.effects import Campaign, CheckLeader, Depose
 from protocol.ids import Peer, derived
-from protocol.inputs import Deposed, LeaderChanged, LeaderChecked, LeaderSuspected
+from protocol.inputs import CampaignLost, Deposed, LeaderChanged, LeaderChecked, LeaderSuspected
 from protocol.replica import admission, lease, overload, pause
 from protocol.state.node import PeerView
 from protocol.state.replica import Replica
-from protocol.state.rounds import Election
+from protocol.state.rounds import Election, ElectionBackoff, ElectionRound, Leadership
 from protocol.turn import Turn
 from protocol.wire.messages import Following, PreVoteRequest, PreVoteResponse
 from protocol.wire.records import enough
+
+
+def _fire(turn: Turn, replica: Replica, event: str, work: ElectionRound | None = None) -> None:
+    """Send an event to the chart, and replace all that belongs to a state: the round, which becomes
+    ``work``, its timer, and a leader's knowledge."""
+    election = replica.process.election
+    assert election is not None
+    election.state = turn.advance(ELECTION, election.state, event)
+    election.round = work
+    election.leadership = Leadership() if election.state == "leading" else None
+    if work is None:
+        turn.cancel("election", replica.incarnation)
+    else:
+        turn.state.timers.set("election", replica.incarnation, work.until)
+
+
+def _running(replica: Replica) -> Election | None:
+    """Return the state of the election if this member could vote now, or else None."""
+    election = replica.process.election
+    runs = (
+        (replica.process.runs or replica.process.state == "snapshotting")
+        and election is not None
+        and election.state != "starting"
+    )
+    return election if runs else None
+
+
+def _timeout(turn: Turn, election: Election, base: int) -> int:
+    """Return a timeout of this election. It has a limit, because leases depend on that."""
+    timeout = overload.stretched(turn.state, base) << election.backoff.doublings
+    return min(timeout, base << limits.ELECTION_DOUBLINGS)
+
+
+def _new_round(turn: Turn, election: Election, candidate: Peer, token: int) -> ElectionRound:
+    until = turn.now + _timeout(turn, election, limits.PRE_VOTE_WINDOW)
+    return ElectionRound(candidate, token, turn.now, until)
+
+
+def _new_token(turn: Turn) -> int:
+    turn.state.probes += 1
+    return turn.state.probes
+
+
+def _jitter(turn: Turn, replica: Replica) -> int:
+    """Return a time below ``ELECTION_RETRY`` that differs between members and between calls."""
+    return int(derived(replica.incarnation.encode(), turn.me, turn.now), 16) % limits.ELECTION_RETRY
+
+
+def _retry_delay(turn: Turn, replica: Replica) -> int:
+    return limits.ELECTION_RETRY + _jitter(turn, replica)
+
+
+# --- what rqlited reports -------------------------------------------------------------------------
 
 
 def on_leader(turn: Turn, changed: LeaderChanged) -> None:
@@ -57,41 +118,52 @@ def on_leader(turn: Turn, changed: LeaderChanged) -> None:
         or (election := replica.process.election) is None
     ):
         return
-    started, leader = not election.raft_running, changed.leader.partition(".")[0]
+    started = election.state == "starting"
+    early_round = election.round
+    lease.revoke(turn, replica)
     if started:
         # Raft begins to run as soon as the snapshot is restored.
         admission.note_restored(turn, replica)
-    lease.revoke(turn, replica)
-    if leader:
-        replica.process.election = Election(
-            raft_running=True, leader=leader, leads=leader == turn.me, since=turn.now
-        )
-        turn.cancel("election", replica.incarnation)
+        _fire(turn, replica, "started")
+    elif election.state == "following":
+        _fire(turn, replica, "doubt")
+    elif election.state == "leading":
+        _fire(turn, replica, "step_down")
+
+    election.leader = changed.leader.partition(".")[0]
+    if election.leader:
+        election.since = turn.now
+        election.leaders_seen += 1
+        _accept_leader(turn, replica, election)
         turn.cancel("transfer", replica.incarnation)
         _schedule_transfer(turn, replica)
-        return
-    election.raft_running, election.leader, election.leads = True, "", False
-    if started and election.joins:
-        # A member that joins usually has a leader, and only does not know it yet.
-        election.next_round_at = turn.now + _retry_delay(turn, replica)
-    if started and election.candidate:
-        _respond(turn, replica, election, "")
     elif started:
-        _continue(turn, replica, election)
-    elif not election.candidate:
+        _on_started(turn, replica, election, early_round)
+    elif election.state == "waiting":
         # An election may be under way, so wait before a pre-vote.
-        turn.after("election", replica.incarnation, limits.PRE_VOTE_WINDOW)
+        window = _timeout(turn, election, limits.PRE_VOTE_WINDOW)
+        turn.after("election", replica.incarnation, window)
 
 
-def _running(replica: Replica) -> Election | None:
-    """Return the state of the election if this member could vote now, or else None."""
-    election = replica.process.election
-    runs = (
-        (replica.process.runs or replica.process.state == "snapshotting")
-        and election is not None
-        and election.raft_running
-    )
-    return election if runs else None
+def _accept_leader(turn: Turn, replica: Replica, election: Election) -> None:
+    election.suspects = False
+    election.backoff = ElectionBackoff()
+    _fire(turn, replica, "win" if election.leader == turn.me else "follow")
+
+
+def _on_started(
+    turn: Turn, replica: Replica, election: Election, early_round: ElectionRound | None
+) -> None:
+    """Support the round that another member has begun during this one's start, or begin one."""
+    if election.joins:
+        # A member that joins usually has a leader, and only does not know it yet.
+        election.backoff.next_round_at = turn.now + _retry_delay(turn, replica)
+    if early_round is None or turn.now >= early_round.until:
+        _continue(turn, replica, election)
+    else:
+        work = _new_round(turn, election, early_round.candidate, early_round.token)
+        _fire(turn, replica, "support", work)
+        _respond(turn, replica, work, "")
 
 
 # --- noticing that a leader has gone --------------------------------------------------------------
@@ -103,18 +175,24 @@ def on_suspected(turn: Turn, suspected: LeaderSuspected) -> None:
 
 
 def suspect(turn: Turn, replica: Replica) -> None:
-    """Check the leader, because a request is slow or has failed. A strained node rarely does so,
-    because all its requests are slow, and the checks add to its load."""
-    if (election := _running(replica)) is None:
+    """Check the leader, because a request is slow or has failed."""
+    election = _running(replica)
+    if election is None or _is_confirmed(turn, election.leader):
         return
-    due = turn.now >= max(election.since, election.suspected_at) + limits.STRAINED_CHECK
-    if not due and overload.strained(turn.state):
-        return
-    election.suspected_at = turn.now
-    if election.leads:
+    if election.state == "leading":
         pause.check_followers(turn, replica)
-    elif election.leader and not (election.candidate or election.suspects):
+    elif election.state == "following" and _has_slot(turn, election):
         _request_votes(turn, replica, election)
+    elif election.state == "following":
+        _suspect_soon(turn, replica, election)
+
+
+def _is_confirmed(turn: Turn, leader: Peer) -> bool:
+    """Return whether a recent check of any leader on that node makes another one needless. Without
+    lag it never does. With lag all requests are slow, and a check for each would add to the load.
+    A node that has failed confirms nothing, so this hardly delays its failovers."""
+    lasts = overload.stretched(turn.state, limits.CONFIRMATION_LASTS) - limits.CONFIRMATION_LASTS
+    return turn.now < turn.state.leader_confirmed_at.get(leader, 0) + lasts
 
 
 def review(turn: Turn) -> None:
@@ -142,7 +220,8 @@ def _send_following(turn: Turn, leader: Peer, incarnations: list[str]) -> None:
 def _suspect_soon(turn: Turn, replica: Replica, election: Election) -> None:
     """Hold a pre-vote after a random time, so that those of many databases are spread out."""
     election.suspects = True
-    if not turn.state.timers.is_set("election", replica.incarnation):
+    if election.state == "following":
+        _fire(turn, replica, "doubt")
         turn.after("election", replica.incarnation, _jitter(turn, replica))
 
 
@@ -151,16 +230,14 @@ def on_following(turn: Turn, sender: Peer, following: Following) -> None:
     for incarnation in following.incarnations:
         replica = turn.state.replicas.get(incarnation)
         election = _running(replica) if replica is not None else None
-        if election is None or not election.leads:
+        if election is None or election.state != "leading":
             turn.send(sender, PreVoteResponse(incarnation, 0, votes=False))
 
 
 def step_aside(turn: Turn, replica: Replica) -> None:
     """Notify the other members that this one does not lead. They may still follow its previous run,
-    and would otherwise wait for a request to fail."""
-    for member in replica.record.joined:
-        if member.peer != turn.me:
-            turn.send(member.peer, PreVoteResponse(replica.incarnation, 0, votes=False))
+    or support its campaign, and would otherwise wait for a timeout."""
+    _send_to_others(turn, replica, PreVoteResponse(replica.incarnation, 0, votes=False))
 
 
 def on_heartbeat(turn: Turn, sender: Peer, before: PeerView | None) -> None:
@@ -175,81 +252,99 @@ def on_heartbeat(turn: Turn, sender: Peer, before: PeerView | None) -> None:
             _schedule_transfer(turn, turn.state.replicas[incarnation])
 
 
-# --- as a candidate -------------------------------------------------------------------------------
+# --- from one round to the next -------------------------------------------------------------------
 
 
 def on_timeout(turn: Turn, replica: Replica) -> None:
-    """End the current round, whoever its candidate is."""
-    election = replica.process.election
-    assert election is not None
-    if election.candidate == turn.me:
-        answered = enough(election.responses, replica.record)
-        election.unanswered_rounds = 0 if answered else election.unanswered_rounds + 1
-    election.candidate, election.campaigned, election.check = "", False, 0
-    if _running(replica) and (election.suspects or not election.leader):
+    if (election := _running(replica)) is None:
+        return
+    work = election.round
+    if work is None:
         _continue(turn, replica, election)
+    elif election.state == "deposing":
+        _campaign(turn, replica, election, "a majority has no leader, and their nodes are silent")
+    elif election.state == "campaigning" and turn.now < work.until:
+        _send_notice(turn, replica, election)
+    else:
+        _end_round(turn, replica, election, work)
+
+
+def _end_round(turn: Turn, replica: Replica, election: Election, work: ElectionRound) -> None:
+    """End a round that has brought no new leader, whoever its candidate is."""
+    backoff = election.backoff
+    if election.state == "pre_voting":
+        answered = backoff.needs_longer or enough(work.responses, replica.record)
+        backoff.unanswered_rounds = 0 if answered else backoff.unanswered_rounds + 1
+    elif election.state == "campaigning":
+        # Leave the next round to the others, one of which may have a longer log.
+        backoff.unanswered_rounds = 0
+        backoff.next_round_at = turn.now + _retry_delay(turn, replica)
+        step_aside(turn, replica)
+    elif backoff.needs_longer and backoff.doublings > 1:
+        # The lowest id wins a tie, so two members that cannot win could take turns for ever.
+        backoff.next_round_at = max(backoff.next_round_at, turn.now + _jitter(turn, replica))
+    if backoff.needs_longer:
+        backoff.needs_longer = False
+        backoff.doublings = min(backoff.doublings + 1, limits.ELECTION_DOUBLINGS)
+    _fire(turn, replica, "end_round")
+    _continue(turn, replica, election)
 
 
 def _continue(turn: Turn, replica: Replica, election: Election) -> None:
-    """Take the next step towards a leader, or set the timer for it."""
-    if turn.now < election.next_round_at:
-        turn.state.timers.set("election", replica.incarnation, election.next_round_at)
-    elif election.has_deposed:
-        election.has_deposed = False
-        election.candidate, election.responses = turn.me, {}
-        turn.after("election", replica.incarnation, limits.PRE_VOTE_WINDOW)
-        _campaign(turn, replica, election, "a majority has no leader, and their nodes are silent")
+    """Take a waiting member's next step towards a leader, or set the timer for it."""
+    if election.leader and not election.suspects:
+        _fire(turn, replica, "follow")
+    elif turn.now < election.backoff.next_round_at:
+        turn.state.timers.set("election", replica.incarnation, election.backoff.next_round_at)
+    elif not _has_slot(turn, election):
+        delay = limits.PRE_VOTE_WINDOW + _jitter(turn, replica)
+        turn.after("election", replica.incarnation, delay)
     else:
-        if election.unanswered_rounds >= limits.UNANSWERED_ROUNDS:
-            _depose(turn, replica)
+        unanswered = election.backoff.unanswered_rounds
+        if unanswered >= overload.stretched(turn.state, limits.UNANSWERED_ROUNDS):
+            _depose(turn, replica, election)
         _request_votes(turn, replica, election)
 
 
-def _jitter(turn: Turn, replica: Replica) -> int:
-    """Return a time below ``ELECTION_RETRY`` that differs between members and between calls."""
-    return int(derived(replica.incarnation.encode(), turn.me, turn.now), 16) % limits.ELECTION_RETRY
+def _has_slot(turn: Turn, election: Election) -> bool:
+    """Return whether this node may begin another round.
+
+    When a node stops, all its databases need a leader at once. On a node that lags, their rounds
+    would delay each other's responses beyond the deadline, so they take turns. The first election
+    of a run does not wait, because its start has already been admitted."""
+    if not overload.lags(turn.state) or not election.leaders_seen:
+        return True
+    elections = (_running(turn.state.replicas[awake]) for awake in turn.state.awake)
+    states = [other.state for other in elections if other is not None and other.leaders_seen]
+    return states.count("pre_voting") + states.count("campaigning") < limits.ELECTIONS_AT_ONCE
 
 
-def _retry_delay(turn: Turn, replica: Replica) -> int:
-    return limits.ELECTION_RETRY + _jitter(turn, replica)
-
-
-def _is_requested(turn: Turn, election: Election) -> bool:
-    """Return whether a client's request may be waiting for this database's leader."""
-    return election.suspected_at > 0 and turn.now < election.suspected_at + limits.STRAINED_CHECK
-
-
-def _has_to_wait(turn: Turn, election: Election) -> bool:
-    """Return whether this node lags, and already holds as many rounds as it may.
-
-    When a node stops, all its databases need a leader at once. Their rounds would delay each
-    other's responses beyond the deadline, and their repetitions would keep it so. So they take
-    turns, except for those that clients are waiting for."""
-    if not overload.lags(turn.state) or _is_requested(turn, election):
-        return False
-    elections = (turn.state.replicas[awake].process.election for awake in turn.state.awake)
-    rounds = sum(other is not None and other.candidate == turn.me for other in elections)
-    return rounds >= overload.start_slots(turn.state)
+# --- as a candidate -------------------------------------------------------------------------------
 
 
 def _request_votes(turn: Turn, replica: Replica, election: Election) -> None:
-    if _has_to_wait(turn, election):
-        turn.after("election", replica.incarnation, _retry_delay(turn, replica))
-        return
-    if election.suspects or not election.leader:
-        election.rounds += 1
-    if election.rounds >= limits.PRE_VOTE_ROUNDS:
-        election.next_round_at = turn.now + _retry_delay(turn, replica)
-    turn.after("election", replica.incarnation, limits.PRE_VOTE_WINDOW)
+    backoff = election.backoff
+    if election.state == "waiting":
+        backoff.rounds += 1
+    if backoff.rounds >= limits.PRE_VOTE_ROUNDS:
+        backoff.next_round_at = turn.now + _retry_delay(turn, replica)
     if _yields(turn, replica, election):
+        if election.state == "waiting":
+            turn.after("election", replica.incarnation, limits.PRE_VOTE_WINDOW)
         if not election.leader:
             step_aside(turn, replica)
         return
-    turn.state.probes += 1
-    election.responses = {}
-    request = PreVoteRequest(replica.incarnation, turn.state.probes, election.leader)
+    work = _new_round(turn, election, turn.me, _new_token(turn))
+    _send_to_others(turn, replica, PreVoteRequest(replica.incarnation, work.token, election.leader))
+    _take_part(turn, replica, election, work)
+
+
+def _send_to_others(
+    turn: Turn, replica: Replica, message: PreVoteRequest | PreVoteResponse
+) -> None:
     for member in replica.record.joined:
-        turn.send(member.peer, request)
+        if member.peer != turn.me:
+            turn.send(member.peer, message)
 
 
 def _yields(turn: Turn, replica: Replica, election: Election) -> bool:
@@ -258,7 +353,7 @@ def _yields(turn: Turn, replica: Replica, election: Election) -> bool:
     if not maintenance.yields(turn) or len(replica.record.joined) == 1:
         return False
     others_can_elect = _others_can_elect(turn, replica)
-    return election.rounds < (limits.YIELDED_ROUNDS if others_can_elect else 3)
+    return election.backoff.rounds < (limits.YIELDED_ROUNDS if others_can_elect else 3)
 
 
 def _others_can_elect(turn: Turn, replica: Replica) -> bool:
@@ -271,62 +366,96 @@ def _others_can_elect(turn: Turn, replica: Replica) -> bool:
 
 def on_response(turn: Turn, sender: Peer, response: PreVoteResponse) -> None:
     replica = turn.state.replicas.get(response.incarnation)
-    if replica is None or (election := _running(replica)) is None or election.campaigned:
+    if replica is None or (election := _running(replica)) is None:
         return
-    if not _is_current(turn, election, response):
-        if sender == election.leader and not election.candidate:
-            # This member's leader has stepped down. Its node repeats that with each heartbeat, so
-            # the backoff still applies.
-            election.suspects = True
-            _continue(turn, replica, election)
+    work = election.round
+    if work is not None and election.state == "pre_voting" and _is_current(work, response):
+        election.round = evolve(work, responses={**work.responses, sender: response})
+        supporters = _supporters(election.round)
+        if turn.me in supporters and enough(supporters, replica.record):
+            _campaign(turn, replica, election, *_reason(turn, replica, election))
         return
-    election.responses[sender] = response
-    if _has_majority(turn, replica, election):
-        if _successors(turn, replica):
-            because = f"its leader on {election.leader} is unhealthy"
-            _campaign(turn, replica, election, because, "P78")
-        elif election.leader:
-            because = f"the leader on {election.leader} has ended, or a majority cannot reach it"
-            _campaign(turn, replica, election, because)
-        else:
-            _campaign(turn, replica, election, "a majority knows no leader")
+    if response.token and election.state not in ("following", "leading"):
+        election.backoff.needs_longer = True
+    if work is None and sender == election.leader != turn.me:
+        # This member's leader has stepped down. Its node repeats that with each heartbeat, so the
+        # backoff still applies.
+        _suspect_soon(turn, replica, election)
+        _continue(turn, replica, election)
+    elif work is not None and sender == work.candidate and not (response.token or work.token):
+        # The candidate has given up its campaign.
+        _end_round(turn, replica, election, work)
 
 
-def _is_current(turn: Turn, election: Election, response: PreVoteResponse) -> bool:
-    return (election.candidate, election.token) == (turn.me, response.token)
+def _is_current(work: ElectionRound, response: PreVoteResponse) -> bool:
+    return work.token == response.token
 
 
-def _has_majority(turn: Turn, replica: Replica, election: Election) -> bool:
-    responses = election.responses
-    supporters = {
+def _supporters(work: ElectionRound) -> set[Peer]:
+    responses = work.responses
+    return {
         peer
         for peer, response in responses.items()
         if response.votes and (not response.leader or response.leader in responses)
     }
-    return turn.me in supporters and enough(supporters, replica.record)
+
+
+def _reason(turn: Turn, replica: Replica, election: Election) -> tuple[str, str]:
+    """Return why a pre-vote has succeeded, and the rule behind that, for the log."""
+    if _successors(turn, replica):
+        return f"its leader on {election.leader} is unhealthy", "P78"
+    if election.leader:
+        return f"the leader on {election.leader} has ended, or a majority cannot reach it", ""
+    return "a majority knows no leader", ""
 
 
 def _campaign(
     turn: Turn, replica: Replica, election: Election, because: str, rule: str = ""
 ) -> None:
-    """Make this member's rqlited campaign. The round keeps its deadline. So if this member loses,
-    its round ends before those of its supporters, and it is free to respond when one of them
-    becomes a candidate. Its own next campaign comes later each time, because on slow disks the
-    campaigns of the members could otherwise keep ending each other."""
-    election.campaigned, election.suspects = True, True
-    backoff = _retry_delay(turn, replica) << min(election.campaigns, limits.CAMPAIGN_DOUBLINGS)
-    election.campaigns += 1
-    election.next_round_at = turn.now + backoff
+    """Make this member's rqlited campaign."""
+    work = election.round
+    assert work is not None
+    until = turn.now + _timeout(turn, election, limits.CAMPAIGN_TIMEOUT)
+    _fire(turn, replica, "campaign", evolve(work, until=until, check=0))
+    election.suspects = True
+    election.backoff.needs_longer = True
     lease.note_support(turn, replica, turn.me)
     turn.decide("election started", replica, because, rule)
-    deadline = turn.now + limits.CAMPAIGN_DELAY
-    turn.act(Campaign(replica.incarnation, replica.process.run, deadline, election.leader))
+
+    delay = _timeout(turn, election, limits.CAMPAIGN_DELAY)
+    deadline = min(turn.now + delay, lease.support_usable_until(turn, work.began))
+    others = _supporters(work) - {turn.me}
+    addresses = tuple(member.address for member in replica.record.joined if member.peer in others)
+    who = replica.incarnation, replica.process.run
+    turn.act(Campaign(*who, work.token, deadline, election.leaders_seen, addresses))
+    _send_notice(turn, replica, election)
 
 
-def _depose(turn: Turn, replica: Replica) -> None:
+def _send_notice(turn: Turn, replica: Replica, election: Election) -> None:
+    """Notify the members that the campaign goes on. The interval does not grow with this node's
+    lag, because their timeouts do not."""
+    _send_to_others(turn, replica, PreVoteRequest(replica.incarnation, 0, election.leader))
+    turn.after("election", replica.incarnation, limits.CAMPAIGN_NOTICE)
+
+
+def on_campaign_lost(turn: Turn, lost: CampaignLost) -> None:
+    replica = turn.state.replicas.get(lost.incarnation)
+    if replica is None or (election := _running(replica)) is None:
+        return
+    work = election.round
+    if work is not None and election.state == "campaigning" and work.token == lost.token:
+        _end_round(turn, replica, election, work)
+
+
+def _depose(turn: Turn, replica: Replica, election: Election) -> None:
+    """Turn to the members' Raft ports. That takes several handshakes, so the count of unanswered
+    rounds begins again, with the one that has just ended."""
+    election.backoff.unanswered_rounds = 1
     record = replica.record
     addresses = tuple(member.address for member in record.joined if member.peer != turn.me)
-    turn.act(Depose(replica.incarnation, replica.process.run, addresses, record.quorum - 1))
+    timeout = _timeout(turn, election, limits.RAFT_PORT_TIMEOUT)
+    who = replica.incarnation, replica.process.run
+    turn.act(Depose(*who, addresses, record.quorum - 1, timeout))
 
 
 def on_deposed(turn: Turn, deposed: Deposed) -> None:
@@ -336,11 +465,13 @@ def on_deposed(turn: Turn, deposed: Deposed) -> None:
     if replica is None or replica.process.run != deposed.run:
         return
     election = _running(replica)
-    if election is not None and election.unanswered_rounds:
-        election.has_deposed, election.unanswered_rounds = True, 0
-        election.next_round_at = turn.now + 2 * limits.LEASE_PROMISE
-        if not election.candidate:
-            _continue(turn, replica, election)
+    if election is None or election.state not in ("waiting", "pre_voting", "supporting"):
+        return
+    if election.backoff.unanswered_rounds:
+        until = turn.now + 2 * limits.LEASE_PROMISE
+        work = ElectionRound(turn.me, _new_token(turn), turn.now, until)
+        _fire(turn, replica, "end_round")
+        _fire(turn, replica, "depose", work)
 
 
 # --- as a member that responds --------------------------------------------------------------------
@@ -350,59 +481,82 @@ def on_request(turn: Turn, sender: Peer, request: PreVoteRequest) -> None:
     replica = turn.state.replicas.get(request.incarnation)
     if replica is None or not replica.record.counts(sender):
         return
-    if (election := _running(replica)) is None:
+    election = _running(replica)
+    if not request.token:
+        _on_notice(turn, replica, sender)
+    elif election is None:
         _on_early_request(turn, replica, sender, request)
-        return
-    if election.leads:
+    elif election.state == "leading":
         if not request.leader:
             pause.resume(turn, replica)
-        return
-    just_elected = election.leader and turn.now < election.since + limits.ELECTION_RETRY
-    if just_elected and election.leader not in (sender, request.leader):
+    elif _is_just_elected(turn, election) and election.leader not in (sender, request.leader):
         # The sender has started late, or has yet to learn of the election.
-        return
-    if election.candidate == turn.me and not election.campaigned:
-        if turn.me < sender:
-            # The sender has to yield. Send it this member's request again, since it may have missed
-            # the request before it was woken.
-            turn.send(sender, PreVoteRequest(replica.incarnation, election.token, election.leader))
-            return
-    elif election.candidate and (election.candidate != sender or election.token == request.token):
-        return
-    election.candidate, election.token, election.check = sender, request.token, 0
-    window = limits.PRE_VOTE_WINDOW
+        pass
+    elif election.round is not None and election.state == "pre_voting" and turn.me < sender:
+        # The sender has to yield. Send it this member's request again, since it may have missed the
+        # request before it was woken.
+        token = election.round.token
+        turn.send(sender, PreVoteRequest(replica.incarnation, token, election.leader))
+    elif _is_free_for(election, sender, request):
+        _take_part(turn, replica, election, _new_round(turn, election, sender, request.token))
+
+
+def _is_just_elected(turn: Turn, election: Election) -> bool:
+    return bool(election.leader) and turn.now < election.since + limits.ELECTION_RETRY
+
+
+def _is_free_for(election: Election, sender: Peer, request: PreVoteRequest) -> bool:
+    """Return whether this member may take part in the sender's round. It can give up a pre-vote of
+    its own, but only its candidate can release it from any other round."""
+    work = election.round
+    if work is None or election.state == "pre_voting":
+        return True
+    return work.candidate == sender and work.token != request.token
+
+
+def _on_notice(turn: Turn, replica: Replica, candidate: Peer) -> None:
+    """Wait for a campaign that is under way, whichever round this member has been in."""
+    election = _running(replica)
+    if election is not None and election.state in ("waiting", "pre_voting", "supporting"):
+        election.backoff.needs_longer = True
+        _fire(turn, replica, "support", _new_round(turn, election, candidate, 0))
+
+
+def _take_part(turn: Turn, replica: Replica, election: Election, work: ElectionRound) -> None:
+    """Enter a round, which may be this member's own, and respond to its candidate."""
     leader = replica.record.member(election.leader)
     if leader is None:
-        _respond(turn, replica, election, "")
-    elif sender in _successors(turn, replica):
-        lease.note_support(turn, replica, sender)
-        _respond(turn, replica, election, "")
-    elif leader.peer == sender:
-        # The sender no longer leads. If it cannot win, this member has to be the next candidate.
-        election.suspects = election.suspects or not just_elected
-        _respond(turn, replica, election, sender)
+        _respond(turn, replica, work, "")
+    elif work.candidate in _successors(turn, replica):
+        # Renew no promise to the unhealthy leader, even if the response still has to name it.
+        lease.note_support(turn, replica, work.candidate)
+        _respond(turn, replica, work, "")
+    elif leader.peer == work.candidate:
+        # The candidate no longer leads. If it cannot win, this member has to be the next one.
+        election.suspects = election.suspects or not _is_just_elected(turn, election)
+        _respond(turn, replica, work, leader.peer)
     else:
-        _respond(turn, replica, election, leader.peer)
-        turn.state.probes += 1
-        election.check = turn.state.probes
-        timeout = turn.state.config.leader_timeout
+        _respond(turn, replica, work, leader.peer)
+        timeout = overload.stretched(turn.state, turn.state.config.leader_timeout)
+        work = evolve(work, check=_new_token(turn), until=work.until + timeout)
         who = replica.incarnation, replica.process.run
-        turn.act(CheckLeader(*who, election.check, leader.address, timeout))
-        window += timeout
-    turn.after("election", replica.incarnation, window)
+        turn.act(CheckLeader(*who, work.check, leader.address, timeout))
+    if election.state == "following":
+        _fire(turn, replica, "doubt")
+    _fire(turn, replica, "pre_vote" if work.candidate == turn.me else "support", work)
 
 
-def _respond(turn: Turn, replica: Replica, election: Election, leader: Peer) -> None:
-    """Respond to the current candidate. A member that has given up its leader still names the node
-    to which it has made a promise. If that is its own node, it does not respond, because any
-    response says that its sender serves no reads."""
+def _respond(turn: Turn, replica: Replica, work: ElectionRound, leader: Peer) -> None:
+    """Respond to a round's candidate. A member that has given up its leader still names the node to
+    which it has made a promise. If that is its own node, it does not respond, because any response
+    says that its sender serves no reads."""
     promised_to = lease.promised_to(turn, replica)
     if promised_to in (turn.me, lease.ANYBODY):
         return
     named = leader or promised_to
-    if not named and election.candidate != turn.me:
-        lease.note_support(turn, replica, election.candidate)
-    turn.send(election.candidate, PreVoteResponse(replica.incarnation, election.token, True, named))
+    if work.candidate != turn.me:
+        lease.note_support(turn, replica, work.candidate, named)
+    turn.send(work.candidate, PreVoteResponse(replica.incarnation, work.token, True, named))
 
 
 def _on_early_request(turn: Turn, replica: Replica, sender: Peer, request: PreVoteRequest) -> None:
@@ -411,15 +565,13 @@ def _on_early_request(turn: Turn, replica: Replica, sender: Peer, request: PreVo
     if lease.promised_to(turn, replica) not in (turn.me, lease.ANYBODY):
         turn.send(sender, PreVoteResponse(request.incarnation, request.token, votes=False))
     election = replica.process.election
-    if (
-        election is not None
-        and not election.raft_running
-        and sender <= (election.candidate or sender)
-    ):
-        election.candidate, election.token = sender, request.token
-        turn.after("election", replica.incarnation, limits.PRE_VOTE_WINDOW)
+    if election is None or election.state != "starting":
+        return
+    work = election.round
+    if work is None or turn.now >= work.until or sender <= work.candidate:
+        election.round = _new_round(turn, election, sender, request.token)
         if _joins_without_a_vote(replica, election):
-            _respond(turn, replica, election, "")
+            _respond(turn, replica, election.round, "")
 
 
 def _joins_without_a_vote(replica: Replica, election: Election) -> bool:
@@ -433,16 +585,19 @@ def on_checked(turn: Turn, checked: LeaderChecked) -> None:
     replica = turn.state.replicas.get(checked.incarnation)
     if replica is None or (election := _running(replica)) is None:
         return
-    if election.check != checked.token or not election.candidate:
+    work = election.round
+    if work is None or work.check != checked.token:
+        if not checked.leads and not _is_just_elected(turn, election):
+            # The check has outlasted its round.
+            election.backoff.needs_longer = True
         return
-    election.check = 0
+    election.round = evolve(work, check=0)
     if not checked.leads:
         election.suspects = True
-        _respond(turn, replica, election, "")
-    elif election.leader and not election.campaigned:
-        election.suspects, election.has_deposed, election.candidate = False, False, ""
-        election.rounds = election.unanswered_rounds = election.next_round_at = 0
-        turn.cancel("election", replica.incarnation)
+        _respond(turn, replica, work, "")
+    elif election.leader:
+        turn.state.leader_confirmed_at[election.leader] = turn.now
+        _accept_leader(turn, replica, election)
 
 
 # --- leadership transfer --------------------------------------------------------------------------
@@ -475,5 +630,5 @@ def on_transfer(turn: Turn, replica: Replica) -> None:
     if election is None or turn.me not in successors:
         return
     turn.after("transfer", replica.incarnation, len(successors) * limits.RANK_DELAY)
-    if replica.steady and not election.candidate:
+    if replica.steady and election.round is None and _has_slot(turn, election):
         _request_votes(turn, replica, election)

@@ -29,6 +29,7 @@ from typing import Final
 from protocol import limits
 from protocol.ids import Peer
 from protocol.local import gates
+from protocol.replica import overload
 from protocol.state.replica import Replica
 from protocol.state.rounds import Election
 from protocol.turn import Turn
@@ -36,15 +37,16 @@ from protocol.wire.messages import LeaseRequest, LeaseResponse
 from protocol.workers import LeaseGranted, LeaseWanted
 
 ANYBODY: Final = "?"
-"""Stands for the unknown node to which an earlier process of this node may have made a promise."""
+"""Stands for the unknown node to which an earlier process of this node may be bound."""
 
 # --- promises -------------------------------------------------------------------------------------
 
 
 def on_boot(turn: Turn, replica: Replica) -> None:
-    """Keep the promise that the node's previous process may have made a moment ago."""
+    """Keep the promise and the support that the node's previous process may just have given."""
     if replica.record.phase == "active" and len(replica.record.members) > 1:
         _promise(replica, ANYBODY, turn.now + limits.LEASE_PROMISE)
+        note_support(turn, replica, ANYBODY)
 
 
 def _promise(replica: Replica, leader: Peer, until: int) -> None:
@@ -69,19 +71,29 @@ def revoke(turn: Turn, replica: Replica) -> None:
         gates.refresh(turn, replica)
 
 
-def note_support(turn: Turn, replica: Replica, candidate: Peer) -> None:
-    """Vouch for no other node than this candidate for a while. Its election may still be under way
-    when this member hears from the previous leader again."""
-    replica.process.supported = candidate
-    replica.process.supported_until = turn.now + limits.SUPPORT_BINDS
+def note_support(turn: Turn, replica: Replica, candidate: Peer, named: Peer = "") -> None:
+    """Vouch for no other member while this candidate may use the support. Its election may still be
+    under way when this member hears from a previous leader again.
+
+    The leader that the response has ``named`` is exempt, because that response counts only if the
+    leader has stepped down. Earlier support no longer counts against the candidate. If it wins,
+    only a member that has followed it can replace it, and that cancels the member's campaign."""
+    until = turn.now + limits.SUPPORT_BINDS + turn.state.config.leader_timeout
+    opposed_until = replica.process.opposed_until
+    opposed_until.update({peer: until for peer in replica.record.peers if peer != named})
+    opposed_until.pop(candidate, None)
+
+
+def support_usable_until(turn: Turn, requested_at: int) -> int:
+    """Return the last time at which a campaign may begin, given that of its pre-vote's request."""
+    return requested_at + limits.SUPPORT_USABLE + turn.state.config.leader_timeout
 
 
 def _may_vouch(turn: Turn, replica: Replica, election: Election) -> bool:
     """Return whether this member may vouch for the leader that it follows. During a check of that
     leader it does not, so that its promise has ended by the time that the check fails."""
-    process = replica.process
-    supports_another = turn.now < process.supported_until and process.supported != election.leader
-    return process.runs and not (supports_another or election.suspects or election.check)
+    is_opposed = turn.now < replica.process.opposed_until.get(election.leader, 0)
+    return replica.process.runs and election.state in ("following", "leading") and not is_opposed
 
 
 def _name(replica: Replica) -> str:
@@ -114,6 +126,11 @@ def on_request(turn: Turn, sender: Peer, request: LeaseRequest) -> None:
 # --- the leader's node ----------------------------------------------------------------------------
 
 
+def _vouched(election: Election) -> dict[Peer, int]:
+    assert election.leadership is not None
+    return election.leadership.vouched
+
+
 def on_wanted(turn: Turn, wanted: LeaseWanted) -> None:
     """Request a lease from the members that have granted the last one. The worker repeats its
     request while it waits, and then all members are asked."""
@@ -125,11 +142,12 @@ def on_wanted(turn: Turn, wanted: LeaseWanted) -> None:
         _grant(turn, [(replica, election)])
         return
     others = [member.peer for member in record.joined if member.peer != turn.me]
-    others.sort(key=lambda peer: -election.vouched.get(peer, 0))
+    others.sort(key=lambda peer: -_vouched(election).get(peer, 0))
+    shared = overload.stretched(turn.state, limits.LEASE_SHARED)
     for peer in others if wanted.again else others[: record.quorum - 1]:
         requested_at = requested.get(peer, 0)
         # Reads of many databases share one request.
-        if requested_at < election.since or turn.now >= requested_at + limits.LEASE_SHARED:
+        if requested_at < election.since or turn.now >= requested_at + shared:
             requested[peer] = turn.now
             turn.send(peer, LeaseRequest(turn.now))
 
@@ -140,7 +158,7 @@ def on_response(turn: Turn, sender: Peer, response: LeaseResponse) -> None:
     for replica, election in led_by(turn, turn.me):
         # A response to an older request may be about an earlier term of this member.
         if _name(replica) in names and election.since <= response.at <= turn.now:
-            election.vouched[sender] = max(election.vouched.get(sender, 0), response.at)
+            _vouched(election)[sender] = max(_vouched(election).get(sender, 0), response.at)
             vouched.append((replica, election))
     _grant(turn, vouched)
 
@@ -148,7 +166,7 @@ def on_response(turn: Turn, sender: Peer, response: LeaseResponse) -> None:
 def _vouched_at(turn: Turn, replica: Replica, election: Election) -> int:
     """Return the latest time at which a majority has vouched for this member, or 0."""
     record = replica.record
-    times = [at for peer, at in election.vouched.items() if record.counts(peer)]
+    times = [at for peer, at in _vouched(election).items() if record.counts(peer)]
     times = sorted([turn.now, *times], reverse=True)
     return times[record.quorum - 1] if len(times) >= record.quorum else 0
 

@@ -25,8 +25,9 @@ from protocol import limits
 from protocol.effects import CheckFollowers, Pause, Resume, StepDown
 from protocol.ids import Peer
 from protocol.inputs import FollowersChecked, FollowerState, UsageChanged
+from protocol.replica import overload
 from protocol.state.replica import Replica
-from protocol.state.rounds import Election, FollowerCheck
+from protocol.state.rounds import FollowerCheck, Leadership
 from protocol.turn import Turn
 from protocol.wire.records import enough
 
@@ -42,8 +43,8 @@ def on_usage(turn: Turn, usage: UsageChanged) -> None:
 
 def on_timer(turn: Turn, replica: Replica) -> None:
     """Try again to pause, or check a follower again that was behind."""
-    election = _leadership(replica)
-    if election is not None and _is_behind(election.followers):
+    leadership = _leadership(replica)
+    if leadership is not None and _is_behind(leadership.followers):
         check_followers(turn, replica)
     else:
         _pause_if_unused(turn, replica)
@@ -84,43 +85,52 @@ def resume(turn: Turn, replica: Replica) -> None:
 # --- checking the followers -----------------------------------------------------------------------
 
 
-def _leadership(replica: Replica) -> Election | None:
-    """Return the state of the election if this member's rqlited leads, or else None."""
+def _leadership(replica: Replica) -> Leadership | None:
+    """Return what this member knows of its followers, or None unless its rqlited leads."""
     election = replica.process.election
-    return election if election is not None and election.leads and replica.process.runs else None
+    return election.leadership if election is not None and replica.process.runs else None
 
 
 def check_followers(turn: Turn, replica: Replica) -> None:
     """Begin a check, if this member leads and has none under way."""
-    election = _leadership(replica)
-    if election is None or election.follower_check is not None:
+    leadership = _leadership(replica)
+    if leadership is None or leadership.follower_check is not None:
         return
     followers = [member for member in replica.record.joined if member.peer != turn.me]
     if not followers:
         return
     turn.state.probes += 1
     peers = tuple(member.peer for member in followers)
-    election.follower_check = FollowerCheck(turn.state.probes, turn.now, peers)
+    timeout = overload.stretched(turn.state, limits.RAFT_PORT_TIMEOUT)
+    leadership.follower_check = FollowerCheck(turn.state.probes, turn.now, timeout, peers)
     addresses = tuple(member.address for member in followers)
-    turn.act(CheckFollowers(replica.incarnation, replica.process.run, turn.state.probes, addresses))
+    who = replica.incarnation, replica.process.run
+    turn.act(CheckFollowers(*who, turn.state.probes, addresses, timeout))
 
 
 def on_followers_checked(turn: Turn, checked: FollowersChecked) -> None:
     replica = turn.state.replicas.get(checked.incarnation)
-    if replica is None or (election := _leadership(replica)) is None:
+    if replica is None or (leadership := _leadership(replica)) is None:
         return
-    check = election.follower_check
+    check = leadership.follower_check
     if check is None or check.token != checked.token:
         return
-    election.follower_check = None
-    election.followers = dict(zip(check.peers, checked.states, strict=True))
+    leadership.follower_check = None
+    leadership.followers = dict(zip(check.peers, checked.states, strict=True))
     unused_since = replica.process.unused_since
-    if because := _why_deposed(replica, election.followers):
+    timeout = overload.stretched(turn.state, limits.RAFT_PORT_TIMEOUT)
+    because = _why_deposed(replica, leadership.followers)
+    if not because:
+        turn.state.leader_confirmed_at[turn.me] = turn.now
+    if because and check.timeout < timeout:
+        # This node has become slower during the check, and may itself have missed the responses.
+        check_followers(turn, replica)
+    elif because:
         turn.decide("leader steps down", replica, because, "P81")
-        turn.act(StepDown(replica.incarnation, replica.process.run))
+        turn.act(StepDown(replica.incarnation, replica.process.run, timeout))
         # An unused leader is checked again, in case that has failed.
         turn.after("pause", replica.incarnation, limits.PAUSE_RETRY)
-    elif _is_behind(election.followers):
+    elif _is_behind(leadership.followers):
         resume(turn, replica)
         turn.after("pause", replica.incarnation, limits.PAUSE_RETRY)
     elif 0 < unused_since <= check.began and _may_pause(replica):
@@ -148,8 +158,8 @@ def on_heartbeat(turn: Turn, sender: Peer) -> None:
     """Check again whether this peer's members are reachable, and need what they have missed."""
     for incarnation in sorted(turn.state.awake):
         replica = turn.state.replicas[incarnation]
-        election = _leadership(replica)
-        if election is not None and election.followers.get(sender) == "unreachable":
+        leadership = _leadership(replica)
+        if leadership is not None and leadership.followers.get(sender) == "unreachable":
             check_followers(turn, replica)
 
 

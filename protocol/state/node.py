@@ -369,6 +369,8 @@ class NodeState:
     again."""
     runs: int = 0
     probes: int = 0
+    leader_confirmed_at: dict[Peer, int] = Factory(dict[Peer, int])
+    """For each node, when a check has last found one of its leaders in order."""
     leases_requested: dict[Peer, int] = Factory(dict[Peer, int])
     """When this node has last requested a lease from each other node."""
     proofs: int = 0

@@ -102,10 +102,9 @@ class ProcessState:
     promised_until: int = 0
     """Until this time, the node ``promised_to`` may serve reads because this member has vouched for
     it (P80). The promise outlives the process."""
-    supported: Peer = ""
-    supported_until: int = 0
-    """Until this time, this member vouches only for ``supported``, the last candidate that it has
-    supported in a pre-vote."""
+    opposed_until: dict[Peer, int] = Factory(dict[Peer, int])
+    """For each member, until when this one does not vouch for it, because it has supported another
+    candidate."""
 
     @property
     def ready(self) -> bool:
@@ -388,7 +387,7 @@ class Replica:
         """Whether the local rqlited leads, according to its last log line. ``process.leader`` may
         be many seconds older."""
         election = self.process.election
-        return self.process.ready and election is not None and election.leads
+        return self.process.ready and election is not None and election.state == "leading"
 
     @property
     def ended(self) -> bool:

@@ -7,6 +7,7 @@ rounds can be volatile: a successor takes a higher epoch or attempt.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Literal
 
 from attrs import Factory, define, frozen
@@ -28,48 +29,69 @@ class Lease:
     begun: int = 0
 
 
-@define
-class Election:
-    """What one run knows of its leader, and its pre-vote (:mod:`protocol.replica.election`)."""
+@frozen
+class ElectionRound:
+    """One candidate's pre-vote and campaign, as one member sees them."""
 
-    joins: bool = False
-    """Whether this run has started by joining, and has not known a leader yet."""
-    raft_running: bool = False
-    leader: Peer = ""
-    """The member that this run follows, or its own node if it leads. It is empty if the run knows
-    no leader."""
-    leads: bool = False
-    since: int = 0
-    """When rqlited has reported the leader."""
-    suspects: bool = False
-    """Whether this member believes that its leader has gone, and so repeats its pre-votes."""
-    suspected_at: int = 0
-    """When a slow or failed request has last caused a check."""
-    candidate: Peer = ""
-    """The member to whose pre-vote request this member has responded, until that round ends."""
-    token: int = 0
-    """The candidate's number for the round."""
+    candidate: Peer
+    token: int
+    """The candidate's number for the round. A supporter has 0 once the campaign has begun."""
+    began: int
+    until: int
     check: int = 0
     """The token of the :class:`protocol.effects.CheckLeader` that is under way, or 0."""
+    responses: Mapping[Peer, messages.PreVoteResponse] = Factory(
+        dict[Peer, messages.PreVoteResponse]
+    )
+    """The last response of each member. Only the candidate has them."""
 
-    # These fields are a candidate's. The counts begin when the member loses its leader.
-    responses: dict[Peer, messages.PreVoteResponse] = Factory(dict[Peer, messages.PreVoteResponse])
-    campaigned: bool = False
-    """Whether the current round has led to a campaign."""
+
+@define
+class ElectionBackoff:
+    """What a member has tried since it was last sure of its leader."""
+
     rounds: int = 0
-    campaigns: int = 0
     unanswered_rounds: int = 0
     """How many rounds in a row no majority has responded to."""
     next_round_at: int = 0
-    has_deposed: bool = False
-    """Whether a majority has given up its leader because of :class:`protocol.effects.Depose`."""
+    doublings: int = 0
+    """How often the timeouts have doubled."""
+    needs_longer: bool = False
+    """Whether they double if the present round fails. That is so after a campaign or a late
+    response. Mere silence doubles nothing, or a group would recover slowly from a partition."""
 
-    # These fields are a leader's.
+
+@define
+class Leadership:
+    """What a leader knows of its followers, for one term."""
+
     vouched: dict[Peer, int] = Factory(dict[Peer, int])
     """For each follower, the time of the last request for a lease that it has granted."""
     follower_check: FollowerCheck | None = None
     followers: dict[Peer, FollowerState] = Factory(dict[Peer, FollowerState])
     """The result of the last check."""
+
+
+@define
+class Election:
+    """One run's part in Raft's elections (:mod:`protocol.replica.election`)."""
+
+    joins: bool = False
+    """Whether this run has started by joining."""
+    state: str = "starting"
+    """A state of :mod:`protocol.charts.election`."""
+    leader: Peer = ""
+    """The member that rqlited follows, or its own node if it leads. It is empty if rqlited knows
+    no leader."""
+    since: int = 0
+    leaders_seen: int = 0
+    """When rqlited has last reported a leader, and how often it has done so."""
+    suspects: bool = False
+    """Whether this member believes that ``leader`` has gone, and so repeats its pre-votes."""
+    backoff: ElectionBackoff = Factory(ElectionBackoff)
+    round: ElectionRound | None = None
+    leadership: Leadership | None = None
+    """Each transition replaces ``round`` and ``leadership``. Only a leader has the latter."""
 
 
 @frozen
@@ -78,6 +100,7 @@ class FollowerCheck:
 
     token: int
     began: int
+    timeout: int
     peers: tuple[Peer, ...]
 
 

@@ -703,7 +703,9 @@ class ReplacementOffer:
 class PreVoteRequest:
     """A member sends this to all members before it starts a Raft election. ``token`` identifies the
     round. ``leader`` is the member that the sender follows and suspects, or empty if it knows
-    none."""
+    none.
+
+    If ``token`` is 0, the message requests nothing, and says that the sender campaigns."""
 
     incarnation: str
     token: int

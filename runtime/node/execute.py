@@ -22,6 +22,7 @@ import trio
 from attrs import evolve
 
 from protocol import effects, inputs
+from protocol.limits import CAMPAIGN_CHECK
 from protocol.wire.messages import Heartbeat, Message
 from protocol.wire.records import Position
 from runtime.channel import frames
@@ -420,21 +421,30 @@ class Executor:
             self._processes.start_soon(task, action, run)
 
     async def _campaign(self, action: effects.Campaign, run: Run) -> None:
-        await self._supervisor.campaign(run, (action.deadline - monotonic()) / 1e6, action.leader)
+        within = (action.deadline - monotonic()) / 1e6
+        if await self._supervisor.campaign(run, within, action.leaders_seen):
+            # Most campaigns are won by then, which saves the connections to the supporters.
+            await trio.sleep(CAMPAIGN_CHECK / 1e6)
+            has_ended = run.leaders_seen > action.leaders_seen
+            if has_ended or not await self._supervisor.lacks_a_vote(run, action.supporters):
+                return
+        self._report(inputs.CampaignLost(0, action.incarnation, action.token))
 
     async def _check_leader(self, action: effects.CheckLeader, run: Run) -> None:
         leads = await self._supervisor.check_leader(run, action.address, action.timeout / 1e6)
         self._report(inputs.LeaderChecked(0, action.incarnation, action.token, leads))
 
     async def _check_followers(self, action: effects.CheckFollowers, run: Run) -> None:
-        states = await self._supervisor.check_followers(run, action.addresses)
+        states = await self._supervisor.check_followers(run, action.addresses, action.timeout / 1e6)
         self._report(inputs.FollowersChecked(0, action.incarnation, action.token, states))
 
-    async def _step_down(self, _action: effects.StepDown, run: Run) -> None:
-        await self._supervisor.step_down(run)
+    async def _step_down(self, action: effects.StepDown, run: Run) -> None:
+        await self._supervisor.step_down(run, action.timeout / 1e6)
 
     async def _depose(self, action: effects.Depose, run: Run) -> None:
-        if await self._supervisor.depose(run, action.addresses, action.needed):
+        if await self._supervisor.depose(
+            run, action.addresses, action.needed, action.timeout / 1e6
+        ):
             self._report(inputs.Deposed(0, action.incarnation, action.run))
 
     def _remove_voters(self, action: effects.RemoveVoters) -> None:

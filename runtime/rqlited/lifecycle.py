@@ -467,6 +467,8 @@ async def _drain(
 
 def _note_leader(run: Run, config: ProcessConfig, leader: str) -> None:
     run.leader = leader
+    if leader:
+        run.leaders_seen += 1
     run.usage.use()
     run.close_connections()
     if config.on_leader is not None:

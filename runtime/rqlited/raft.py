@@ -22,6 +22,7 @@ import msgspec
 import trio
 from attrs import frozen
 
+from protocol import limits
 from protocol.inputs import FollowerState
 from runtime.encoding.protobuf import delimited, integer
 from runtime.machine import threads
@@ -32,8 +33,9 @@ from runtime.rqlited.http import RqliteError
 from runtime.rqlited.running import Run
 from runtime.rqlited.tls import server_name
 
-_RESPONSE_TIMEOUT: Final = 1.0
-"""Seconds to wait for one member's response. A member that takes longer counts as absent."""
+_RESPONSE_TIMEOUT: Final = limits.RAFT_PORT_TIMEOUT / limits.SECOND
+"""Seconds to wait for one member's response. Where an expiry causes work, the engine passes a
+timeout that grows with the node's lag."""
 _RAFT: Final = b"\x01"
 _CLUSTER_SERVICE: Final = b"\x02"
 """The first byte of a connection to rqlited's Raft port selects one of these two."""
@@ -54,7 +56,8 @@ TIMEOUT_NOW: Final = _RAFT + _TIMEOUT_NOW + msgspec.msgpack.encode({"ProtocolVer
 _BROKEN: Final = (OSError, trio.BrokenResourceError, msgspec.DecodeError)
 _STEPS: Final = 8
 _BUSY_AFTER: Final = 0.25
-"""Seconds after which a follower that has not reported its log is asked whether it is there."""
+"""The share of its timeout after which a follower that has not reported its log is asked whether it
+is there."""
 _POLL: Final = 0.05
 
 
@@ -176,9 +179,11 @@ async def _raise_term(stream: Stream) -> None:
     await _rpc(stream, _REQUEST_VOTE, Term=term + 1, LeadershipTransfer=True)
 
 
-async def responds(address: str, context: ssl.SSLContext, name: str) -> bool:
-    """Whether the database's rqlited at this Raft address responds within a second."""
-    with trio.move_on_after(_RESPONSE_TIMEOUT), suppress(*_BROKEN):
+async def responds(
+    address: str, context: ssl.SSLContext, name: str, within: float = _RESPONSE_TIMEOUT
+) -> bool:
+    """Whether the database's rqlited at this Raft address responds within so many seconds."""
+    with trio.move_on_after(within), suppress(*_BROKEN):
         stream = await _connect(address, context, name, _CLUSTER_SERVICE)
         with stream.transport_stream.socket:
             await _command(stream, _NODE_URL)
@@ -204,41 +209,49 @@ def _own_address(run: Run) -> str:
     return f"{LOOPBACK}:{run.spec.raft_port}"
 
 
-async def campaign(run: Run, deadline: float, leader: str) -> bool:
-    """Make this rqlited start an election, unless it knows a leader on another peer than
-    ``leader``, or ``deadline`` (trio's clock) passes. Returns whether it has taken the request."""
-
-    def is_wanted() -> bool:
-        return (run.leader or "").partition(".")[0] in (leader, "")
-
-    with trio.move_on_at(deadline) as scope, suppress(*_BROKEN), run.usage.request(changes=True):
+async def campaign(run: Run, deadline: float, leaders_seen: int) -> bool:
+    """Make this rqlited start an election, unless it has reported a leader more than
+    ``leaders_seen`` times, or ``deadline`` (trio's clock) passes. Returns whether the request was
+    sent. A slow rqlited acts on it even if it has not responded by the deadline."""
+    is_sent = False
+    with trio.move_on_at(deadline), suppress(*_BROKEN), run.usage.request(changes=True):
         async with _connected(run, _own_address(run), _RAFT) as stream:
-            if not is_wanted():
-                return False
-            scope.deadline = trio.current_time() + _RESPONSE_TIMEOUT
-            if run.has_campaigned:
+            if run.has_campaigned and run.leaders_seen == leaders_seen:
                 # A candidate ignores TimeoutNow. One that has lost stays a candidate for the rest
                 # of its term, even while it follows the winner.
                 await _raise_term(stream)
-            if not is_wanted():
-                return False
-            run.has_campaigned = True
-            await _rpc(stream, _TIMEOUT_NOW)
+            if run.leaders_seen == leaders_seen:
+                run.has_campaigned = True
+                is_sent = True
+                await _rpc(stream, _TIMEOUT_NOW)
+    return is_sent
+
+
+async def lacks_a_vote(run: Run, addresses: Sequence[str]) -> bool:
+    """Return whether a member at one of these Raft addresses has a longer log than this candidate,
+    or a closed port. A member that is only slow may still vote."""
+    with trio.move_on_after(_RESPONSE_TIMEOUT):
+        try:
+            reports = [await _report_of(run, address) for address in addresses]
+            # Read the own log last, because all logs grow if this member wins meanwhile.
+            _, own_index = await _own_report(run)
+        except _BROKEN:
             return True
+        return any(index > own_index for _, index in reports)
     return False
 
 
-async def step_down(run: Run, address: str = "") -> bool:
+async def step_down(run: Run, within: float = _RESPONSE_TIMEOUT, address: str = "") -> bool:
     """Make the member at this Raft address, by default this one, a follower without a leader in its
-    next term. Returns whether it has confirmed that."""
-    with trio.move_on_after(_RESPONSE_TIMEOUT), suppress(*_BROKEN), run.usage.request(changes=True):
+    next term. Returns whether it has confirmed that within so many seconds."""
+    with trio.move_on_after(within), suppress(*_BROKEN), run.usage.request(changes=True):
         async with _connected(run, address or _own_address(run), _RAFT) as stream:
             await _raise_term(stream)
             return True
     return False
 
 
-async def depose(run: Run, addresses: Sequence[str], needed: int) -> bool:
+async def depose(run: Run, addresses: Sequence[str], needed: int, within: float) -> bool:
     """Run a :class:`protocol.effects.Depose`, and return whether it has succeeded."""
     leads: dict[str, bool] = {}
 
@@ -246,14 +259,14 @@ async def depose(run: Run, addresses: Sequence[str], needed: int) -> bool:
         if (response := await _leads(run, address)) is not None:
             leads[address] = response
 
-    with trio.move_on_after(_RESPONSE_TIMEOUT):
+    with trio.move_on_after(within):
         async with trio.open_nursery() as nursery:
             for address in addresses:
                 nursery.start_soon(check, address)
     if len(leads) < needed or any(leads.values()) or run.leader == run.spec.node_id:
         return False
-    stepped_down = [address for address in leads if await step_down(run, address)]
-    return len(stepped_down) >= needed and await step_down(run)
+    stepped_down = [address for address in leads if await step_down(run, within, address)]
+    return len(stepped_down) >= needed and await step_down(run, within)
 
 
 async def confirms_leadership(run: Run, address: str, seconds: float) -> bool:
@@ -289,8 +302,11 @@ async def _sleep_in_steps(seconds: float) -> None:
 # --- a leader's followers -------------------------------------------------------------------------
 
 
-async def check_followers(run: Run, addresses: Sequence[str]) -> tuple[FollowerState, ...]:
-    """Run a :class:`protocol.effects.CheckFollowers`. This takes up to 1.25 s."""
+async def check_followers(
+    run: Run, addresses: Sequence[str], within: float = _RESPONSE_TIMEOUT
+) -> tuple[FollowerState, ...]:
+    """Run a :class:`protocol.effects.CheckFollowers`. This takes up to 1.25 times ``within``
+    seconds."""
     term, index = await threads.run(raft_log.end_of, run.files, abandon_on_cancel=True)
     states: dict[str, FollowerState] = dict.fromkeys(addresses, "unreachable")
     pending = set(addresses)
@@ -299,7 +315,7 @@ async def check_followers(run: Run, addresses: Sequence[str]) -> tuple[FollowerS
         with suppress(*_BROKEN):
             their_term, their_index = await _report_of(run, address)
             # The log's last entry has the leader's term, as soon as that has stored its first one.
-            if their_term > term and their_term > await _own_term(run):
+            if their_term > term and their_term > (await _own_report(run))[0]:
                 states[address] = "later term"
             elif their_term == term and their_index >= index:
                 states[address] = "current"
@@ -311,26 +327,26 @@ async def check_followers(run: Run, addresses: Sequence[str]) -> tuple[FollowerS
 
     async def find_busy(address: str) -> None:
         # Raft responds to nothing while it receives a snapshot, but the cluster service does.
-        await trio.sleep(_BUSY_AFTER)
+        await trio.sleep(_BUSY_AFTER * within)
         with suppress(OSError):
             name = server_name(run.spec.incarnation)
-            if address in pending and await responds(address, _context_of(run), name):
+            if address in pending and await responds(address, _context_of(run), name, within):
                 states[address] = "behind" if address in pending else states[address]
 
     async with trio.open_nursery() as nursery:
         for address in addresses:
             nursery.start_soon(compare, address, nursery.cancel_scope)
             nursery.start_soon(find_busy, address)
-        await _sleep_in_steps(_BUSY_AFTER + _RESPONSE_TIMEOUT)
+        await _sleep_in_steps(_BUSY_AFTER * within + within)
         nursery.cancel_scope.cancel()
     return tuple(states[address] for address in addresses)
 
 
-async def _own_term(run: Run) -> int:
+async def _own_report(run: Run) -> tuple[int, int]:
+    """Return :func:`_term_and_index` of this rqlited. Raises one of ``_BROKEN``."""
     with run.usage.request(changes=False):
         async with _connected(run, _own_address(run), _RAFT) as stream:
-            term, _ = await _term_and_index(stream)
-            return term
+            return await _term_and_index(stream)
 
 
 async def _report_of(run: Run, address: str) -> tuple[int, int]:

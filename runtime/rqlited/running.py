@@ -122,6 +122,8 @@ class Run:
     raft_bytes_at_snapshot: int = 0
     """Bytes of Raft's log at the last snapshot, or when the process was ready."""
     installs: Installs = field(factory=Installs)
+    leaders_seen: int = 0
+    """How often a leader has been reported to the engine."""
     has_campaigned: bool = False
     connections: dict[str, trio.SSLStream[trio.SocketStream]] = field(
         factory=dict[str, trio.SSLStream[trio.SocketStream]]

@@ -241,27 +241,32 @@ class Supervisor:
         is_current = current is not None and current.spec.run == run and current.process is not None
         return current if is_current else None
 
-    # The next five methods run the effects of the same names, for a run from :meth:`started`.
+    # The next six methods run the effects on Raft ports, for a run from :meth:`started`.
 
-    async def campaign(self, run: Run, within: float, leader: str) -> bool:
+    async def campaign(self, run: Run, within: float, leaders_seen: int) -> bool:
         """This deposes any leader, so see :mod:`protocol.replica.election` first."""
         if run.is_behind_history():
             return False
-        return await raft.campaign(run, trio.current_time() + within, leader)
+        return await raft.campaign(run, trio.current_time() + within, leaders_seen)
+
+    async def lacks_a_vote(self, run: Run, addresses: tuple[str, ...]) -> bool:
+        return await raft.lacks_a_vote(run, addresses)
 
     async def check_leader(self, run: Run, address: str, within: float) -> bool:
         return await raft.confirms_leadership(run, address, within)
 
     async def check_followers(
-        self, run: Run, addresses: tuple[str, ...]
+        self, run: Run, addresses: tuple[str, ...], within: float
     ) -> tuple[FollowerState, ...]:
-        return await raft.check_followers(run, addresses)
+        return await raft.check_followers(run, addresses, within)
 
-    async def step_down(self, run: Run) -> bool:
-        return await raft.step_down(run)
+    async def step_down(self, run: Run, within: float) -> bool:
+        return await raft.step_down(run, within)
 
-    async def depose(self, run: Run, addresses: tuple[str, ...], needed: int) -> bool:
-        return await raft.depose(run, addresses, needed)
+    async def depose(
+        self, run: Run, addresses: tuple[str, ...], needed: int, within: float
+    ) -> bool:
+        return await raft.depose(run, addresses, needed, within)
 
     async def remove_voters(
         self, incarnation: str, node_ids: tuple[str, ...], within: float

@@ -69,6 +69,8 @@ class Member(ABC):
         """Is called at a use of the process while it is ``unused``."""
         self.on_replicated: Callable[[], None] = lambda: None
         """Is called when the only member of a group gets another."""
+        self.leaders_seen = 0
+        """How often this process has reported a leader, not counting the loss of one."""
         self.leaders_logged = 0
         """How often ``known_leader`` has changed."""
         self.stop_reason = ""
@@ -92,6 +94,7 @@ class Member(ABC):
         if self.alive and node_id != self.known_leader:
             self.known_leader = node_id
             self.leaders_logged += 1
+            self.leaders_seen += bool(node_id)
             self.use()
             self.on_leader(self)
 

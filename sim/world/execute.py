@@ -135,20 +135,10 @@ class Executor:
             deadline = self._schedule.now + action.deadline - self.machine.clock()
             # A second process under the leader's peer id says that it does not lead (P63).
             has_twin = any(site.duplicated for site in self.machine.sites.values())
-            transfer = has_twin or action.leader in self._node.engine.state.unhealthy
+            leader = (rqlited.known_leader or "").partition(".")[0]
+            transfer = has_twin or leader in self._node.engine.state.unhealthy
             rqlited.use()
-            rqlited.after(timings.HANDSHAKE, self._call, rqlited, action.leader, deadline, transfer)
-
-    def _call(self, rqlited: Rqlited, leader: str, deadline: int, transfer: bool) -> None:
-        if self._node.alive and self._schedule.now < deadline:
-            if (rqlited.known_leader or "").partition(".")[0] in (leader, ""):
-                rqlited.after_flushes(self._timeout_now, rqlited, transfer)
-
-    def _timeout_now(self, rqlited: Rqlited, transfer: bool) -> None:
-        if rqlited.has_campaigned:
-            rqlited.raise_term()
-        rqlited.has_campaigned = True
-        rqlited.timeout_now(transfer=transfer)
+            self._pauses.campaign(action, rqlited, deadline, transfer=transfer)
 
     def check_leader(self, action: effects.CheckLeader) -> None:
         self._pauses.check_leader(action)

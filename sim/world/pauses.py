@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from protocol import effects, inputs
+from protocol import effects, inputs, limits
 from sim import timings
 from sim.rqlite.member import Member
+from sim.rqlite.raft import log_length
 from sim.rqlite.rqlited import Rqlited
 from sim.schedule import Call
 from sim.streams import between
@@ -70,6 +71,38 @@ class Pauses:
     def _after_handshake(self, call: Call, *arguments: object) -> None:
         self._schedule.after(between(self._rng, timings.HANDSHAKE), call, *arguments)
 
+    def campaign(
+        self, action: effects.Campaign, rqlited: Rqlited, deadline: int, *, transfer: bool
+    ) -> None:
+        """``deadline`` is the action's, on the clock of the simulation."""
+        rqlited.after(timings.HANDSHAKE, self._call, action, rqlited, deadline, transfer)
+
+    def _call(
+        self, action: effects.Campaign, rqlited: Rqlited, deadline: int, transfer: bool
+    ) -> None:
+        is_wanted = self._schedule.now < deadline and rqlited.leaders_seen == action.leaders_seen
+        if self._node.alive and is_wanted:
+            rqlited.after_flushes(self._timeout_now, action, rqlited, transfer)
+        else:
+            self._node.feed(inputs.CampaignLost, action.incarnation, action.token)
+
+    def _timeout_now(self, action: effects.Campaign, rqlited: Rqlited, transfer: bool) -> None:
+        if rqlited.has_campaigned:
+            rqlited.raise_term()
+        rqlited.has_campaigned = True
+        rqlited.timeout_now(transfer=transfer)
+        self._schedule.after(limits.CAMPAIGN_CHECK, self._check_votes, action, rqlited)
+
+    def _check_votes(self, action: effects.Campaign, rqlited: Rqlited) -> None:
+        if not rqlited.alive or rqlited.leaders_seen > action.leaders_seen:
+            return
+        for address in action.supporters:
+            is_closed = (address, action.incarnation) not in self._machine.world.groups.bound
+            member = self._reach(action.incarnation, address)
+            if is_closed or (member is not None and log_length(member) > log_length(rqlited)):
+                self._node.feed(inputs.CampaignLost, action.incarnation, action.token)
+                return
+
     def check_leader(self, action: effects.CheckLeader) -> None:
         self._after_handshake(self._ask_leader, action, action.timeout)
 
@@ -84,7 +117,7 @@ class Pauses:
 
     def check_followers(self, action: effects.CheckFollowers, leader: Rqlited) -> None:
         took = between(self._rng, timings.HOP)
-        self._schedule.after(2 * took, self._compare, action, leader, timings.FOLLOWER_TIMEOUT)
+        self._schedule.after(2 * took, self._compare, action, leader, action.timeout * 5 // 4)
 
     def _compare(self, action: effects.CheckFollowers, leader: Rqlited, left: int) -> None:
         """A closed port is reported at once. A machine that does not respond is waited for."""
@@ -98,7 +131,7 @@ class Pauses:
             else:
                 states.append(leader.group.state_of(follower, leader))
         if waits and left > 0:
-            retry = timings.FOLLOWER_TIMEOUT // 5
+            retry = limits.RAFT_PORT_TIMEOUT // 4
             self._schedule.after(retry, self._compare, action, leader, left - retry)
         else:
             self._node.feed(inputs.FollowersChecked, action.incarnation, action.token, (*states,))

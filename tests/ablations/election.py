@@ -9,26 +9,25 @@ from typing import Final
 from attrs import evolve
 
 from protocol import limits
-from protocol.inputs import LeaderChecked, LeaderSuspected
+from protocol.inputs import CampaignLost, LeaderChecked, LeaderSuspected
 from protocol.replica import election
 from protocol.state.replica import Replica
 from protocol.state.rounds import Election
 from protocol.turn import Turn
-from protocol.wire.messages import Following, PreVoteResponse
+from protocol.wire.messages import Following
 from tests.ablations.ablation import Ablation, UnitTest
-from tests.ablations.switches import given_to, handled_by, nothing, replaced
+from tests.ablations.switches import always, given_to, handled_by, nothing, replaced
 
 
 def campaign_at_once(turn: Turn, replica: Replica, state: Election) -> None:
+    if state.state == "following":
+        election._fire(turn, replica, "doubt")
+    election._fire(turn, replica, "pre_vote", election._new_round(turn, state, turn.me, 1))
     election._campaign(turn, replica, state, "it has not asked")
 
 
 def never_reachable(turn: Turn, checked: LeaderChecked) -> None:
     election.on_checked(turn, evolve(checked, leads=False))
-
-
-def any_token(turn: Turn, state: Election, _response: PreVoteResponse) -> bool:
-    return state.candidate == turn.me
 
 
 ELECTION: Final[tuple[Ablation, ...]] = (
@@ -47,8 +46,26 @@ ELECTION: Final[tuple[Ablation, ...]] = (
     Ablation(
         "election",
         "a response of an earlier round counts",
-        replaced(election, "_is_current", any_token),
+        replaced(election, "_is_current", always),
         "election_stale_response",
+    ),
+    Ablation(
+        "election",
+        "a supporter does not wait for the end of the campaign",
+        replaced(election, "_on_notice", nothing),
+        "election_with_slow_flushes",
+    ),
+    Ablation(
+        "election",
+        "a candidate with a short log binds its supporters until its timeout",
+        given_to(CampaignLost, nothing),
+        "election_short_log",
+    ),
+    Ablation(
+        "election",
+        "the timeouts never double",
+        replaced(limits, "ELECTION_DOUBLINGS", 0),
+        UnitTest("replica/test_slow_elections", "test_late_responses_lead_to_a_campaign"),
     ),
     Ablation(
         "failover",

@@ -48,15 +48,17 @@ OVERLOAD: Final[tuple[Ablation, ...]] = (
     Ablation(
         "start-limit",
         "a node that lags holds the pre-votes of all its databases at once",
-        replaced(election, "_has_to_wait", nothing),
-        UnitTest("replica/test_overload", "test_node_that_lags_holds_one_pre_vote_at_a_time"),
+        replaced(election, "_has_slot", always),
+        UnitTest(
+            "replica/test_slow_elections", "test_node_that_lags_holds_few_pre_votes_at_a_time"
+        ),
     ),
     Ablation(
         "start-limit",
-        "a pre-vote for which a client waits takes turns with all others",
-        replaced(election, "_is_requested", nothing),
+        "a node that lags checks the leader for each slow request",
+        replaced(election, "_is_confirmed", nothing),
         UnitTest(
-            "replica/test_overload", "test_pre_vote_for_which_a_client_waits_does_not_take_turns"
+            "replica/test_slow_elections", "test_node_that_lags_rarely_checks_for_slow_requests"
         ),
     ),
     Ablation(

@@ -20,7 +20,7 @@ PROMISED_TO: Final = lease.promised_to
 
 
 def one_follower(_turn: Turn, _replica: Replica, election: Election) -> int:
-    return max(election.vouched.values(), default=0)
+    return max(lease._vouched(election).values(), default=0)
 
 
 def only_own_promise(turn: Turn, replica: Replica) -> str:
@@ -92,6 +92,12 @@ PAUSES: Final[tuple[Ablation, ...]] = (
         "a boot forgets the promise",
         replaced(lease, "on_boot", nothing),
         _test("test_P80_restarted_node_keeps_the_promise_of_its_previous_process"),
+    ),
+    Ablation(
+        "P80",
+        "a boot forgets the support",
+        replaced(lease, "on_boot", nothing),
+        _test("test_P80_restarted_node_keeps_the_support_of_its_previous_process"),
     ),
     Ablation(
         "P80",

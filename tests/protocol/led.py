@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import Any
 from unittest.mock import patch
 
@@ -20,6 +21,8 @@ class Led(Several):
 
     def __init__(self, hibernation_timeout: int = 0, members: int = 3) -> None:
         self.acknowledges_gates = True
+        self.leaders_seen = Counter[str]()
+        """How often each member's present rqlited has reported a leader."""
         super().__init__(members, rf=members, hibernation_timeout=hibernation_timeout)
         self.run(2 * SECOND)
         self.query("p1")
@@ -40,6 +43,7 @@ class Led(Several):
         return {"incarnation": self.incarnation, "run": self.runs()[peer]}
 
     def log_leader(self, peer: str, leader: str) -> None:
+        self.leaders_seen[peer] += bool(leader)
         self.step(peer, ip.LeaderChanged, **self.run_of(peer), leader=leader)
 
     def execute(self, machine: Machine, action: Any) -> None:

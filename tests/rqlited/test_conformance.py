@@ -171,8 +171,7 @@ class RealGroup:
         run = self._process(name)
         if bare:
             run.has_campaigned = False
-        leader = (run.leader or "").partition(".")[0]
-        assert await raft.campaign(run, trio.current_time() + SECONDS, leader)
+        assert await raft.campaign(run, trio.current_time() + SECONDS, run.leaders_seen)
         return ""
 
     async def _demote(self, name: str) -> str:

@@ -65,7 +65,7 @@ async def led(directory: Path) -> AsyncGenerator[Led]:
         first, supervisor = three.launch(0, "bootstrap"), three.worlds[0].supervisor
         await until(lambda: any(run.leader is not None for run in supervisor.running()))
         (leader,) = supervisor.running()
-        assert await raft.campaign(leader, trio.current_time() + WITHIN, "")
+        assert await raft.campaign(leader, trio.current_time() + WITHIN, 0)
         await first.until_ready()
         for member in (1, 2):
             await three.launch(member, "join", join=(three.address(0),)).until_ready()

@@ -22,12 +22,6 @@ from sim.world.world import World
 pytestmark = pytest.mark.slow
 
 OVERLOAD = loader.load(loader.find("overload"))
-SLOW_FLUSHES = loader.load(loader.find("election_with_slow_flushes"))
-
-
-def without_known_failures(scenario: Scenario) -> Scenario:
-    expected = tuple(evolve(expect, known_failure=False) for expect in scenario.expect)
-    return evolve(scenario, expect=expected)
 
 
 def at_capacity() -> Scenario:
@@ -62,8 +56,9 @@ class Run:
                 started_at = self._started_at.get((peer, decision.database), now)
                 self.given_up_after.append(now - started_at)
         for send in output.sends:
-            if isinstance(send.message, PreVoteRequest) and not send.message.leader:
-                self.pre_votes.add((peer, send.message))
+            message = send.message
+            if isinstance(message, PreVoteRequest) and message.token and not message.leader:
+                self.pre_votes.add((peer, message))
 
 
 run = cache(Run)
@@ -85,15 +80,10 @@ def test_wait_for_a_start_does_not_count_against_the_deadline_of_a_wake(scenario
     assert [took for took in run(scenario).given_up_after if took < WAKE_DEADLINE] == []
 
 
-@pytest.mark.parametrize("scenario", LOADS)
+@pytest.mark.parametrize("scenario", [at_capacity(), OVERLOAD], ids=["capacity", "overload"])
 def test_pre_votes_do_not_keep_expiring(scenario: Scenario) -> None:
     rounds = Counter((peer, request.incarnation) for peer, request in run(scenario).pre_votes)
     assert max(rounds.values()) <= 3
-
-
-def test_elections_succeed_with_flushes_of_10_ms() -> None:
-    machines = evolve(SLOW_FLUSHES.machines, flush=10 * MILLISECOND)
-    assert not play(evolve(without_known_failures(SLOW_FLUSHES), machines=machines)).failure
 
 
 @pytest.mark.parametrize(

@@ -646,16 +646,21 @@ class RaftSupervisor(Supervisor):
         running = run is not None and run.process in self._machine.rqliteds.values()
         return run.process if running else None
 
-    async def campaign(self, run: Run, within: float, leader: str) -> bool:
+    async def campaign(self, run: Run, within: float, leaders_seen: int) -> bool:
         with run.usage.request(changes=True), suppress(Failed):
             await trio.sleep(0.002)
             await (process := run.process).running()
-            if process.leader is None or process.leader.machine.peer == leader:
+            if run.leaders_seen == leaders_seen:
                 process.campaign()
                 return True
         return False
 
-    async def step_down(self, run: Run) -> bool:
+    async def lacks_a_vote(self, run: Run, addresses: tuple[str, ...]) -> bool:
+        await trio.sleep(0.002)
+        members = [run.process.member_at(address) for address in addresses]
+        return any(member is not None and member.end > run.process.end for member in members)
+
+    async def step_down(self, run: Run, within: float) -> bool:
         with run.usage.request(changes=True), suppress(Failed):
             await trio.sleep(0.002)
             await run.process.running()
@@ -670,7 +675,7 @@ class RaftSupervisor(Supervisor):
         return await _leads(run.process.member_at(address))
 
     async def check_followers(
-        self, run: Run, addresses: tuple[str, ...]
+        self, run: Run, addresses: tuple[str, ...], within: float
     ) -> tuple[FollowerState, ...]:
         process = run.process
         end = process.end
@@ -687,7 +692,9 @@ class RaftSupervisor(Supervisor):
 
         return tuple(state_of(process.member_at(address)) for address in addresses)
 
-    async def depose(self, run: Run, addresses: tuple[str, ...], needed: int) -> bool:
+    async def depose(
+        self, run: Run, addresses: tuple[str, ...], needed: int, within: float
+    ) -> bool:
         await trio.sleep(0.002)
         process = run.process
         members = [member for address in addresses if (member := process.member_at(address))]
@@ -696,7 +703,7 @@ class RaftSupervisor(Supervisor):
         for member in members:
             with member.relayed():
                 member.step_down()
-        return await self.step_down(run)
+        return await self.step_down(run, within)
 
     async def remove_voters(
         self, incarnation: str, node_ids: tuple[str, ...], within: float

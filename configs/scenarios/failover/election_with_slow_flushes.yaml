@@ -15,7 +15,7 @@ workload:
   - {database: new/d1, at: 25s, writes: 1, node: n2}
   - {database: new/d2, at: 30s, writes: 1, node: n3}
 expect:
-  - {answered: all, database: old/d, among: 3, known_failure: true}
-  - {answered: all, database: new/d, among: 3, known_failure: true}
-  - {seen: election started, at_most: 9, known_failure: true}
-  - {never: wake failed, known_failure: true}
+  - {answered: all, database: old/d, among: 3}
+  - {answered: all, database: new/d, among: 3}
+  - {seen: election started, at_most: 9}
+  - {never: wake failed}

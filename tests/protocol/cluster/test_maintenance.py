@@ -8,7 +8,7 @@ from protocol import effects as fx
 from protocol import inputs as ip
 from protocol.limits import PRE_VOTE_ROUNDS, SECOND
 from protocol.replica import election
-from protocol.state.rounds import Election
+from protocol.state.rounds import Election, ElectionBackoff
 from protocol.turn import Turn
 from protocol.wire.messages import Heartbeat, PreVoteRequest, StoreMembers
 from tests.protocol.replaced import REPLACE_AFTER, created, voters
@@ -30,10 +30,12 @@ def test_R68_decommissioning_member_never_competes_with_members_that_stay(
         decommission(world, f"p{number}", f"p{number}")
     world.run(SECOND)
     (replica,) = world.state("p1").replicas.values()
-    replica.process.election = Election(raft_running=True, rounds=PRE_VOTE_ROUNDS - 1)
+    replica.process.election = Election(
+        state="waiting", backoff=ElectionBackoff(rounds=PRE_VOTE_ROUNDS - 1)
+    )
     turn = Turn(world.state("p1"), world.now + world.machines["p1"].offset)
     election.on_timeout(turn, replica)
-    assert any(isinstance(message, PreVoteRequest) for message in turn.inbox) == campaigns
+    assert any(isinstance(send.message, PreVoteRequest) for send in turn.sends) == campaigns
 
 
 def test_R68_decommissioning_member_is_replaced_by_another_node() -> None:

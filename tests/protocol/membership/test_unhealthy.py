@@ -12,7 +12,7 @@ from protocol import limits
 from protocol.limits import SECOND, WITNESS_WINDOW
 from protocol.replica import election
 from protocol.report import views
-from protocol.state.rounds import Election
+from protocol.state.rounds import Election, ElectionBackoff
 from protocol.turn import Turn
 from protocol.wire.messages import PreVoteRequest
 from tests.protocol.replaced import REPLACE_AFTER, created
@@ -67,10 +67,12 @@ def test_node_below_its_reserve_campaigns_only_without_a_healthy_majority(
         world.step(peer, ip.DiskChanged, short=True, spare=0)
     world.run(SECOND)
     (replica,) = world.state("p1").replicas.values()
-    replica.process.election = Election(raft_running=True, rounds=limits.PRE_VOTE_ROUNDS - 1)
+    replica.process.election = Election(
+        state="waiting", backoff=ElectionBackoff(rounds=limits.PRE_VOTE_ROUNDS - 1)
+    )
     turn = Turn(world.state("p1"), world.now + world.machines["p1"].offset)
     election.on_timeout(turn, replica)
-    assert any(isinstance(message, PreVoteRequest) for message in turn.inbox) == campaigns
+    assert any(isinstance(send.message, PreVoteRequest) for send in turn.sends) == campaigns
 
 
 def test_one_broken_raft_link_is_reported_but_makes_no_node_unhealthy() -> None:

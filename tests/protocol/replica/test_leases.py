@@ -24,10 +24,8 @@ def test_P80_member_does_not_vouch_while_it_checks_its_leader() -> None:
     checks = watch(world, fx.CheckLeader)
     world.responses("p2", "p3", PreVoteRequest(world.incarnation, 1, "p1"))
     assert not world.vouches("p2")
-    election = world.replica("p2").process.election
-    assert len(checks) == 1
-    assert election is not None
-    checked = {"incarnation": world.incarnation, "token": election.check}
+    ((_, check),) = checks
+    checked = {"incarnation": world.incarnation, "token": check.token}
     world.step("p2", ip.LeaderChecked, **checked, leads=True)
     assert world.vouches("p2")
 
@@ -40,8 +38,41 @@ def test_P80_member_that_has_supported_a_candidate_does_not_vouch_for_another() 
     assert responses == [PreVoteResponse(world.incarnation, 1, True, "")]
     world.log_leader("p2", "p1.")
     assert not world.vouches("p2")
+    world.run(limits.SUPPORT_BINDS + world.state("p2").config.leader_timeout)
+    assert world.vouches("p2")
+
+
+def test_P80_restarted_node_keeps_the_support_of_its_previous_process() -> None:
+    world = Led()
+    world.crash("p2")
+    world.boot("p2")
+    world.run(limits.SUPPORT_USABLE)
+    world.log_leader("p2", "p1.")
+    assert not world.vouches("p2")
     world.run(limits.SUPPORT_BINDS)
     assert world.vouches("p2")
+
+
+def test_P80_support_for_a_former_leader_binds_too() -> None:
+    """p2 still follows p3, and has missed the election of p1."""
+    world = Led()
+    world.log_leader("p2", "p3.")
+    assert world.responses("p2", "p3", PreVoteRequest(world.incarnation, 1))
+    world.log_leader("p2", "p1.")
+    assert not world.vouches("p2")
+
+
+def test_P80_candidate_does_not_vouch_for_a_leader_that_returns() -> None:
+    """Its ``TimeoutNow`` may already be in rqlited's socket."""
+    world = Led()
+    campaigns = watch(world, fx.Campaign)
+    world.log_leader("p2", "")
+    world.run(10 * MILLISECOND)
+    world.log_leader("p3", "")
+    world.run(limits.PRE_VOTE_WINDOW)
+    assert [peer for peer, _ in campaigns] == ["p2"]
+    world.log_leader("p2", "p1.")
+    assert not world.vouches("p2")
 
 
 def test_repeated_notice_of_a_former_leader_does_not_end_the_backoff() -> None:
@@ -52,7 +83,7 @@ def test_repeated_notice_of_a_former_leader_does_not_end_the_backoff() -> None:
     world.log_leader("p1", "")
     notice = PreVoteResponse(world.incarnation, 0, votes=False)
     world.step("p2", ip.Received, sender="p1", message=notice)
-    world.run(limits.ELECTION_RETRY - 10 * MILLISECOND)
+    world.run(limits.CAMPAIGN_TIMEOUT + limits.ELECTION_RETRY - 10 * MILLISECOND)
     assert [peer for peer, _ in campaigns] == ["p2"]
     assert world.responses("p2", "p1", notice) == []
 
@@ -138,7 +169,7 @@ def test_P81_leader_is_not_paused_while_a_candidate_copies() -> None:
     with patch.object(replica, "record", copied), patch("tests.protocol.several.violations"):
         world.step("p1", ip.UsageChanged, **world.run_of("p1"), in_use=False)
         assert replica.process.election is not None
-        assert replica.process.election.follower_check is None
+        assert replica.process.election.leadership.follower_check is None
     world.run(limits.PAUSE_RETRY + MILLISECOND)
     assert replica.process.paused
 

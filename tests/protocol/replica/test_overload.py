@@ -10,7 +10,7 @@ from protocol import limits
 from protocol.config import Config
 from protocol.limits import MILLISECOND, SECOND
 from protocol.replica import overload
-from protocol.wire.messages import PreVoteRequest, PreVoteResponse, SleepVote
+from protocol.wire.messages import SleepVote
 from tests.protocol.setups import (
     all_asleep,
     lag,
@@ -82,45 +82,6 @@ def test_node_that_lags_runs_one_start_at_a_time() -> None:
     requests = [solo.query(f"d{number}") for number in range(6)]
     assert len(solo.actions(fx.Start)) == 1
     assert solo.answers.keys().isdisjoint(requests), "the others wait"
-
-
-def pre_votes(lag_us: int, clients_wait: bool = False) -> int:
-    """Return how many pre-votes a node begins when four of its databases lose their leader."""
-    world = Several(3, hibernation_timeout=0)
-    world.run(2 * SECOND)
-    for number in range(4):
-        world.query("p1", name=f"d{number}")
-        world.run(2 * SECOND)
-    state = world.state("p2")
-    for incarnation, replica in state.replicas.items():
-        run = replica.process.run
-        world.step("p2", ip.LeaderChanged, incarnation=incarnation, run=run, leader="p1.")
-
-    requested = set[str]()
-
-    def lose_requests(sender: str, _to: str, message: object) -> bool:
-        if sender == "p2" and isinstance(message, PreVoteRequest):
-            requested.add(message.incarnation)
-        return True
-
-    world.lose = lose_requests
-    state.lag, state.lag_at = lag_us, world.now
-    for incarnation in state.replicas:
-        if clients_wait:
-            world.step("p2", ip.LeaderSuspected, incarnation=incarnation)
-        else:
-            notice = PreVoteResponse(incarnation, 0, votes=False)
-            world.step("p2", ip.Received, sender="p1", message=notice)
-    return len(requested)
-
-
-def test_node_that_lags_holds_one_pre_vote_at_a_time() -> None:
-    assert pre_votes(lag_us=0) == 4
-    assert pre_votes(lag_us=limits.LAG_COUNTED) == 1
-
-
-def test_pre_vote_for_which_a_client_waits_does_not_take_turns() -> None:
-    assert pre_votes(lag_us=limits.LAG_STEP * 2, clients_wait=True) == 4
 
 
 @pytest.mark.parametrize(("late_deadlines", "strained"), [(1, False), (4, True)])

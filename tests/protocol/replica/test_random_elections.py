@@ -108,7 +108,7 @@ class Disturbed(Led):
                 after(action.timeout, partial(self.end_check, leads=False))
             case fx.Campaign():
                 delay = self.chance.choice((MILLISECOND, action.deadline - self.now))
-                after(delay, partial(self.campaign, elections=self.counts["elections"]))
+                after(delay, self.campaign)
             case fx.Depose():
                 after(self.delay(), self.depose)
             case _:
@@ -132,6 +132,7 @@ class Disturbed(Led):
         super().up(machine, node, start)
         if self.chance and machine.node is node and self.runs().get(machine.peer) == start.run:
             self.follows[machine.peer] = ""
+            self.leaders_seen[machine.peer] = 0
             self.log_leader(machine.peer, "")
 
     # Raft.
@@ -161,12 +162,9 @@ class Disturbed(Led):
         others = [other for other in self.runs() if other != peer]
         return self.chance.sample(others, min(count, len(others)))
 
-    def campaign(self, peer: str, campaign: fx.Campaign, elections: int) -> None:
+    def campaign(self, peer: str, campaign: fx.Campaign) -> None:
         """Request the votes of a bare majority, so that the previous leader may not notice."""
-        if self.runs().get(peer) != campaign.run or self.follows[peer] not in ("", campaign.leader):
-            return
-        if self.counts["elections"] > elections:
-            # The runtime does not ensure this yet (see `specs/design/hibernation.md#leases`).
+        if self.runs().get(peer) != campaign.run or self.leaders_seen[peer] > campaign.leaders_seen:
             return
         term = self.term[peer] + 1
         needed = len(self.peers) // 2
@@ -179,6 +177,8 @@ class Disturbed(Led):
             self.check()
             for member in (peer, *voters):
                 self.replicate(peer, member)
+        elif self.chance.random() < 0.5:
+            self.step(peer, ip.CampaignLost, incarnation=self.incarnation, token=campaign.token)
 
     def depose(self, peer: str, depose: fx.Depose) -> None:
         members = [*self.reach(peer, depose.needed), peer]
