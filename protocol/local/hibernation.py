@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from protocol import limits
 from protocol.charts.hibernation import HIBERNATION
+from protocol.replica import overload
 from protocol.state.replica import Replica
 from protocol.turn import Turn
 
@@ -82,6 +83,6 @@ def request(turn: Turn, replica: Replica, idle_after: int | None = None) -> None
     """Note that an eviction or an operator wants the database to hibernate, once it has been unused
     for ``idle_after`` µs. That time is 0 only for an operator."""
     valid = limits.SLEEP_ORDER if idle_after == 0 else limits.SLEEP_REQUEST_TTL
-    replica.sleep.requested_until = turn.now + valid
+    replica.sleep.requested_until = turn.now + overload.stretched(turn.state, valid)
     if idle_after is not None:
         replica.sleep.idle_after = idle_after

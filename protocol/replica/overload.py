@@ -78,7 +78,3 @@ def _under_way(turn: Turn) -> Iterator[str | None]:
     for incarnation, seeking in state.seeking.items():
         if seeking.epoch and seeking.begun > recently:
             yield state.records[incarnation].creation.app
-
-
-def strained(state: NodeState) -> bool:  # TEMPORARY
-    return state.lag >= limits.LAG

@@ -7,12 +7,12 @@ itself as soon as anybody needs the process, and reports that afterwards. Nothin
 to other nodes, and no read or write depends on whether a process is paused.
 
 A paused leader replicates nothing, and a leader without timers never notices that it is cut off. So
-its node *checks the followers* through their Raft ports: before a pause, when a query is slow, and
+its node *checks the followers* through their Raft ports: with each pause, when a query is slow, and
 with each heartbeat while the leader is in use. The result decides between three things:
 
 - The leader steps down if no majority responds, or if a follower has a later term. That ends the
   writes that wait in it. This is etcd's ``CheckQuorum``.
-- The leader runs on while a follower that responds lacks entries.
+- The leader runs while a follower that responds lacks entries.
 - Otherwise it may be paused. A follower that has not responded is checked again with each heartbeat
   of its node.
 
@@ -57,10 +57,13 @@ def _pause_if_unused(turn: Turn, replica: Replica) -> None:
         return
     if not _may_pause(replica):
         turn.after("pause", replica.incarnation, limits.PAUSE_RETRY)
-    elif replica.leads:
-        check_followers(turn, replica)
-    else:
+        return
+    # The pause does not wait for the check. Running leaders take CPU time from the node that checks
+    # them, so once there were enough of them, none would ever be paused.
+    leadership = _leadership(replica)
+    if leadership is None or not _is_behind(leadership.followers):
         _pause(turn, replica)
+    check_followers(turn, replica)
 
 
 def _may_pause(replica: Replica) -> bool:
@@ -136,8 +139,10 @@ def on_followers_checked(turn: Turn, checked: FollowersChecked) -> None:
     elif 0 < unused_since <= check.began and _may_pause(replica):
         if not replica.process.paused:
             _pause(turn, replica)
-    else:
+    elif replica.process.paused and check.began < unused_since:
         # The log may have grown since this check began.
+        check_followers(turn, replica)
+    else:
         _pause_if_unused(turn, replica)
 
 
