@@ -277,9 +277,9 @@ class Campaign:
     after ``deadline`` (µs, the clock of the inputs), or once it has reported a leader more than
     ``leaders_seen`` times: the pre-vote says nothing about that leader's leases (P80).
 
-    → LeaderChanged if it wins. → CampaignLost with the same ``token`` if nothing was sent, or if a
-    member at one of the Raft addresses ``supporters`` has a longer log or a closed port. Raft does
-    not report a defeat, so any other one has no outcome."""
+    → LeaderChanged if it wins. Raft does not report a defeat. → CampaignEnded with the same
+    ``token`` if nothing was sent, or a moment after the members at the Raft addresses
+    ``supporters`` have voted. If they are slow, there may be no outcome."""
 
     incarnation: str
     run: int

@@ -359,8 +359,9 @@ class LeaderChecked:
 
 
 @frozen
-class CampaignLost:
-    """A :class:`protocol.effects.Campaign` has not begun, or lacks the vote of a supporter."""
+class CampaignEnded:
+    """A :class:`protocol.effects.Campaign` is over. Unless rqlited has reported a leader, it has
+    failed."""
 
     now: int
     incarnation: str
@@ -598,7 +599,7 @@ Input = (
     | LeaderChanged
     | LeaderSuspected
     | LeaderChecked
-    | CampaignLost
+    | CampaignEnded
     | Deposed
     | UsageChanged
     | FollowersChecked

@@ -166,7 +166,7 @@ CAMPAIGN_TIMEOUT: Final = 2 * SECOND
 CAMPAIGN_NOTICE: Final = PRE_VOTE_WINDOW // 3
 """At this interval a candidate notifies the members that its campaign goes on."""
 CAMPAIGN_CHECK: Final = PRE_VOTE_WINDOW // 2
-"""A candidate that has not won after this time compares its log with those of its supporters."""
+"""A candidate that has not won after this time checks whether its supporters have voted."""
 ELECTION_DOUBLINGS: Final = 3
 """How often the timeouts of an election may double, for failures and for lag together."""
 ELECTIONS_AT_ONCE: Final = 16

@@ -47,7 +47,7 @@ from protocol.charts.election import ELECTION
 from protocol.cluster import health, liveness, maintenance
 from protocol.effects import Campaign, CheckLeader, Depose
 from protocol.ids import Peer, derived
-from protocol.inputs import CampaignLost, Deposed, LeaderChanged, LeaderChecked, LeaderSuspected
+from protocol.inputs import CampaignEnded, Deposed, LeaderChanged, LeaderChecked, LeaderSuspected
 from protocol.replica import admission, lease, overload, pause
 from protocol.state.node import PeerView
 from protocol.state.replica import Replica
@@ -438,12 +438,12 @@ def _send_notice(turn: Turn, replica: Replica, election: Election) -> None:
     turn.after("election", replica.incarnation, limits.CAMPAIGN_NOTICE)
 
 
-def on_campaign_lost(turn: Turn, lost: CampaignLost) -> None:
-    replica = turn.state.replicas.get(lost.incarnation)
+def on_campaign_ended(turn: Turn, ended: CampaignEnded) -> None:
+    replica = turn.state.replicas.get(ended.incarnation)
     if replica is None or (election := _running(replica)) is None:
         return
     work = election.round
-    if work is not None and election.state == "campaigning" and work.token == lost.token:
+    if work is not None and election.state == "campaigning" and work.token == ended.token:
         _end_round(turn, replica, election, work)
 
 
@@ -507,9 +507,9 @@ def _is_just_elected(turn: Turn, election: Election) -> bool:
 
 def _is_free_for(election: Election, sender: Peer, request: PreVoteRequest) -> bool:
     """Return whether this member may take part in the sender's round. It can give up a pre-vote of
-    its own, but only its candidate can release it from any other round."""
+    its own, and turn to a lower id while it still checks its leader. After that, support binds."""
     work = election.round
-    if work is None or election.state == "pre_voting":
+    if work is None or election.state == "pre_voting" or (work.check and sender < work.candidate):
         return True
     return work.candidate == sender and work.token != request.token
 

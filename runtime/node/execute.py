@@ -425,10 +425,14 @@ class Executor:
         if await self._supervisor.campaign(run, within, action.leaders_seen):
             # Most campaigns are won by then, which saves the connections to the supporters.
             await trio.sleep(CAMPAIGN_CHECK / 1e6)
-            has_ended = run.leaders_seen > action.leaders_seen
-            if has_ended or not await self._supervisor.lacks_a_vote(run, action.supporters):
+            if run.leaders_seen > action.leaders_seen:
                 return
-        self._report(inputs.CampaignLost(0, action.incarnation, action.token))
+            began = trio.current_time()
+            if not await self._supervisor.have_voted(run, action.supporters):
+                return
+            # The votes may be on their way, and as slow as these responses were.
+            await trio.sleep(CAMPAIGN_CHECK / 1e6 + trio.current_time() - began)
+        self._report(inputs.CampaignEnded(0, action.incarnation, action.token))
 
     async def _check_leader(self, action: effects.CheckLeader, run: Run) -> None:
         leads = await self._supervisor.check_leader(run, action.address, action.timeout / 1e6)

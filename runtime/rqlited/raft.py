@@ -227,17 +227,16 @@ async def campaign(run: Run, deadline: float, leaders_seen: int) -> bool:
     return is_sent
 
 
-async def lacks_a_vote(run: Run, addresses: Sequence[str]) -> bool:
-    """Return whether a member at one of these Raft addresses has a longer log than this candidate,
-    or a closed port. A member that is only slow may still vote."""
+async def have_voted(run: Run, addresses: Sequence[str]) -> bool:
+    """Return whether this candidate can expect no further vote from the members at these Raft
+    addresses. Raft handles one RPC at a time, so a member that reports the candidate's term has
+    already given or refused its vote. A closed port counts as a refusal, unlike a slow one."""
     with trio.move_on_after(_RESPONSE_TIMEOUT):
         try:
-            reports = [await _report_of(run, address) for address in addresses]
-            # Read the own log last, because all logs grow if this member wins meanwhile.
-            _, own_index = await _own_report(run)
+            terms = [(await _report_of(run, address))[0] for address in addresses]
+            return bool(terms) and min(terms) >= await _own_term(run)
         except _BROKEN:
             return True
-        return any(index > own_index for _, index in reports)
     return False
 
 
@@ -315,7 +314,7 @@ async def check_followers(
         with suppress(*_BROKEN):
             their_term, their_index = await _report_of(run, address)
             # The log's last entry has the leader's term, as soon as that has stored its first one.
-            if their_term > term and their_term > (await _own_report(run))[0]:
+            if their_term > term and their_term > await _own_term(run):
                 states[address] = "later term"
             elif their_term == term and their_index >= index:
                 states[address] = "current"
@@ -342,11 +341,11 @@ async def check_followers(
     return tuple(states[address] for address in addresses)
 
 
-async def _own_report(run: Run) -> tuple[int, int]:
-    """Return :func:`_term_and_index` of this rqlited. Raises one of ``_BROKEN``."""
+async def _own_term(run: Run) -> int:
     with run.usage.request(changes=False):
         async with _connected(run, _own_address(run), _RAFT) as stream:
-            return await _term_and_index(stream)
+            term, _ = await _term_and_index(stream)
+            return term
 
 
 async def _report_of(run: Run, address: str) -> tuple[int, int]:

@@ -249,8 +249,8 @@ class Supervisor:
             return False
         return await raft.campaign(run, trio.current_time() + within, leaders_seen)
 
-    async def lacks_a_vote(self, run: Run, addresses: tuple[str, ...]) -> bool:
-        return await raft.lacks_a_vote(run, addresses)
+    async def have_voted(self, run: Run, addresses: tuple[str, ...]) -> bool:
+        return await raft.have_voted(run, addresses)
 
     async def check_leader(self, run: Run, address: str, within: float) -> bool:
         return await raft.confirms_leadership(run, address, within)

@@ -449,7 +449,7 @@ class Group:
                 self.adopt_term(other, term)
             node_id = other.start.node_id
             may_vote = node_id in self.voters and self.voted_in.get(node_id) != term
-            if may_vote and log_length(other) <= log_length(member):
+            if may_vote and _log_length(other) <= _log_length(member):
                 self.voted_in[node_id] = term
                 electors.append(other)
         for elector in electors:
@@ -604,7 +604,7 @@ def _overwrite(own: Directory, leader: Directory) -> None:
     own.past = leader.past
 
 
-def log_length(member: Member) -> tuple[int, int, int]:
+def _log_length(member: Member) -> tuple[int, int, int]:
     """Return a key that orders members by how complete their logs are. Rows and epochs are enough
     for that, because each entry that matters either adds rows or raises the epoch."""
     return member.directory.past, len(member.directory.values), member.directory.state.epoch

@@ -5,7 +5,6 @@ from __future__ import annotations
 from protocol import effects, inputs, limits
 from sim import timings
 from sim.rqlite.member import Member
-from sim.rqlite.raft import log_length
 from sim.rqlite.rqlited import Rqlited
 from sim.schedule import Call
 from sim.streams import between
@@ -84,7 +83,7 @@ class Pauses:
         if self._node.alive and is_wanted:
             rqlited.after_flushes(self._timeout_now, action, rqlited, transfer)
         else:
-            self._node.feed(inputs.CampaignLost, action.incarnation, action.token)
+            self._node.feed(inputs.CampaignEnded, action.incarnation, action.token)
 
     def _timeout_now(self, action: effects.Campaign, rqlited: Rqlited, transfer: bool) -> None:
         if rqlited.has_campaigned:
@@ -94,14 +93,19 @@ class Pauses:
         self._schedule.after(limits.CAMPAIGN_CHECK, self._check_votes, action, rqlited)
 
     def _check_votes(self, action: effects.Campaign, rqlited: Rqlited) -> None:
-        if not rqlited.alive or rqlited.leaders_seen > action.leaders_seen:
+        group = rqlited.group
+        if group is None or not action.supporters or rqlited.leaders_seen > action.leaders_seen:
             return
+        stored_at = max(self._schedule.now, rqlited.flushed_at)
         for address in action.supporters:
-            is_closed = (address, action.incarnation) not in self._machine.world.groups.bound
+            if (address, action.incarnation) not in group.groups.bound:
+                break
             member = self._reach(action.incarnation, address)
-            if is_closed or (member is not None and log_length(member) > log_length(rqlited)):
-                self._node.feed(inputs.CampaignLost, action.incarnation, action.token)
+            if member is None or group.term_of(member) < group.term_of(rqlited):
                 return
+            stored_at = max(stored_at, member.flushed_at)
+        ended = inputs.CampaignEnded, action.incarnation, action.token
+        rqlited.not_before(stored_at + limits.CAMPAIGN_CHECK, self._node.feed, *ended)
 
     def check_leader(self, action: effects.CheckLeader) -> None:
         self._after_handshake(self._ask_leader, action, action.timeout)

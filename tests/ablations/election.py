@@ -9,7 +9,7 @@ from typing import Final
 from attrs import evolve
 
 from protocol import limits
-from protocol.inputs import CampaignLost, LeaderChecked, LeaderSuspected
+from protocol.inputs import CampaignEnded, LeaderChecked, LeaderSuspected
 from protocol.replica import election
 from protocol.state.replica import Replica
 from protocol.state.rounds import Election
@@ -58,7 +58,7 @@ ELECTION: Final[tuple[Ablation, ...]] = (
     Ablation(
         "election",
         "a candidate with a short log binds its supporters until its timeout",
-        given_to(CampaignLost, nothing),
+        given_to(CampaignEnded, nothing),
         "election_short_log",
     ),
     Ablation(

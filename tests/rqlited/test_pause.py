@@ -144,6 +144,19 @@ async def test_monitors_and_probes_do_not_resume_a_paused_leader(
         assert snapshot_index(leader.files) > written
 
 
+async def test_P80_campaign_is_cancelled_by_a_leader_that_the_engine_has_not_seen(
+    tmp_path: Path,
+) -> None:
+    async with led(tmp_path) as three:
+        candidate, voters = three.followers[0], [three.group.address(2)]
+        seen = candidate.leaders_seen
+        assert not await raft.campaign(candidate, trio.current_time() + WITHIN, seen - 1)
+        assert await raft.campaign(candidate, trio.current_time() + WITHIN, seen)
+        with trio.fail_after(WITHIN):
+            while not await raft.have_voted(candidate, voters):  # noqa: ASYNC110 (another process votes)
+                await trio.sleep(0.05)
+
+
 async def test_leader_is_in_use_until_it_has_applied_its_log(tmp_path: Path) -> None:
     """The worker has given up on a write that waits for a majority. A pause now would keep that
     write from being committed when the followers return."""

@@ -42,8 +42,9 @@ class Run:
     def __init__(self, scenario: Scenario) -> None:
         self.given_up_after: list[int] = []
         """For each wake that has failed, the time since its rqlited was started."""
-        self.pre_votes: set[tuple[str, PreVoteRequest]] = set()
-        """The pre-votes for databases without a leader, each with its candidate."""
+        self.pre_votes: set[tuple[tuple[str, int], PreVoteRequest]] = set()
+        """The pre-votes for databases without a leader, each with its candidate and its run."""
+        self._runs: dict[tuple[str, str], int] = {}
         self._started_at: dict[tuple[str, str], int] = {}
         self.outcome = play(scenario, NoTrace(), on_step=self._observe)
 
@@ -51,6 +52,7 @@ class Run:
         for action in output.actions:
             if isinstance(action, effects.Start):
                 self._started_at[peer, action.internal] = now
+                self._runs[peer, action.incarnation] = action.run
         for decision in output.decisions:
             if decision.event == "wake failed":
                 started_at = self._started_at.get((peer, decision.database), now)
@@ -58,7 +60,8 @@ class Run:
         for send in output.sends:
             message = send.message
             if isinstance(message, PreVoteRequest) and message.token and not message.leader:
-                self.pre_votes.add((peer, message))
+                candidate = peer, self._runs[peer, message.incarnation]
+                self.pre_votes.add((candidate, message))
 
 
 run = cache(Run)
@@ -82,7 +85,7 @@ def test_wait_for_a_start_does_not_count_against_the_deadline_of_a_wake(scenario
 
 @pytest.mark.parametrize("scenario", [at_capacity(), OVERLOAD], ids=["capacity", "overload"])
 def test_pre_votes_do_not_keep_expiring(scenario: Scenario) -> None:
-    rounds = Counter((peer, request.incarnation) for peer, request in run(scenario).pre_votes)
+    rounds = Counter(candidate for candidate, _ in run(scenario).pre_votes)
     assert max(rounds.values()) <= 3
 
 

@@ -655,10 +655,9 @@ class RaftSupervisor(Supervisor):
                 return True
         return False
 
-    async def lacks_a_vote(self, run: Run, addresses: tuple[str, ...]) -> bool:
+    async def have_voted(self, run: Run, addresses: tuple[str, ...]) -> bool:
         await trio.sleep(0.002)
-        members = [run.process.member_at(address) for address in addresses]
-        return any(member is not None and member.end > run.process.end for member in members)
+        return any(run.process.member_at(address) for address in addresses)
 
     async def step_down(self, run: Run, within: float) -> bool:
         with run.usage.request(changes=True), suppress(Failed):

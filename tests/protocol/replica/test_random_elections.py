@@ -178,7 +178,7 @@ class Disturbed(Led):
             for member in (peer, *voters):
                 self.replicate(peer, member)
         elif self.chance.random() < 0.5:
-            self.step(peer, ip.CampaignLost, incarnation=self.incarnation, token=campaign.token)
+            self.step(peer, ip.CampaignEnded, incarnation=self.incarnation, token=campaign.token)
 
     def depose(self, peer: str, depose: fx.Depose) -> None:
         members = [*self.reach(peer, depose.needed), peer]
