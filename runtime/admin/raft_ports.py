@@ -12,6 +12,8 @@ from typing import Final
 
 import trio
 
+from runtime.machine import timeouts
+
 Address = tuple[str, int]
 
 POLL_S: Final = 1.0
@@ -25,7 +27,7 @@ node's own loop is."""
 async def connects(address: Address) -> bool:
     """Whether a relay runs at this address. The kernel accepts a connection even for a frozen one,
     so this waits until the relay has closed it."""
-    with trio.move_on_after(WITHIN_S), suppress(OSError):
+    with timeouts.move_on_after(WITHIN_S), suppress(OSError):
         async with await trio.open_tcp_stream(*address) as stream:
             with suppress(trio.BrokenResourceError):
                 await stream.send_eof()

@@ -94,7 +94,7 @@ class WorkerConfig:
     database_bytes: int = 0
     """No statement makes a database larger; 0 means no limit."""
     lease_s: float = 5.0
-    """A worker without a frame from its node for this long stops serving: the node may be dead."""
+    """A worker without a frame from its node for this long rejects requests until the next one."""
     identity: str = ""
     """PEM file with the key and certificate that this gateway uses with other gateways. When empty,
     it forwards no queries and accepts none from them."""

@@ -1,9 +1,10 @@
 """A gateway worker process: builds its components, applies the node's frames, and shuts down.
 
 A worker must not admit queries when its node can no longer close the gates (P30). So it shuts all
-gates and exits when the channel ends (the node has died), when a frame is invalid, or when its
-lease expires (the node is stalled). After SIGTERM, requests in flight may finish first. It leaves
-no child processes and no files behind.
+gates and exits when the channel ends (the node has died), or when a frame is invalid. When its
+lease expires (the node is stalled or slow), it rejects requests until frames arrive again, because
+a restart would only add to the node's load. After SIGTERM, requests in flight may finish first. It
+leaves no child processes and no files behind.
 """
 
 from __future__ import annotations
@@ -226,6 +227,8 @@ class _Channel(asyncio.Protocol):
                 self._worker.on_frame(frame)
         except ChannelBroken as error:
             self._worker.orphaned(f"the node's channel is broken: {error}")
+        else:
+            self._worker.renew_lease()
 
     def eof_received(self) -> bool:
         self._worker.orphaned("the node has exited")
@@ -326,13 +329,28 @@ class Worker:
 
     async def _monitor(self, parts: Components, lease_s: float) -> None:
         """Check the lease, report usage, and poll for stalled rqlited processes."""
+        was_serving = True
         while True:
             await asyncio.sleep(min(REPORT_S, lease_s) / 4)
-            if not parts.gates.serving:
-                self.orphaned(f"the node sent no frame for {lease_s:g} s")
-            parts.gates.report()
-            parts.metrics.report()
+            is_serving = parts.gates.serving
+            if is_serving:
+                # Without a lease, reports would pile up in a channel that nobody reads.
+                parts.gates.report()
+                parts.metrics.report()
+            else:
+                parts.queues.shut()
             parts.stalls.poll()
+            if is_serving != was_serving and self._ends_at == math.inf:
+                self._log.info("worker lease renewed" if is_serving else "worker lease expired")
+            was_serving = is_serving
+
+    def renew_lease(self) -> None:
+        """Extend the lease, because frames have arrived.
+
+        An expired lease is renewed only once the channel is empty and still open. A worker that was
+        stopped reads old frames first, and behind them may be a closed gate or its node's exit."""
+        if self._parts is not None and (self._parts.gates.serving or _is_drained(self._socket)):
+            self._parts.gates.renew()
 
     def on_frame(self, frame: object) -> None:
         """Apply one frame from the node."""
@@ -371,7 +389,6 @@ class Worker:
                 pass  # leases may come before the worker is ready
 
     def _apply(self, parts: Components, frame: object) -> None:
-        parts.gates.renew()
         match frame:
             case Lease():
                 parts.gates.protocol = frame.protocol
@@ -474,7 +491,7 @@ class Worker:
         self.end(drain_s, _GRACE_S)
 
     def orphaned(self, because: str) -> None:
-        """Shut all gates and exit, because the node is dead or may be."""
+        """Shut all gates and exit, because the channel to the node has ended."""
         if self._parts is not None:
             self._parts.gates.shut()
             self._parts.queues.shut()
@@ -495,6 +512,15 @@ class Worker:
             self._platform.exit(1)
         else:
             self._server.leave(drain_s, idle_s)
+
+
+def _is_drained(channel: socket.socket) -> bool:
+    """Return whether a non-blocking socket has nothing to read: no data, no end and no error."""
+    try:
+        channel.recv(1, socket.MSG_PEEK)
+    except OSError as error:
+        return isinstance(error, BlockingIOError)
+    return False
 
 
 def _import_the_rest() -> None:

@@ -14,6 +14,7 @@ import trio
 
 from protocol import limits
 from protocol.wire import codec
+from runtime.machine import timeouts
 from runtime.network import bounds
 from runtime.network.framing import Frames, FrameTooLong, framed
 from runtime.network.inbox import Inbox
@@ -105,7 +106,7 @@ class Direct:
                     break
                 message = outbox.ready(trio.current_time())
             if batch:
-                with trio.fail_after(bounds.WRITE_TIMEOUT):
+                with timeouts.fail_after(bounds.WRITE_TIMEOUT):
                     await stream.write(bytes(batch))
                 self._inbox.count("sent")
 

@@ -35,6 +35,7 @@ from libp2p.stream_muxer.yamux.yamux import PROTOCOL_ID as YAMUX
 from libp2p.transport.tcp import tcp as libp2p_tcp
 from multiaddr import Multiaddr
 
+from runtime.machine import timeouts
 from runtime.network import bounds
 from runtime.network.addresses import PeerAddress
 from runtime.network.admission import Pending, Rejected, Slots
@@ -244,7 +245,7 @@ class Host:
         # libp2p forgets a stream that is given up while it opens. It would keep its slot at both
         # ends for seconds.
         try:
-            with trio.fail_after(bounds.WRITE_TIMEOUT, shield=True):
+            with timeouts.fail_after(bounds.WRITE_TIMEOUT, shield=True):
                 stream = await connections[-1].new_stream()
         except trio.TooSlowError:
             # The connection is hung, and only closing it frees the half-opened stream.

@@ -20,6 +20,7 @@ from libp2p.stream_muxer.rw_lock import ReadWriteLock
 from libp2p.stream_muxer.yamux import yamux
 from libp2p.transport.tcp import tcp as libp2p_tcp
 
+from runtime.machine import timeouts
 from runtime.network import bounds
 
 
@@ -137,7 +138,7 @@ class Muxer(yamux.Yamux):
         async with self._write_lock:
             if self.event_shutting_down.is_set():
                 raise ConnectionClosedError("the connection has ended")
-            with trio.move_on_after(bounds.WRITE_TIMEOUT, shield=True):
+            with timeouts.move_on_after(bounds.WRITE_TIMEOUT, shield=True):
                 await self.secured_conn.write(data)
                 return
             await self.cut()

@@ -20,6 +20,7 @@ import httptools
 import trio
 from attrs import frozen
 
+from runtime.machine import timeouts
 from runtime.rqlited.credentials import authorization
 from runtime.rqlited.usage import Usage
 
@@ -103,8 +104,9 @@ class _Response:
 
 
 class RqliteHttp:
-    """A client for a few concurrent requests. Methods take a timeout ``within`` in seconds, and
-    raise :class:`RqliteError`. Only a GET on a dead keep-alive connection is retried."""
+    """A client for a few concurrent requests. Methods take a timeout ``within`` in seconds
+    (:mod:`runtime.machine.timeouts`), and raise :class:`RqliteError`. Only a GET on a dead
+    keep-alive connection is retried."""
 
     def __init__(self, host: str, port: int, password: str = "") -> None:
         self.password = password
@@ -203,7 +205,7 @@ class RqliteHttp:
         """Send one request, and return the response whatever its status is. Only a transport
         failure, a timeout or an oversized response raises :class:`RqliteError`."""
         try:
-            with trio.fail_after(within), self.usage.request(changes=target != "/status"):
+            with timeouts.fail_after(within), self.usage.request(changes=target != "/status"):
                 # A kept connection may be dead already. So a GET is retried, and a POST never
                 # uses one.
                 while self._idle and method == "GET":

@@ -58,12 +58,11 @@ from runtime.rqlited.snapshot_files import (
 from runtime.rqlited.tls import server_name
 
 _POLL: Final = 0.1
-"""Seconds between strong reads that no log line triggered. With 20 ms, three members waking on a
-loaded machine took 1.4 times the baseline instead of 1.2."""
+"""The least seconds between strong reads until a leader is logged. With 20 ms, three members waking
+on a loaded machine took 1.4 times the baseline instead of 1.2."""
 _POLL_AFTER_LINE: Final = 0.002
-_EAGER: Final = 25
-"""The number of strong reads that are retried at the short interval after rqlited has logged a
-leader. The leader is known then, but its first entry is not committed yet."""
+"""The same after rqlited has logged a leader, whose first entry is about to be committed."""
+_LONGEST_POLL: Final = 1.0
 _READ_TIMEOUT: Final = 10.0
 """Seconds for one strong read during a start: a long log may have to be replayed first."""
 _PROGRESS: Final = 0.5
@@ -482,15 +481,19 @@ async def _await_ready(run: Run, config: ProcessConfig, on_ready: Callable[[Read
     """Report that the process is ready, and from then on whether it is in use."""
     assert run.process is not None
     spec, files = run.spec, run.files
-    eager = 0
+    shortest = _POLL
+    waiting_since = trio.current_time()
     with trio.move_on_after(_POLL):
         await run.leader_logged.wait()
     while (state := await _ready_state(run)) is None:
-        with trio.move_on_after(_POLL_AFTER_LINE if eager > 0 else _POLL):
+        # Back off, because the reads take CPU time from a start that is slow already.
+        pause = max(shortest, (trio.current_time() - waiting_since) / 2)
+        with trio.move_on_after(min(pause, _LONGEST_POLL)):
             await run.leader_logged.wait()
-        eager -= 1
         if run.leader_logged.is_set():
-            run.leader_logged, eager = trio.Event(), _EAGER
+            run.leader_logged = trio.Event()
+            shortest = _POLL_AFTER_LINE
+            waiting_since = trio.current_time()
     store, batches = state
     # The kernel does not change the priority of a thread that is just being created, and Go creates
     # several in the moment after the spawn.

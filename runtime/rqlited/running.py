@@ -17,7 +17,7 @@ import trio
 from attrs import Factory, define, evolve, field
 
 from protocol import limits
-from runtime.machine import threads
+from runtime.machine import threads, timeouts
 from runtime.machine.directories import ReplicaFiles, WalState, sync_directory
 from runtime.pages import outer
 from runtime.rqlited import raft_log, verification
@@ -93,8 +93,10 @@ class Run:
     killed: bool = False
     abort_reason: tuple[Cause, str] | None = None
     """Why this node ended the run by itself."""
+    kill_at: float = math.inf
+    """When SIGKILL is due, by :func:`timeouts.now`."""
     kill_timer: trio.CancelScope = field(factory=trio.CancelScope)
-    """Expires when SIGKILL is due."""
+    """The wait for ``kill_at``, which is cancelled when that changes."""
     leader_logged: trio.Event = field(factory=trio.Event)
     joined: trio.Event = field(factory=trio.Event)
     stderr_tail: deque[str] = field(factory=lambda: deque[str](maxlen=_LINES))
@@ -181,9 +183,9 @@ class Run:
 
     async def probe(self, *, strong: bool, within: float) -> Probe:
         """Read the status, optionally after a strong read."""
-        deadline = trio.current_time() + within
+        deadline = timeouts.now() + within
         try:
-            with trio.fail_at(deadline):
+            with timeouts.fail_after(within):
                 await self.probe_lock.acquire()
             try:
                 if strong:
@@ -262,9 +264,9 @@ class Run:
         more than ``within`` seconds: after a timeout the next snapshot copies all of it (P36), and
         would time out as well."""
         within += self.snapshot_extra_s
-        deadline = trio.current_time() + within
+        deadline = timeouts.now() + within
         try:
-            with trio.fail_at(deadline):
+            with timeouts.fail_after(within):
                 await self.snapshot_lock.acquire()
         except trio.TooSlowError:
             return Snapshot(ok=False, error=f"an earlier snapshot still goes on after {within:g} s")
@@ -368,9 +370,8 @@ class Run:
     def terminate(self, kill_after: float) -> None:
         """Send SIGTERM now, and SIGKILL ``kill_after`` seconds later. A second call cannot put off
         the earlier deadline."""
-        self.kill_timer.deadline = min(
-            self.kill_timer.deadline, trio.current_time() + max(0.0, kill_after)
-        )
+        self.kill_at = min(self.kill_at, timeouts.now() + kill_after)
+        self.kill_timer.cancel()
         self.preparing.cancel()
         if not self.terminated:
             self.terminated = True
@@ -390,8 +391,9 @@ class Run:
 
     async def kill_at_deadline(self) -> None:
         """Send SIGKILL once the time after SIGTERM is over."""
-        with self.kill_timer:
-            await trio.sleep_forever()
+        while (left := self.kill_at - timeouts.now()) > 0:
+            with trio.move_on_after(max(left, timeouts.TICK_S)) as self.kill_timer:
+                await trio.sleep_forever()
         self.kill()
 
 
@@ -402,5 +404,5 @@ async def _kept(files: ReplicaFiles) -> int:
 
 
 def _left(deadline: float) -> float:
-    left = deadline - trio.current_time()
+    left = deadline - timeouts.now()
     return max(0.001, left) if math.isfinite(left) else 60.0

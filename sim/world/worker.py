@@ -33,6 +33,8 @@ from sim.world.sessions import Result
 from sim.world.site import NodeHandle, Site
 
 Database = tuple[str, str]
+_LOST_NODE = "stopping: this gateway has lost its node"
+
 Key = tuple[Database, bool]
 """The database that queries wait for, and whether they came from another node's gateway. Forwarded
 queries wait separately, because they get no route."""
@@ -199,15 +201,15 @@ class Worker(Gateway):
             self._held.append((self.submit, (query,)))
             return
         gate = self._named.get(query.database)
-        if gate is not None and gate.open and self.leased:
+        if not self.leased:
+            self.reject(query, "problem", _LOST_NODE)
+        elif gate is not None and gate.open:
             self._enter(gate, query)
-        elif not query.current and self.leased:
+        elif not query.current:
             self.sealed.take(query)
-        elif query.forwarded and not self.leased:
-            self.reject(query, "problem", "stopping: this gateway has lost its node")
         elif not self._may_wait(query):
             self.reject(query, "problem", "not-a-member: its gate is closed")
-        elif not self.leased or not self.hops.take(query):
+        elif not self.hops.take(query):
             self._wait(query)
 
     def _may_wait(self, query: Query) -> bool:
@@ -410,15 +412,19 @@ class Worker(Gateway):
     # Ending.
 
     def lapse(self) -> None:
-        """End the lease, because the node has sent nothing for its whole duration."""
+        """End the lease, because the node has sent nothing for its whole duration, and reject the
+        queries that wait for the node."""
         self.leased = False
+        self.do(self._reject_waiting)
+
+    def _reject_waiting(self) -> None:
+        for key in list(self._waiting):
+            for query in self._waiting.pop(key):
+                self.reject(query, "problem", _LOST_NODE)
 
     def renew(self) -> None:
-        """Renew the lease, because the node's messages arrive again, and admit the queries that
-        wait at open gates."""
+        """Renew the lease, because the node's messages arrive again."""
         self.leased = True
-        for database, _forwarded in list(self._waiting):
-            self._let_in(database)
 
     def pause(self) -> None:
         self.paused = True

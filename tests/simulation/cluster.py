@@ -364,7 +364,7 @@ class Machine:
     # The gateway's worker.
 
     def _gateway(self, *, config: Any, **options: Any) -> GatewayHost:
-        # A jump of the clocks would end any lease, and so restart each worker.
+        # A jump of the clocks would end any lease, and `_Leased` renews none.
         config = attrs.evolve(config, lease_s=math.inf)
         return GatewayHost(config=config, start_worker=self._start_worker, **options)
 

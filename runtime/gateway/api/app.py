@@ -183,6 +183,8 @@ class Gateway:
             try:
                 if not request.path.isprintable():  # a route would also match with a line's end
                     raise ApiError("not-found", "there is nothing at this path: see /docs")
+                if request.path not in self._open:
+                    self._require_lease()
                 caller, handler = await identify(request)
                 request.caller = caller
                 self._classify(request)
@@ -261,6 +263,7 @@ class Gateway:
         ticket.essential = isinstance(work, Request) and work.resumes
         call = replace(call, caller=self._callers.checked(call.caller))
         try:
+            self._require_lease()
             if (admitted := self._scheduler.admit(ticket.tenant, ticket.essential)) is not None:
                 await admitted
             self._admission.enter(ticket)
@@ -352,9 +355,14 @@ class Gateway:
             exchange.database = named[1].decode()
         return caller, self._at.get((exchange.method, exchange.path), self._keyed)
 
-    async def _healthz(self, _call: Call) -> bytes:
+    def _require_lease(self) -> None:
+        """Reject a request if this worker has no lease from its node. The gates are not enough,
+        because an open session has passed its gate already, and its key may be revoked by now."""
         if not self._gates.serving:
             raise ApiError("stopping", LOST_NODE)
+
+    async def _healthz(self, _call: Call) -> bytes:
+        self._require_lease()
         return b'{"status":"ok"}'
 
     async def _readyz(self, _call: Call) -> bytes:
@@ -362,7 +370,8 @@ class Gateway:
         return b'{"status":"ready"}'
 
     async def _ready(self) -> None:
-        if self._gates.stopping or not self._gates.serving:
+        self._require_lease()
+        if self._gates.stopping:
             raise ApiError("stopping", "this gateway or its node is stopping: use another node")
         if not await self._callers.complete():
             waits = "a majority of its cluster"

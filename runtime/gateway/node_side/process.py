@@ -17,6 +17,7 @@ from attrs import define, field
 
 from protocol.workers import SealedAck
 from runtime.channel.frames import ChannelBroken, FrameReader, Lease, SealedReplica, pack
+from runtime.machine import timeouts
 from runtime.machine.loading import same_release
 
 QUEUE: Final = 10_000
@@ -29,11 +30,9 @@ UNRESPONSIVE_S: Final = 10.0
 REVOKE_S: Final = 5.0
 """A worker that has not closed a sealed replica after this time is killed, because the start of the
 database waits for it. A burst of requests delays a worker for seconds, and the kill would cut off
-all its clients. It still comes before the default ``wake_timeout``."""
+all its clients. Unless the node lags, it still comes before the default ``wake_timeout``."""
 KILL_MARGIN_S: Final = 1.0
 """How long a worker has to end after its own drain."""
-_ITERATIONS: Final = 6
-"""The number of loop iterations that a frame and its response need."""
 
 log = structlog.stdlib.get_logger("gateway")
 
@@ -48,7 +47,7 @@ class WorkerProcess:
     outgoing: trio.MemorySendChannel[bytes]
     pending: trio.MemoryReceiveChannel[bytes]
     last_seen: float
-    """When the worker last sent a frame, in trio's time."""
+    """When the worker last sent a frame, by :func:`timeouts.now`."""
     joined: bool = False
     """Whether the worker has reported that it serves."""
     closing: dict[str, tuple[int, float]] = field(factory=dict[str, tuple[int, float]])
@@ -71,7 +70,7 @@ class WorkerProcess:
     def expect_closed(self, replica: SealedReplica) -> None:
         """If this closes a sealed replica, the worker has to answer soon with a SealedAck."""
         if replica.incarnation and not replica.open:
-            self.closing[replica.incarnation] = (replica.generation, trio.current_time())
+            self.closing[replica.incarnation] = (replica.generation, timeouts.now())
 
     def note_closed(self, ack: SealedAck) -> None:
         generation, _ = self.closing.get(ack.incarnation, (ack.generation + 1, 0.0))
@@ -110,14 +109,11 @@ class WorkerProcess:
 
     async def lease(self, lease_s: float, frame: Callable[[], Lease]) -> None:
         """Renew the worker's lease. Kill it if it is unresponsive, or does not close a sealed
-        replica."""
+        replica. Time that this node has lost itself does not count against the worker."""
         while True:
             self.send(pack(frame()))
             await trio.sleep(min(LEASE_PERIOD_S, lease_s / 4))
-            now = trio.current_time()
-            # If this node is the one that is late, the worker's response may only wait to be read.
-            for _ in range(_ITERATIONS):
-                await trio.lowlevel.checkpoint()
+            now = timeouts.now()
             idle_s = now - self.last_seen
             if idle_s > (UNRESPONSIVE_S if self.joined else STARTUP_S):
                 self.kill(f"unresponsive for {idle_s:.1f} s")
@@ -183,7 +179,7 @@ async def start(
     ours.setblocking(False)
     outgoing, pending = trio.open_memory_channel[bytes](QUEUE)
     stream = trio.SocketStream(trio.socket.from_stdlib_socket(ours))
-    return WorkerProcess(number, process, stream, outgoing, pending, trio.current_time())
+    return WorkerProcess(number, process, stream, outgoing, pending, timeouts.now())
 
 
 async def reap(process: trio.Process, deadline_s: float) -> None:

@@ -68,6 +68,7 @@ from runtime.gateway.node_side.process import (
     start,
 )
 from runtime.gateway.node_side.public_tls import PublicTls
+from runtime.machine import timeouts
 from runtime.machine.clock import Estimate
 from runtime.machine.quota import AppLimits, Full
 from runtime.network.cluster_ca import IssuedTls
@@ -502,7 +503,7 @@ class GatewayHost:
 
     def _on_frame(self, worker: WorkerProcess, slot: Slot, frame: Any) -> None:
         check_sender(frame, worker.number)
-        worker.last_seen = trio.current_time()
+        worker.last_seen = timeouts.now()
         if isinstance(frame, Alive):
             return
         if isinstance(frame, Echo):

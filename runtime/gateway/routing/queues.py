@@ -350,7 +350,7 @@ class Queues:
             answer.set_result(frame)
 
     def shut(self) -> None:
-        """Fail every waiting query and request, because the node is dead."""
+        """Fail every waiting query and request, because the node is dead or hangs."""
         for queue in self._queues.values():
             for waiter in queue.waiters:
                 if not waiter.done():

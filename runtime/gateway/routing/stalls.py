@@ -7,7 +7,8 @@ although other members could serve them in milliseconds.
   which it answers at once however many statements it runs.
 - Time in which this worker did not run does not count: the whole machine may have been paused.
   While the node lags, rqlited gets more time too.
-- Nothing is abandoned unless another member is live.
+- Nothing is abandoned unless another member is live, or this worker has lost its lease. A node that
+  hangs does not resume a paused rqlited, so its clients have to go elsewhere.
 - Then reads and keyed writes go to the others, and other writes are in doubt. New queries go
   to the others until rqlited answers a probe or is restarted.
 """
@@ -86,7 +87,7 @@ class StallDetector:
             others = await self._queues.elsewhere(gate.app, gate.name, deadline)
             if probe.done():
                 break
-            if others:
+            if others or not self._gates.serving:
                 self._gates.stalled.add(gate.url)
                 self._upstream.abandon(gate.url)
             else:

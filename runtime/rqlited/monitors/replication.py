@@ -25,7 +25,7 @@ import structlog
 import trio
 from attrs import define
 
-from runtime.machine import threads
+from runtime.machine import threads, timeouts
 from runtime.machine.directories import ReplicaFiles
 from runtime.rqlited import raft, raft_log
 from runtime.rqlited.http import RqliteError
@@ -51,7 +51,7 @@ class _Stall:
 
     progress: object
     behind_since: float = math.inf
-    """When the leader was first seen to have more batches, on trio's clock."""
+    """When the leader was first seen to have more batches, by :func:`timeouts.now`."""
     has_ended_term: bool = False
 
 
@@ -76,7 +76,7 @@ class ReplicationMonitor:
             self._stalls[run] = stall
             if stall.has_ended_term:
                 return
-            now = trio.current_time()
+            now = timeouts.now()
             if not await _is_behind(run):
                 # The request has resumed the leader, whose node now checks this follower. If a busy
                 # node does that late, the next round must not take it for a reason to ask again.

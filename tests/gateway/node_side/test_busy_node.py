@@ -47,7 +47,7 @@ async def test_a_worker_that_is_seconds_late_to_close_a_sealed_replica_is_not_ki
 async def test_worker_is_not_killed_while_its_acknowledgement_waits_unread_at_the_node(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(process, "REVOKE_S", 1.0)  # less than the lease, which ends a worker too
+    monkeypatch.setattr(process, "REVOKE_S", 1.0)
     async with gateway() as world:
         world.host.send(None, SealedReplica("one", "users", "incarnation", 1, False))
         await slow_iteration(process.REVOKE_S + 0.2)

@@ -357,30 +357,25 @@ async def test_P30_a_worker_does_not_outlive_its_killed_node_and_the_next_node_g
         await until_dead(worker)
 
 
-@pytest.mark.long
-async def test_P30_worker_exits_when_its_node_is_frozen(rqlited: Rqlited) -> None:
-    key, digest = new_key()
-    with parent("127.0.0.1:0", 1.0, rqlited.url, digest) as (process, address, worker):
-        async with httpx.AsyncClient(base_url=address, headers={"X-API-Key": key}) as client:
-            assert (await post(client, "query", sql="SELECT 1 AS x")).json()["count"] == 1
-            os.kill(process.pid, signal.SIGSTOP)
-            try:
-                await until_dead(worker)  # while its node still exists, its channel still open
-            finally:
-                os.kill(process.pid, signal.SIGCONT)
-
-
+@pytest.mark.parametrize("node", ["stopped", "killed"])
 async def test_P30_worker_paused_past_its_lease_does_not_serve_waiting_requests(
-    rqlited: Rqlited,
+    rqlited: Rqlited, node: str
 ) -> None:
     """The request is already in the worker's socket when it resumes, and the frames of the channel
-    may be read only later. So only the expired lease can stop the request."""
+    may be read only later. So only the expired lease can stop the request. The last frames of a
+    node that was killed must not renew that lease."""
     key, digest = new_key()
     with parent("127.0.0.1:0", 1.0, rqlited.url, digest) as (process, address, worker):
         async with httpx.AsyncClient(base_url=address, headers={"X-API-Key": key}) as client:
             assert (await post(client, "query", sql="SELECT 1 AS x")).json()["count"] == 1
-            os.kill(process.pid, signal.SIGSTOP)
-            worker.suspend()
+            if node == "stopped":
+                process.send_signal(signal.SIGSTOP)
+                worker.suspend()
+            else:
+                worker.suspend()
+                await trio.sleep(0.5)  # The node sends two frames.
+                process.kill()
+                process.wait()
             outcome: list[httpx.Response | httpx.TransportError] = []
 
             async def late() -> None:
@@ -395,7 +390,7 @@ async def test_P30_worker_paused_past_its_lease_does_not_serve_waiting_requests(
                     await trio.sleep(1.5)  # the lease itself: time is what is tested here
                     worker.resume()
             finally:
-                os.kill(process.pid, signal.SIGCONT)
+                process.send_signal(signal.SIGCONT)
             if isinstance(outcome[0], httpx.Response):
                 assert kind_of(outcome[0]) == "stopping"
 

@@ -1,0 +1,37 @@
+"""The node's timeouts do not count its own slowness. A jump of the clock stands for a time in which
+the event loop did not run."""
+
+from __future__ import annotations
+
+import pytest
+import trio
+from trio.testing import MockClock
+
+from runtime.machine import timeouts
+
+
+async def test_timeout_of_a_prompt_node_expires_on_time(autojump_clock: MockClock) -> None:
+    for idle_s in (0, 0.03, 60):
+        await trio.sleep(idle_s)
+        began = autojump_clock.current_time()
+        with pytest.raises(trio.TooSlowError), timeouts.fail_after(5):
+            await trio.sleep_forever()
+        assert 5 <= round(autojump_clock.current_time() - began, 6) <= 5 + timeouts.TICK_S
+
+
+async def test_time_in_which_the_node_was_stopped_does_not_count(autojump_clock: MockClock) -> None:
+    began = timeouts.now()
+    with timeouts.fail_after(5):
+        autojump_clock.jump(60)
+        assert timeouts.now() - began <= timeouts.TICK_S
+        await trio.sleep(4.5)
+
+
+async def test_timeout_of_a_node_that_always_lags_expires_later(autojump_clock: MockClock) -> None:
+    iterations = 0
+    with timeouts.move_on_after(5):
+        while True:
+            autojump_clock.jump(1)
+            iterations += 1
+            await trio.sleep(0.001)
+    assert iterations == pytest.approx(timeouts.MOST_STRETCH * 5 / timeouts.TICK_S, abs=1)
