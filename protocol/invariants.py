@@ -10,7 +10,8 @@ from collections.abc import Iterator
 
 from protocol import deadlines
 from protocol.cluster import rollback
-from protocol.replica import admission, overload
+from protocol.local import overload
+from protocol.replica import admission
 from protocol.state.node import NodeState
 from protocol.state.replica import Replica
 

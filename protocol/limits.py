@@ -329,7 +329,7 @@ first one can fail, for example on an epoch that a restarted member has fenced."
 LAG_STEP: Final = 8 * MILLISECOND
 """A node halves its concurrent starts for each such time by which it handles its deadlines late on
 average."""
-MOST_STRETCH: Final = 4
+MOST_STRETCH: Final = 16
 """A node that lags waits up to this many times as long before it suspects a failure."""
 LAG_HALF_LIFE: Final = 1 * SECOND
 """That average is halved for each such time without a deadline."""
@@ -394,6 +394,7 @@ assert KNOWN_NODES * (PEER_BYTES + 30) < MESSAGE_BYTES / 2, (
 assert OFFER_WINDOW + CREATION_RETRY < CREATION_DEADLINE
 assert OFFER_WINDOW + REBUILD_WINDOW <= OFFERED_SPACE
 assert BURST < STANDING_WAIT, "or a standing queue would be taken for a new burst"
+assert MOST_STRETCH * CURRENT_TIMEOUT < CURRENT_LONGEST
 assert WAKE_REPEAT < WAKE_DEADLINE
 assert READ_LEASE < LEASE_PROMISE < min(SUPPORT_BINDS, LEASE)
 assert DRAIN_WINDOW < VOTE_WINDOW

@@ -176,5 +176,10 @@ class Turn:
     def after(self, kind: str, key: str, delay: int) -> None:
         self.state.timers.set(kind, key, self.now + delay)
 
+    def timeout(self, kind: str, key: str, length: int) -> None:
+        """Like :meth:`after`, but the timer lasts longer while this node lags. Use this where the
+        expiry causes work, and no client's deadline or lease depends on it."""
+        self.state.timers.set_timeout(kind, key, self.now, length)
+
     def cancel(self, kind: str, key: str) -> None:
         self.state.timers.clear(kind, key)

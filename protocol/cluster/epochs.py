@@ -87,7 +87,9 @@ def request_epoch(
         purpose = "reconfigure"
     epoch = max(replica.epochs.promise.epoch, replica.epochs.reported) + 1
     replica.epochs.round = PromiseRound(epoch, purpose, left, again)
-    turn.after("promise", replica.incarnation, timeout(replica))
+    # The other rounds have to end within the deadline of an operator or of a joining member.
+    set_timer = turn.timeout if purpose in ("sleep", "wake", "rest") else turn.after
+    set_timer("promise", replica.incarnation, timeout(replica))
     request = PromiseRequest(
         replica.incarnation, replica.epochs.round.epoch, purpose, replica.record.stamp
     )

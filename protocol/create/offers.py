@@ -86,7 +86,7 @@ def on_request(turn: Turn, sender: Peer, message: CreateRequest) -> None:
     if condition := health.condition(turn, turn.me, message.replication_factor):
         turn.send(to, evolve(answer, error=condition.reason))
         return
-    error = admission.placement_error(turn, message.app, remote=True)
+    error = admission.placement_error(turn, message.app)
     if error and (state.decommissioning or not message.asleep):
         shortage, detail = error
         turn.send(to, evolve(answer, shortage=shortage, error=detail))
@@ -94,7 +94,7 @@ def on_request(turn: Turn, sender: Peer, message: CreateRequest) -> None:
     free = max(1, state.config.max_databases - state.load())
     answer = evolve(answer, room=free, offer=own_entry(turn))
     state.leases[internal] = Lease(message.attempt, internal, answer, turn.now)
-    turn.after("outcome", internal, limits.CREATION_REPEAT)
+    turn.timeout("outcome", internal, limits.CREATION_REPEAT)
     turn.after("lease", internal, limits.OFFER_LEASE)
     turn.send(to, answer)
 
@@ -110,7 +110,7 @@ def on_outcome_timer(turn: Turn, internal: str) -> None:
     """Query the coordinator for the outcome of the creation. The record may have been lost, and
     anti-entropy would bring it only much later."""
     coordinator = turn.state.leases[internal].attempt.coordinator
-    turn.after("outcome", internal, limits.CREATION_REPEAT)
+    turn.timeout("outcome", internal, limits.CREATION_REPEAT)
     if coordinator != turn.me:
         turn.send(coordinator, LookupRequest("", internal))
 

@@ -9,7 +9,8 @@ from protocol import limits
 from protocol.cluster import epochs
 from protocol.effects import Problem
 from protocol.ids import DatabaseName, Peer, label_of
-from protocol.replica import admission, overload
+from protocol.local import overload
+from protocol.replica import admission
 from protocol.serve import room
 from protocol.state.node import NodeState, Pending
 from protocol.turn import Turn
@@ -85,13 +86,8 @@ def _begin(turn: Turn, pending: Pending) -> None:
         _attempt(turn, pending)
         return
     pending.attempt = lease.attempt
-    _await_coordinator(turn, internal)
+    turn.timeout("attempt", internal, limits.COORDINATOR_TIMEOUT)
     turn.send(pending.attempt.coordinator, _request(turn, pending))
-
-
-def _await_coordinator(turn: Turn, internal: str) -> None:
-    """Set the timer for the next attempt, which would undo the work of a slow coordinator."""
-    turn.after("attempt", internal, overload.stretched(turn.state, limits.COORDINATOR_TIMEOUT))
 
 
 def _request(turn: Turn, pending: Pending) -> CreateRequest:
@@ -108,7 +104,7 @@ def _attempt(turn: Turn, pending: Pending) -> None:
     later = [peer for peer in ranked if peer > pending.attempt.coordinator]
     n = max(pending.attempt.n, held.attempt.n if held else 0) + 1
     pending.attempt = Attempt(n, (later or ranked)[0])
-    _await_coordinator(turn, internal)
+    turn.timeout("attempt", internal, limits.COORDINATOR_TIMEOUT)
     turn.broadcast(_request(turn, pending))
 
 
@@ -116,7 +112,7 @@ def on_attempt_deadline(turn: Turn, internal: str) -> None:
     """Keep waiting if the creation is coordinated here. Otherwise try another coordinator."""
     pending = turn.state.pending[internal]
     if internal in turn.state.creations:
-        _await_coordinator(turn, internal)
+        turn.timeout("attempt", internal, limits.COORDINATOR_TIMEOUT)
     else:
         because = f"attempt {pending.attempt.n} of {pending.attempt.coordinator} has timed out"
         turn.decide("creation requested again", None, because, database=internal)

@@ -97,7 +97,7 @@ def on_probed(turn: Turn, probed: Probed) -> None:
                 voting.on_idle_sample(turn, replica, probed)
         case "serve":
             if not probed.ok:
-                turn.after("reprobe", replica.incarnation, limits.REPROBE)
+                turn.timeout("reprobe", replica.incarnation, limits.REPROBE)
             else:
                 wake.on_ready(turn, replica)
     change.purge(turn, replica)

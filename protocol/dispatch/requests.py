@@ -5,8 +5,10 @@ The first write to a name creates it (R1), a query wakes it (R5), and traffic ke
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container
+from collections import defaultdict
+from collections.abc import Container
 from functools import cache
+from typing import Literal
 
 from protocol import limits
 from protocol.cluster import directory, health, quotas
@@ -14,9 +16,10 @@ from protocol.create import offers, requester
 from protocol.hibernate import stopping, voting, wake
 from protocol.ids import DatabaseName, InvalidName, label_of
 from protocol.inputs import DatabaseRequest, GateAck, Used
+from protocol.local import overload
 from protocol.membership import join, unhealthy
 from protocol.reconfigure import fence
-from protocol.replica import admission, orphans, overload
+from protocol.replica import admission, orphans
 from protocol.serve import lookup, room, routing
 from protocol.state.node import RoomWait
 from protocol.state.replica import Replica
@@ -122,44 +125,53 @@ def _retry(turn: Turn, app: str, name: str, waiters: list[int]) -> None:
 
 
 def on_slot_poll(turn: Turn, _key: str) -> None:
-    """Retry the first queued request that can proceed, and reject those that are overdue. The next
-    request is retried in the same step, once the messages of the first have taken its slot."""
-    lacks_slot = cache(lambda app: admission.start_error(turn, app) is not None)
-    lacks_cpu = cache(lambda app: overload.shortage(turn, app) is not None)
+    """Retry the first queued request that can proceed, reject those that are overdue, and make room
+    for the others. The next request is retried in the same step, once the messages of the first
+    have taken its slot."""
+    may_start = cache(lambda app: admission.start_error(turn, app) is None)
+    has_cpu = cache(lambda app: overload.shortage(turn, app) is None)
+    starts_here = defaultdict[str, set[str]](set)
     for request, wait in room.queue(turn.state):
-        if not _blocked(turn, wait, lacks_slot, lacks_cpu):
+        need = _need(turn, wait)
+        if (
+            need == "nothing"
+            or (need == "local start" and may_start(wait.app))
+            or (need == "remote start" and has_cpu(wait.app))
+        ):
             wait.queued = False
             turn.after("slot", "", 0)
             _retry(turn, wait.app, wait.name, [request])
             return
         if room.expired(turn, wait):
             turn.answer(request, wait.shortage, wait.detail)
-        else:
-            turn.after("slot", "", limits.ROOM_POLL)
+            continue
+        turn.after("slot", "", limits.ROOM_POLL)
+        if need == "local start":
+            starts_here[wait.app].add(wait.name)
+    for app, names in starts_here.items():
+        admission.evict_for(turn, app, len(names))
 
 
-def _blocked(
-    turn: Turn, wait: RoomWait, lacks_slot: Callable[[str], bool], lacks_cpu: Callable[[str], bool]
-) -> bool:
-    """Return whether a queued request still needs admission, and would not get it. It may need none
-    any more, because another client has woken or created its database. The two functions tell
-    whether an application has to wait for a start on this node, and for one on other nodes."""
+def _need(
+    turn: Turn, wait: RoomWait
+) -> Literal["nothing", "backoff", "local start", "remote start"]:
+    """Return what a queued request waits for. It may need nothing any more, because another client
+    has woken or created its database."""
     state, internal = turn.state, DatabaseName.internal_of(wait.app, wait.name)
     if state.living(internal):
         record = directory.chosen(state, internal)
         if record is None:
-            return False
+            return "nothing"
         replica = state.replicas.get(record.incarnation)
         if replica is None or _lost(replica):
-            return routing.would_wake(turn, record) and lacks_cpu(wait.app)
-        return not replica.awake and lacks_slot(wait.app)
+            return "remote start" if routing.would_wake(turn, record) else "nothing"
+        return "nothing" if replica.awake else "local start"
     if internal in state.pending:
-        return False
+        return "nothing"
     if requester.needs_slot(state, internal):
-        return turn.now < wait.not_before or lacks_slot(wait.app)
-    return lacks_cpu(wait.app) or any(
-        _tries_others(turn, other) for other in state.room_waits.values()
-    )
+        return "backoff" if turn.now < wait.not_before else "local start"
+    others_are_full = any(_tries_others(turn, other) for other in state.room_waits.values())
+    return "backoff" if others_are_full else "remote start"
 
 
 def _tries_others(turn: Turn, wait: RoomWait) -> bool:

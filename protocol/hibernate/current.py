@@ -25,7 +25,7 @@ from protocol.effects import CheckRestore
 from protocol.hibernate import wake
 from protocol.ids import Peer
 from protocol.inputs import ReadSealed, RestoreChecked, SealedReadServed
-from protocol.replica import admission, archive, overload
+from protocol.replica import admission, archive
 from protocol.serve import sealed
 from protocol.state.replica import Replica
 from protocol.state.rounds import CurrentRound
@@ -51,8 +51,7 @@ def on_read(turn: Turn, read: ReadSealed) -> None:
 def _begin(turn: Turn, replica: Replica, workers: set[int]) -> None:
     turn.state.proofs += 1
     work = replica.gate.current = CurrentRound(turn.state.proofs, turn.now, workers)
-    timeout = overload.stretched(turn.state, limits.CURRENT_TIMEOUT)
-    turn.after("current", replica.incarnation, timeout)
+    turn.timeout("current", replica.incarnation, limits.CURRENT_TIMEOUT)
     _request(turn, replica, work)
 
 

@@ -41,7 +41,7 @@ def on_request(turn: Turn, sender: Peer, message: SealRequest) -> None:
     ):
         replica.sleep.index = message.index
         # The coordinator is still at work, so extend the gate's deadline.
-        turn.after("drain", replica.incarnation, limits.VOTE_WINDOW)
+        turn.timeout("drain", replica.incarnation, limits.VOTE_WINDOW)
         process.probe(turn, replica, "seal" if message.index < 0 else "reach")
     else:
         replica_status.send(turn, sender, message.incarnation)
@@ -80,7 +80,7 @@ def on_reach_sample(turn: Turn, replica: Replica, sample: Probed) -> None:
     if sample.ok and sample.applied >= replica.sleep.index:
         turn.act(Contents(replica.internal, replica.incarnation, replica.process.run))
     else:
-        turn.after("reach", replica.incarnation, limits.REPROBE)
+        turn.timeout("reach", replica.incarnation, limits.REPROBE)
 
 
 def on_reach_timer(turn: Turn, replica: Replica) -> None:
@@ -138,7 +138,7 @@ def _was_requested(attempt: SleepRound, member: Peer) -> bool:
 
 
 def _request_digests(turn: Turn, replica: Replica, attempt: SleepRound) -> None:
-    turn.after("votes", replica.incarnation, limits.COMPARE_WINDOW)
+    turn.timeout("votes", replica.incarnation, limits.COMPARE_WINDOW)
     for peer in replica.record.peers:
         turn.send(peer, SealRequest(replica.incarnation, attempt.epoch, attempt.index))
 

@@ -39,7 +39,7 @@ def commit(turn: Turn, replica: Replica, index: int, conflict: bool = False) -> 
     replica.sleep.round.committed = True
     replica.sleep.round.index = index
     turn.cancel("votes", replica.incarnation)
-    turn.after("stops", replica.incarnation, _stops_window(turn, replica))
+    turn.timeout("stops", replica.incarnation, _stops_window(turn, replica))
     for peer in replica.record.peers:
         turn.send(
             peer, SleepCommit(replica.incarnation, replica.sleep.round.epoch, index, conflict)
@@ -69,7 +69,7 @@ def on_commit(turn: Turn, sender: Peer, message: SleepCommit) -> None:
         _note_comparison(replica, message)
         because = f"every {'member' if message.index >= 0 else 'live member'} voted for it"
         turn.decide("sleep committed", replica, because, "P31", epoch=message.epoch)
-        turn.after("doubt", replica.incarnation, _stops_window(turn, replica) + limits.DOUBT)
+        turn.timeout("doubt", replica.incarnation, _stops_window(turn, replica) + limits.DOUBT)
     else:
         turn.decide(
             "commit ignored",
@@ -168,7 +168,7 @@ def on_doubt(turn: Turn, replica: Replica) -> None:
         wake.follow(turn, replica, "the sleep was recorded by nobody")
         return
     rank = epochs.rank(turn, replica)
-    turn.after("doubt", replica.incarnation, limits.DOUBT + rank * limits.RANK_DELAY)
+    turn.timeout("doubt", replica.incarnation, limits.DOUBT + rank * limits.RANK_DELAY)
     if certain:
         epochs.request_epoch(turn, replica, "rest")
         return

@@ -169,7 +169,7 @@ def propose(turn: Turn, replica: Replica, ballot: PromiseRound) -> None:
         promises.fence(turn, replica, epoch)
         return
     replica.sleep.round = SleepRound(epoch)
-    turn.after("votes", replica.incarnation, limits.VOTE_WINDOW)
+    turn.timeout("votes", replica.incarnation, limits.VOTE_WINDOW)
     for peer in replica.record.peers:
         turn.send(peer, SleepProposal(replica.incarnation, epoch))
 
@@ -209,7 +209,7 @@ def on_proposal(turn: Turn, sender: Peer, message: SleepProposal) -> None:
         return
     hibernation.begin(turn, replica, "propose", message.epoch)
     turn.cancel("idle", replica.incarnation)
-    turn.after("drain", replica.incarnation, limits.DRAIN_WINDOW)
+    turn.timeout("drain", replica.incarnation, limits.DRAIN_WINDOW)
     gates.close(turn, replica)
     consider_vote(turn, replica)
 
@@ -243,7 +243,7 @@ def on_vote_sample(turn: Turn, replica: Replica, sample: Probed) -> None:
         veto(turn, replica, f"its status could not be read: {sample.detail}")
     else:
         hibernation.fire(turn, replica, "vote")
-        turn.after("drain", replica.incarnation, limits.VOTE_WINDOW)
+        turn.timeout("drain", replica.incarnation, limits.VOTE_WINDOW)
         vote = SleepVote(replica.incarnation, replica.vote, True, leader=sample.leader)
         turn.send(replica.epochs.promise.holder, vote)
 
@@ -321,7 +321,7 @@ def on_votes_deadline(turn: Turn, replica: Replica) -> None:
     if not replica.sleep.round.sealing:
         _consider_commit(turn, replica)
         if replica.sleep.round.sealing:
-            turn.after("votes", replica.incarnation, limits.SEAL_WINDOW)
+            turn.timeout("votes", replica.incarnation, limits.SEAL_WINDOW)
             return
     abort(turn, replica, "not enough votes in time")
 
@@ -375,7 +375,7 @@ def follow(turn: Turn, replica: Replica) -> None:
         # If this member was about to vote on another proposal, that proposal is over.
         hibernation.begin(turn, replica, "follow", replica.record.version.epoch)
         turn.cancel("idle", replica.incarnation)
-        turn.after("drain", replica.incarnation, limits.DRAIN_WINDOW)
+        turn.timeout("drain", replica.incarnation, limits.DRAIN_WINDOW)
         gates.close(turn, replica)
     _consider_stop(turn, replica)
 

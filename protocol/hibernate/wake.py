@@ -198,7 +198,7 @@ def _activate_soon(turn: Turn, replica: Replica) -> None:
     """Arrange for the wake to be recorded. The first member in rank does that at once, and each
     other member only if those before it have failed (P2)."""
     rank = epochs.rank(turn, replica)
-    turn.after("activate", replica.incarnation, rank * limits.RANK_DELAY)
+    turn.timeout("activate", replica.incarnation, rank * limits.RANK_DELAY)
     if rank == 0:
         on_activate(turn, replica)
 
@@ -209,7 +209,7 @@ def on_activate(turn: Turn, replica: Replica) -> None:
     collide for ever (P2)."""
     if replica.record.phase == "active":
         return
-    turn.after("activate", replica.incarnation, _activate_delay(turn, replica))
+    turn.timeout("activate", replica.incarnation, _activate_delay(turn, replica))
     epochs.request_epoch(turn, replica, "wake")
 
 

@@ -28,7 +28,7 @@ def _settle(turn: Turn, replica: Replica) -> None:
     if not _can_wake(turn, replica):
         # Meanwhile, other members may upload these writes.
         archive.retry(turn, replica)
-    elif not admission.has_slack(turn) or admission.start_error(turn):
+    elif not admission.has_slack(turn) or admission.start_error(turn, remote=True):
         turn.after("upload", replica.incarnation, limits.UPLOAD_BACKOFF)
     else:
         turn.decide("woken for the bucket", replica, "it may lack the end of the log")

@@ -6,5 +6,6 @@ These files send no message to another node and import no feature, so any folder
 - ``gates`` opens and closes the path to the local rqlited, and knows when it is drained.
 - ``bootstrap`` holds the permission to start a Raft group from a generation's origin.
 - ``hibernation`` and ``membership`` drive the two charts of the same names.
+- ``overload`` measures the node's lag, and derives timeouts and the number of starts from it.
 - ``endings`` cancels the rounds that this node coordinates.
 """

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from protocol import limits
 from protocol.charts.hibernation import HIBERNATION
-from protocol.replica import overload
+from protocol.local import overload
 from protocol.state.replica import Replica
 from protocol.turn import Turn
 
@@ -62,6 +62,7 @@ def on_stopping(replica: Replica) -> None:
     """Forget the previous stop, and any request to hibernate. If the database is woken again at
     once, it needs a slot like any other database."""
     replica.sleep.snapshot_index, replica.sleep.doubt, replica.sleep.requested_until = -1, "", 0
+    replica.sleep.evicted_here = False
 
 
 def cancel_wake(replica: Replica) -> None:
@@ -79,10 +80,17 @@ def forget_generation(replica: Replica) -> None:
     replica.sleep.conflict = False
 
 
+def request_eviction(turn: Turn, replica: Replica, idle_after: int) -> None:
+    """Like :func:`request`, for an eviction that this node has decided on."""
+    request(turn, replica, idle_after)
+    replica.sleep.evicted_here = True
+
+
 def request(turn: Turn, replica: Replica, idle_after: int | None = None) -> None:
     """Note that an eviction or an operator wants the database to hibernate, once it has been unused
     for ``idle_after`` µs. That time is 0 only for an operator."""
-    valid = limits.SLEEP_ORDER if idle_after == 0 else limits.SLEEP_REQUEST_TTL
-    replica.sleep.requested_until = turn.now + overload.stretched(turn.state, valid)
+    of_eviction = overload.stretched(turn.state, limits.SLEEP_REQUEST_TTL)
+    valid = limits.SLEEP_ORDER if idle_after == 0 else of_eviction
+    replica.sleep.requested_until = turn.now + valid
     if idle_after is not None:
         replica.sleep.idle_after = idle_after

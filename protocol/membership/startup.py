@@ -12,9 +12,10 @@ from protocol import limits
 from protocol.effects import ExtendWake
 from protocol.ids import Peer
 from protocol.inputs import ProcessExited, StartProgressed
+from protocol.local import overload
 from protocol.membership import join
 from protocol.planner import observe
-from protocol.replica import admission, overload, process
+from protocol.replica import admission, process
 from protocol.replica.transitions import fire, reject_waiters, set_error
 from protocol.serve import room, sealed
 from protocol.state.replica import Replica

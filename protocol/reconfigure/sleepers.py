@@ -157,7 +157,11 @@ def _wake(turn: Turn, replica: Replica) -> None:
     """Wake a database whose sleep is not reached by any member's history. That happens if the
     members' disks were full, or all members died before they had archived the log. Only the Raft
     directories have the data then, so the database is repaired by a join."""
-    if _sleeps(replica) and admission.has_slack(turn) and admission.start_error(turn) is None:
+    if (
+        _sleeps(replica)
+        and admission.has_slack(turn)
+        and admission.start_error(turn, remote=True) is None
+    ):
         turn.decide("woken for a repair", replica, "no member's history is complete")
         turn.broadcast(WakeIntent(replica.incarnation, replica.sleep_epoch))
 

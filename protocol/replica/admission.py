@@ -11,7 +11,7 @@ database that has been idle longest. The members vote as usual, so a database th
 node stays awake. A hibernation takes longer than a wake, so the node does that in advance, and
 keeps a few *spare* slots free.
 
-A node that is short of CPU time admits fewer starts (:mod:`protocol.replica.overload`). It evicts
+A node that is short of CPU time admits fewer starts (:mod:`protocol.local.overload`). It evicts
 nothing for that reason, because a pause saves as much CPU time for a fraction of the cost."""
 
 from __future__ import annotations
@@ -25,8 +25,8 @@ from protocol import limits
 from protocol.cluster import rollback
 from protocol.ids import Peer
 from protocol.inputs import PutToSleep, SetPreference
-from protocol.local import gates, hibernation
-from protocol.replica import overload, process
+from protocol.local import gates, hibernation, overload
+from protocol.replica import process
 from protocol.serve import room, sealed
 from protocol.state.node import NodeState
 from protocol.state.replica import Replica
@@ -81,9 +81,9 @@ def start_error(turn: Turn, app: str = "", *, remote: bool = False) -> tuple[Sho
     """Return why no further database (of ``app``, if given) can be woken or created here now, or
     None.
 
-    ``remote`` means that the request comes from another node. That node cannot watch for a free
-    slot, so the local queue would take all slots. A remote request may therefore count on the slot
-    of a database that has only just started."""
+    ``remote`` means that the start is not for a client of this node. It cannot wait in this node's
+    queue, which would take all slots. So it may count on the slot of a database that is idle, or
+    has only just started."""
     state = turn.state
     limit = state.config.max_databases
     over = state.load() - limit
@@ -144,13 +144,11 @@ def _waits(replica: Replica) -> bool:
     return replica.process.queued is not None
 
 
-def placement_error(
-    turn: Turn, app: str = "", *, remote: bool = False
-) -> tuple[Shortage, str] | None:
+def placement_error(turn: Turn, app: str = "") -> tuple[Shortage, str] | None:
     """Return why this node cannot become a member of one more database, or None."""
     if turn.state.decommissioning:
         return "max-databases", "an operator takes this node out of service"
-    return start_error(turn, app, remote=remote)
+    return start_error(turn, app, remote=True)
 
 
 def admit(turn: Turn) -> None:
@@ -245,11 +243,12 @@ def _must_sleep(turn: Turn, replica: Replica) -> bool:
 def _leaving(turn: Turn) -> list[Replica]:
     """Return the databases that are about to give up their place."""
     return [
-        replica
-        for replica in _awake(turn)
-        if _must_sleep(turn, replica)
-        or (replica.state == "hibernating" and not replica.sleep.wake_pending)
+        replica for replica in _awake(turn) if _must_sleep(turn, replica) or _is_stopping(replica)
     ]
+
+
+def _is_stopping(replica: Replica) -> bool:
+    return replica.state == "hibernating" and not replica.sleep.wake_pending
 
 
 def _idle(turn: Turn) -> list[Replica]:
@@ -271,10 +270,13 @@ def _idle(turn: Turn) -> list[Replica]:
     )
 
 
-def _yielding(turn: Turn, young_too: bool) -> list[Replica]:
-    """Return the databases whose slots a new one can count on."""
+def _yielding(turn: Turn, remote: bool) -> list[Replica]:
+    """Return the databases whose slots a new one can count on. A request of this node's clients
+    counts only on a sleep that is committed, because any other may still be vetoed."""
+    if not remote:
+        return [replica for replica in _awake(turn) if _is_stopping(replica)]
     found = {replica.incarnation: replica for replica in (*_leaving(turn), *_idle(turn))}
-    for other in _awake(turn) if young_too else ():
+    for other in _awake(turn):
         young = (
             turn.now < other.process.woken_at + limits.MIN_HEALTHY_UPTIME
             and other.process.queued is None
@@ -294,10 +296,20 @@ def _may_sleep(turn: Turn, replica: Replica) -> bool:
     )
 
 
+def evict_for(turn: Turn, app: str, databases: int) -> None:
+    """Make room for so many databases of ``app``, whose clients wait for admission. Only as many
+    are evicted as could start at once."""
+    state = turn.state
+    needed = min(databases, overload.start_slots(state))
+    _make_room(turn, len(_of(app, _awake(turn))) + needed - _share(state, app), app)
+    _make_room(turn, state.load() + needed - state.config.max_databases)
+
+
 def _make_room(turn: Turn, needed: int, app: str = "") -> None:
     """Request the sleep of ``needed`` databases, less those that are already leaving."""
     count = needed - len(_of(app, _leaving(turn)))
-    _evict(turn, _of(app, _idle(turn)), count, limits.LEAST_AWAKE)
+    if count > 0:
+        _evict(turn, _of(app, _idle(turn)), count, limits.LEAST_AWAKE)
 
 
 def _evict(turn: Turn, idle: list[Replica], count: int, unused_for: int) -> None:
@@ -305,7 +317,7 @@ def _evict(turn: Turn, idle: list[Replica], count: int, unused_for: int) -> None
     been unused for ``unused_for`` µs."""
     for replica in idle[: max(0, count)]:
         turn.decide("eviction requested", replica, "it was idle for longest here")
-        hibernation.request(turn, replica, unused_for)
+        hibernation.request_eviction(turn, replica, unused_for)
         for peer in replica.record.peers:
             turn.send(peer, SleepRequest(replica.incarnation, unused_for))
 

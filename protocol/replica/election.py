@@ -48,7 +48,8 @@ from protocol.cluster import health, liveness, maintenance
 from protocol.effects import Campaign, CheckLeader, Depose
 from protocol.ids import Peer, derived
 from protocol.inputs import CampaignEnded, Deposed, LeaderChanged, LeaderChecked, LeaderSuspected
-from protocol.replica import admission, lease, overload, pause
+from protocol.local import overload
+from protocol.replica import admission, lease, pause
 from protocol.state.node import PeerView
 from protocol.state.replica import Replica
 from protocol.state.rounds import Election, ElectionBackoff, ElectionRound, Leadership

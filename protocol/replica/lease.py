@@ -28,8 +28,7 @@ from typing import Final
 
 from protocol import limits
 from protocol.ids import Peer
-from protocol.local import gates
-from protocol.replica import overload
+from protocol.local import gates, overload
 from protocol.state.replica import Replica
 from protocol.state.rounds import Election
 from protocol.turn import Turn

@@ -25,7 +25,7 @@ from protocol import limits
 from protocol.effects import CheckFollowers, Pause, Resume, StepDown
 from protocol.ids import Peer
 from protocol.inputs import FollowersChecked, FollowerState, UsageChanged
-from protocol.replica import overload
+from protocol.local import overload
 from protocol.state.replica import Replica
 from protocol.state.rounds import FollowerCheck, Leadership
 from protocol.turn import Turn

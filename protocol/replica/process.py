@@ -19,7 +19,7 @@ from protocol.effects import (
     Terminate,
 )
 from protocol.local import bootstrap, membership, promises
-from protocol.replica import archive, overload
+from protocol.replica import archive
 from protocol.serve import sealed
 from protocol.state.replica import ProbeFor, Replica
 from protocol.state.rounds import Election
@@ -98,7 +98,7 @@ def spawn(turn: Turn, replica: Replica) -> None:
     replica.process.queued = None
     turn.state.queued_starts.discard(replica.incarnation)
     turn.state.starting.add(replica.incarnation)
-    turn.after("start", replica.incarnation, overload.stretched(turn.state, limits.START_SHARE))
+    turn.timeout("start", replica.incarnation, limits.START_SHARE)
     _renew_deadline(turn, replica)
 
 

@@ -15,6 +15,7 @@ from protocol.effects import Problem, Snapshot
 from protocol.inputs import Cause
 from protocol.local import gates, hibernation
 from protocol.replica import process
+from protocol.serve import room
 from protocol.state.replica import SERVING, STARTING, Replica
 from protocol.turn import Turn
 
@@ -109,6 +110,9 @@ class Subject:
         """Stop rqlited, after a snapshot if that is safe. A snapshot makes the replica's contents
         final. So a replica that was not compared with the others takes none, because its log may
         have to repair it after the next wake (P38)."""
+        # If all members gave the slot away at once, they would start different databases.
+        if self.replica.sleep.evicted_here:
+            room.poll_now(self.turn)
         hibernation.on_stopping(self.replica)
         self.turn.cancel("drain", self.replica.incarnation)
         self.turn.cancel("idle", self.replica.incarnation)

@@ -18,9 +18,10 @@ from protocol.cluster import epochs, health, maintenance, placement, upgrade
 from protocol.cluster.known_nodes import quorum_lost
 from protocol.cluster.liveness import is_live, majority
 from protocol.ids import DatabaseName, InvalidName, Peer
+from protocol.local import overload
 from protocol.membership import join
 from protocol.planner import observe
-from protocol.replica import admission, orphans, overload
+from protocol.replica import admission, orphans
 from protocol.state.catalog import Group, size_of
 from protocol.state.node import NodeState
 from protocol.state.replica import Replica

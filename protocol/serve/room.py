@@ -1,7 +1,7 @@
 """Queues the requests whose wake or creation cannot begin yet, for want of a slot or of CPU time.
 
 Either shortage usually ends in a moment. Many clients never retry, so the request waits here, for
-at most ``Config.room_deadline``. Until its turn it starts nothing, evicts nothing and breaks no
+at most ``Config.room_deadline``. Until its turn it starts nothing and breaks no
 seal, so a long queue adds no load, and a rejection leaves its database readable
 (``specs/design/overload.md#wait-before-spending``)."""
 
@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from protocol import limits
 from protocol.effects import ExtendWake
 from protocol.ids import derived
+from protocol.local import overload
 from protocol.state.node import NodeState, RoomWait
 from protocol.state.replica import Replica
 from protocol.turn import Turn
@@ -45,7 +46,7 @@ def _deadline(turn: Turn, app: str, shortage: Shortage) -> int:
     late without serving more of them."""
     longest = turn.state.config.room_deadline
     is_standing = any(turn.now >= wait.since + limits.BURST for wait in _queued(turn.state, app))
-    if shortage == "busy" and is_standing:
+    if is_standing and (shortage == "busy" or overload.lags(turn.state)):
         return turn.now + min(longest, limits.STANDING_WAIT)
     return turn.now + longest
 
@@ -71,25 +72,26 @@ def wait(
         pause = limits.ROOM_POLL + jitter % limits.CREATION_RETRY
     shortage, detail = error
     for request in requests:
+        is_new = request not in waits
         entry = waits.get(request) or RoomWait(app, name, turn.now, _deadline(turn, app, shortage))
         apps = [other.app for other in waits.values() if other.queued]
         if expired(turn, entry):
             turn.answer(request, shortage, detail)
-        elif request not in waits and _is_full(apps, app):
+        elif is_new and _is_full(apps, app):
             turn.answer(request, "busy", f"{len(apps)} requests wait for a slot already: {detail}")
         else:
-            if request not in waits:
+            if is_new:
                 turn.act(ExtendWake(app, name, detail[: limits.DETAIL], shortage))
             entry.shortage, entry.detail = error
             entry.queued = True
             entry.not_before = turn.now + pause
             waits[request] = entry
             if not state.timers.is_set("slot", ""):
-                turn.after("slot", "", limits.ROOM_POLL)
+                turn.after("slot", "", 0 if is_new else limits.ROOM_POLL)
 
 
 def poll_now(turn: Turn) -> None:
-    """Let the next request proceed without delay, because a wake or a creation has ended."""
+    """Let the next request proceed without delay, because there may be room for it now."""
     if turn.state.timers.is_set("slot", ""):
         turn.after("slot", "", 0)
 

@@ -10,7 +10,7 @@ from protocol import limits
 from protocol.cluster.liveness import is_live
 from protocol.effects import Hop, Problem, Route
 from protocol.ids import Peer, derived, label_of
-from protocol.replica import overload
+from protocol.local import overload
 from protocol.serve import room
 from protocol.state.node import Seeking
 from protocol.turn import Turn

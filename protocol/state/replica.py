@@ -204,6 +204,8 @@ class SleepState:
     idle_after: int = 0
     """Until ``requested_until``, the short idle time ``idle_after`` applies, because an eviction or
     an operator has requested a sleep."""
+    evicted_here: bool = False
+    """Whether this node has requested the eviction, so that its clients get the slot first."""
     compared: bool = False
     """Whether this replica's contents equal those of the others, so that the sleep can be
     sealed."""

@@ -14,9 +14,10 @@ from typing import Final
 from protocol import limits
 from runtime.channel.frames import Echo
 
-MOST_S: Final = limits.LAG_COUNTED / limits.SECOND
-"""A round trip counts for at most this much, so that a stopped node does not stop its workers."""
-STEP_S: Final = limits.LAG_STEP / limits.SECOND
+MOST_S: Final = 0.3
+"""A round trip counts for at most this much, so that every timeout expires in the end."""
+ROUND_TRIPS: Final = 50
+"""A request that only waits for CPU time takes up to this many times the lag."""
 _HALF_LIFE_S: Final = limits.LAG_HALF_LIFE / limits.SECOND
 _INTERVAL_S: Final = 0.02
 """The least time from the end of one round trip to the beginning of the next."""
@@ -64,8 +65,7 @@ class Lag:
         self._sent_at = None
 
     def stretched(self, timeout: float) -> float:
-        """Return a timeout whose expiry causes work, lengthened by the lag as in
-        :func:`protocol.replica.overload.stretched`. Call this repeatedly during the wait, because
-        each call also renews the measurement."""
+        """Return this timeout, or the longer time that the lag can explain. Call this repeatedly
+        during a wait, because each call also renews the measurement."""
         self.measure()
-        return timeout * min(1 + self.seconds // STEP_S, limits.MOST_STRETCH)
+        return max(timeout, ROUND_TRIPS * self.seconds)

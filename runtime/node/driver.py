@@ -115,13 +115,7 @@ class Driver:
         when a commit failed; both must end the process."""
         while True:
             await self._something()
-            batch: list[Effects] = []
-            until = self._clock() + BATCH_TIME
-            while self._waiting and len(batch) < BATCH:
-                batch.append(self._step(self._waiting.popleft()))
-                if self._clock() >= until:
-                    await trio.lowlevel.checkpoint()
-                    until = self._clock() + BATCH_TIME
+            batch = await self._step_waiting()
             deadline = self._engine.deadline
             if deadline is not None and self._clock() >= deadline:
                 batch.append(self._step(Tick(0)))
@@ -132,6 +126,20 @@ class Driver:
                 await self._disk.commit(writes)
             for effects in batch:
                 self._run_effects(effects)
+
+    async def _step_waiting(self) -> list[Effects]:
+        """Step the inputs that wait now. Later ones would delay the effects of these."""
+        batch: list[Effects] = []
+        until = self._clock() + BATCH_TIME
+        for _ in range(min(len(self._waiting), BATCH)):
+            if (yielded_at := self._clock()) >= until:
+                await trio.lowlevel.checkpoint()
+                # The engine gets at least half of the event loop's time. Its decisions end an
+                # overload, so it must not starve behind the work that it has begun.
+                others_took = self._clock() - yielded_at
+                until = self._clock() + max(BATCH_TIME, others_took)
+            batch.append(self._step(self._waiting.popleft()))
+        return batch
 
     async def _something(self) -> None:
         # Let other tasks run even when inputs wait: a flood of inputs must not delay heartbeats or

@@ -30,7 +30,7 @@ WAIT_S: Final = 0.5
 which needs no node, but resumes the whole group."""
 _REPEAT_S: Final = 0.025
 """The time until a request is first repeated. It doubles with each repetition."""
-_ROUND_TRIPS: Final = 10
+_LEASE_LAGS: Final = 10
 """A lease takes up to this many times the lag, so an earlier repetition would only add to it."""
 _SUSPENSION_S: Final = (limits.LEASE_PROMISE - limits.READ_LEASE) / limits.SECOND / 2
 """A shorter suspension does no harm, because a promise outlasts its lease."""
@@ -99,7 +99,7 @@ class Leases:
         """Return whether a lease comes in time that :meth:`covers` the time ``arrived``."""
         lease = self._of(incarnation)
         began = self._clock()
-        interval = _REPEAT_S + _ROUND_TRIPS * self._lag.seconds
+        interval = _REPEAT_S + _LEASE_LAGS * self._lag.seconds
         repeat_at = began + interval
         give_up_at = began + WAIT_S
         while self._leases.get(incarnation) is lease and not lease.has_failed:

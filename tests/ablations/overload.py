@@ -6,7 +6,8 @@ from typing import Final
 
 from protocol.config import Config
 from protocol.hibernate import current
-from protocol.replica import admission, election, overload
+from protocol.local import overload
+from protocol.replica import admission, election
 from protocol.state.node import NodeState
 from protocol.state.replica import Replica
 from protocol.turn import Turn

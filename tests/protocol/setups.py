@@ -10,7 +10,7 @@ from unittest.mock import patch
 from protocol import inputs as ip
 from protocol.config import Config
 from protocol.limits import LAG_COUNTED, SECOND
-from protocol.replica import overload
+from protocol.local import overload
 from protocol.report import views
 from protocol.state.replica import Replica
 from protocol.wire.records import Record

@@ -25,19 +25,18 @@ from typing import Final
 from attrs import define, frozen
 
 from protocol import limits
-from runtime.channel.lag import Lag
+from runtime.channel.lag import ROUND_TRIPS, Lag
 from runtime.machine import clock, cores
 from runtime.requests.calls import Call
 from runtime.requests.problems import ApiError
 from runtime.requests.shares import Tenant
 
 SLOTS_PER_CORE: Final = 2
-EXPIRY_LAGS: Final = 50
-"""A slot expires after this many times the lag, but not before :data:`POLL_S`."""
 TARGET_LAG_S: Final = 0.01
 COOLDOWN_LAGS: Final = 20
 """A slot cools down for this many times the amount by which the lag exceeds its target."""
 POLL_S: Final = 0.02
+"""The interval at which a queue is checked, and the least time until a slot expires."""
 BURST_S: Final = limits.BURST / limits.SECOND
 STANDING_WAIT_S: Final = limits.STANDING_WAIT / limits.SECOND
 
@@ -51,7 +50,7 @@ class Slot:
     """When the first of its requests ended."""
 
     def is_taken(self, now: float, lag: float) -> bool:
-        expires = self.began + max(POLL_S, EXPIRY_LAGS * lag)
+        expires = self.began + max(POLL_S, ROUND_TRIPS * lag)
         cooldown = COOLDOWN_LAGS * max(0.0, lag - TARGET_LAG_S)
         return now < min(expires, self.ended + cooldown)
 

@@ -154,7 +154,7 @@ class Router:
         self._servers: dict[tuple[str, str], _Server] = {}
         self._leaving = False
         self._send = send
-        self._suspicion = Suspicion(send)
+        self._suspicion = Suspicion(send, self._gates.lag)
         self._own_calls = Limiter(self._gates.lag)
         self._forwarded_calls = Limiter(self._gates.lag)
         """Forwarded calls have slots of their own. Otherwise two gateways could fill all their

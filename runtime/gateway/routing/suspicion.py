@@ -3,7 +3,7 @@
 The node then has the leader checked, and starts an election if it is dead
 (``specs/design/hibernation.md#elections``). A check takes several TLS handshakes. With a fixed time
 for "slow", a machine that is merely busy would check all its leaders all the time, and become
-busier. So the time follows that of the calls that succeed.
+busier. So the time follows that of the calls that succeed, and grows with the lag.
 """
 
 from __future__ import annotations
@@ -13,12 +13,13 @@ from collections.abc import Callable
 from typing import Final
 
 from protocol.workers import LeaderSuspected
+from runtime.channel.lag import Lag
 from runtime.sql.gates import Permit
 
 SUSPECT_AFTER_S: Final = 0.1
 """A call is slow after this time, or after twice the time of the slowest recent success."""
 SUSPECT_BY_S: Final = 1.0
-"""The upper limit of that time."""
+"""The upper limit of that time, unless the node lags."""
 SUSPECT_EVERY_S: Final = 0.5
 """The minimum interval between two reports about one database."""
 _RECENT_S: Final = 10.0
@@ -28,7 +29,8 @@ _POLL_S: Final = 0.05
 class Suspicion:
     """Watches the calls of one worker. ``send`` queues a frame for the node."""
 
-    def __init__(self, send: Callable[[LeaderSuspected], None]) -> None:
+    def __init__(self, send: Callable[[LeaderSuspected], None], lag: Lag) -> None:
+        self._lag = lag
         self._send, self._loop = send, asyncio.get_running_loop()
         self._reported: dict[str, float] = {}
         """The loop time of the last report, by incarnation."""
@@ -60,8 +62,10 @@ class Suspicion:
         if now < self._slowest_until:
             slow_s = min(max(slow_s, 2 * self._slowest_s), SUSPECT_BY_S)
         for permit, began in [*self._watched.items()]:
+            if began + slow_s <= now:
+                slow_s = self._lag.stretched(slow_s)
             if began + slow_s > now:
-                self._loop.call_later(max(began + slow_s - now, _POLL_S), self._report_slow_calls)
+                self._loop.call_later(_POLL_S, self._report_slow_calls)
                 return
             del self._watched[permit]
             self.report(permit.incarnation)

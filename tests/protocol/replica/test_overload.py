@@ -9,7 +9,7 @@ from protocol import inputs as ip
 from protocol import limits
 from protocol.config import Config
 from protocol.limits import MILLISECOND, SECOND
-from protocol.replica import overload
+from protocol.local import overload
 from protocol.wire.messages import SleepVote
 from tests.protocol.setups import (
     all_asleep,

@@ -55,10 +55,12 @@ def shortage(turn: Turn, app: str, *, remote: bool = False) -> tuple[Shortage, s
     """Return an error if this node has no CPU time for a further wake or creation of ``app``, or
     else None. ``remote`` means that another node has admitted it already."""
     under_way = list(_under_way(turn))
-    # An application's first start here does not wait for those of other applications or nodes,
-    # which could keep it out for ever.
-    is_first = app not in under_way
-    limit = most_starts(turn.state) if remote or is_first else start_slots(turn.state)
+    limit = start_slots(turn.state)
+    if remote:
+        limit = most_starts(turn.state)
+    elif app not in under_way:
+        # The starts of other applications and nodes could otherwise keep this one out for ever.
+        limit *= limits.FOLLOWED_STARTS
     return ("busy", CROWDED) if len(under_way) >= limit else None
 
 
