@@ -227,8 +227,6 @@ class _Channel(asyncio.Protocol):
                 self._worker.on_frame(frame)
         except ChannelBroken as error:
             self._worker.orphaned(f"the node's channel is broken: {error}")
-        else:
-            self._worker.renew_lease()
 
     def eof_received(self) -> bool:
         self._worker.orphaned("the node has exited")
@@ -344,14 +342,6 @@ class Worker:
                 self._log.info("worker lease renewed" if is_serving else "worker lease expired")
             was_serving = is_serving
 
-    def renew_lease(self) -> None:
-        """Extend the lease, because frames have arrived.
-
-        An expired lease is renewed only once the channel is empty and still open. A worker that was
-        stopped reads old frames first, and behind them may be a closed gate or its node's exit."""
-        if self._parts is not None and (self._parts.gates.serving or _is_drained(self._socket)):
-            self._parts.gates.renew()
-
     def on_frame(self, frame: object) -> None:
         """Apply one frame from the node."""
         match frame:
@@ -389,6 +379,9 @@ class Worker:
                 pass  # leases may come before the worker is ready
 
     def _apply(self, parts: Components, frame: object) -> None:
+        # A worker that was stopped reads old frames first. They admit no request behind a dead
+        # node, because the loop reports the end of the channel together with its last data.
+        parts.gates.renew()
         match frame:
             case Lease():
                 parts.gates.protocol = frame.protocol
@@ -512,15 +505,6 @@ class Worker:
             self._platform.exit(1)
         else:
             self._server.leave(drain_s, idle_s)
-
-
-def _is_drained(channel: socket.socket) -> bool:
-    """Return whether a non-blocking socket has nothing to read: no data, no end and no error."""
-    try:
-        channel.recv(1, socket.MSG_PEEK)
-    except OSError as error:
-        return isinstance(error, BlockingIOError)
-    return False
 
 
 def _import_the_rest() -> None:

@@ -380,7 +380,10 @@ async def test_P30_worker_paused_past_its_lease_does_not_serve_waiting_requests(
 
             async def late() -> None:
                 try:
-                    outcome.append(await post(client, "query", sql="SELECT 1 AS x"))
+                    if node == "stopped":
+                        outcome.append(await post(client, "query", sql="SELECT 1 AS x"))
+                    else:  # An orphan would exit before a query has ended, even if it admitted one.
+                        outcome.append(await client.get("/healthz"))
                 except httpx.TransportError as error:
                     outcome.append(error)
 
