@@ -2,7 +2,7 @@ title: A store is rolled back while the only node that could detect it is down (
 story: "It promises an epoch for the second time, which then has two writers. This is the known gap of\nP62. No write may be lost by it, and the nodes have to agree in the end.\n"
 seed: 7
 lasts: 71s
-nodes: {count: 3, replication_factor: 3, skew: 600s, drift: 200}
+nodes: {count: 3, replication_factor: 3, skew: 600s, drift: 200, leader: n1}
 workload:
   - {database: shop/users, at: 11s, node: n1, until: 49700ms, every: 150ms, writes: 0.0}
   - {database: shop/users, at: 15199ms, node: n2, until: 71s, every: 10s, writes: 0.0, takes: 3035ms}

@@ -377,6 +377,7 @@ def on_response(turn: Turn, sender: Peer, response: PreVoteResponse) -> None:
             _campaign(turn, replica, election, *_reason(turn, replica, election))
         return
     if response.token and election.state not in ("following", "leading"):
+        # The response has outlasted its round.
         election.backoff.needs_longer = True
     if work is None and sender == election.leader != turn.me:
         # This member's leader has stepped down. Its node repeats that with each heartbeat, so the

@@ -100,7 +100,7 @@ ELECTION: Final[tuple[Ablation, ...]] = (
     Ablation(
         "election",
         "a failed campaign is not repeated",
-        replaced(limits, "ELECTION_RETRY", 3600 * limits.SECOND),
+        replaced(limits, "CAMPAIGN_TIMEOUT", 3600 * limits.SECOND),
         "campaign_is_lost",
     ),
     Ablation(

@@ -5,7 +5,7 @@ story: |
   those could not hibernate, and would keep the slots of n1 and n3.
 seed: 1
 lasts: 60s
-nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 30s, max_databases: 3}
+nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 30s, max_databases: 3, leader: n1}
 workload:
   - {database: myapp/d0, node: n1, at: 2000ms, writes: 1}
   - {database: myapp/d1, node: n1, at: 4000ms, writes: 1}

@@ -6,7 +6,7 @@ story: |
   and ends up with every row.
 seed: 4
 lasts: 60s
-nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s}
+nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s, leader: n1}
 workload:
   - {database: myapp/users, node: n1, at: 4s, until: 30s, every: 50ms, writes: 1}
 faults:

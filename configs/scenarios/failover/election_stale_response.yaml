@@ -5,7 +5,7 @@ story: |
   responses arrive, which name no leader. n1 does not campaign.
 seed: 2
 lasts: 30s
-nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 0}
+nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 0, leader: n1}
 workload:
   - {database: shop/orders, node: n2, at: 2s, writes: 1.0}
 faults:

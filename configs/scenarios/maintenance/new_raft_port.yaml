@@ -5,7 +5,7 @@ story: |
   nothing is copied.
 seed: 1
 lasts: 60s
-nodes: {count: 3, replication_factor: 3, hibernation_timeout: 5s}
+nodes: {count: 3, replication_factor: 3, hibernation_timeout: 5s, leader: n1}
 workload:
   - {database: myapp/asleep, node: n1, at: 3s, writes: 1}
   - {database: myapp/busy, node: n1, at: 3s, until: 29s, every: 500ms, writes: 1}

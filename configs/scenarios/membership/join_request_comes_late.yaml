@@ -12,7 +12,8 @@ workload:
 faults:
   - {wipe: databases, node: n3, at: 8s, back: 1s}
   - {hold: in, node: n2, source: n3, at: 8500ms, for: 20s}
-  - {pause: rqlited, node: n1, database: shop/orders, at: 19s, for: 8s}
+  - {pause: rqlited, node: n1, database: shop/orders, at: 19s, for: 12s}
 expect:
+  - {seen: election started, node: n2, after: 19s, at: 28s}
   - {seen: copy complete, node: n3, at: 20s}
   - {never: join superseded}

@@ -3,7 +3,7 @@ story: |
   n4 replaces n2. The join order is lost, and n4 loses power. It still gets its replica.
 seed: 1
 lasts: 40s
-nodes: {count: 4, replication_factor: 3, health_interval: 2s, hibernation_timeout: 1s, replace_after: 2s}
+nodes: {count: 4, replication_factor: 3, health_interval: 2s, hibernation_timeout: 1s, replace_after: 2s, leader: n1}
 workload:
   - {database: shop/orders, at: 4s, node: n2, queries: 3}
   - {database: shop/orders, at: {event: "sleep sealed", after: 900ms}, node: n1}

@@ -12,7 +12,7 @@ workload:
   - {database: shop/orders, at: 11186ms, node: n3}
 faults:
   - {decommission: node, at: 7979ms, node: n1, source: n3}
-  - {partition: out, at: {event: VotersRemoved, nth: 2}, node: n1, for: 200us}
+  - {slow: disk, at: {event: database idle}, node: n1, for: 1s, factor: 3}
 expect:
   - {seen: sleep vetoed, at: 10s}
   - {seen: member left, at: 11s}

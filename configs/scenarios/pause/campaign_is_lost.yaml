@@ -1,7 +1,7 @@
 title: All Raft ports are cut during an election
 story: |
-  Each member campaigns, and stays a candidate. When the ports are back, one of them campaigns
-  again.
+  One member after the other campaigns, and stays a candidate. When the ports are back, a further
+  campaign succeeds.
 lasts: 30s
 nodes: {count: 3, replication_factor: 3, health_interval: 10s, hibernation_timeout: 0, leader: n1}
 workload:

@@ -4,7 +4,7 @@ story: |
   The late requests of n1 are rejected, so it publishes nothing.
 seed: 2
 lasts: 30s
-nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 30s}
+nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 30s, leader: n1}
 workload:
   - {database: shop/orders, at: 2s}
   - {database: shop/orders, node: n2, at: 4s, every: 200ms, until: 28s, writes: 0.7}

@@ -4,7 +4,7 @@ story: |
   without it. After a minute n3 receives the old messages, and follows the current state instead.
 seed: 1
 lasts: 110s
-nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s}
+nodes: {count: 3, replication_factor: 3, health_interval: 1s, hibernation_timeout: 5s, leader: n2}
 workload:
   - {database: myapp/users, node: n1, at: 4s, until: 6s, every: 50ms, writes: 1}
   - {database: myapp/users, node: n1, at: 25s, until: 27s, every: 50ms, writes: 0.7}
