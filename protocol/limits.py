@@ -335,6 +335,8 @@ LAG_HALF_LIFE: Final = 1 * SECOND
 """That average is halved for each such time without a deadline."""
 LAG: Final = 25 * MILLISECOND
 """A node that handles its deadlines this late on average reports that it is overloaded."""
+LAG_INTERVAL: Final = 100 * MILLISECOND
+"""The time between two deadlines that measure the lag, while many databases are in use."""
 LAG_OF: Final = 16
 """The average delay is taken over about this many deadlines."""
 LAG_COUNTED: Final = 150 * MILLISECOND

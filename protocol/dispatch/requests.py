@@ -265,6 +265,7 @@ def on_used(turn: Turn, report: Used) -> None:
     replica.gate.in_flight[report.worker] = report.in_flight
     if report.count or report.in_flight:
         voting.on_query(turn, replica)
+        overload.keep_measuring(turn)
 
 
 def on_gate_ack(turn: Turn, ack: GateAck) -> None:

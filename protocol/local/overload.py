@@ -28,6 +28,17 @@ def note_lateness(state: NodeState, now: int) -> None:
     state.lag += (min(now - deadline, limits.LAG_COUNTED) - state.lag) // limits.LAG_OF
 
 
+def keep_measuring(turn: Turn) -> None:
+    """Set a deadline only to see how late it is. Queries set no timer that usually expires, so a
+    node would not notice an overload that comes from them."""
+    if not turn.state.timers.is_set("lag", ""):
+        turn.after("lag", "", limits.LAG_INTERVAL)
+
+
+def on_timer(_turn: Turn, _key: str) -> None:
+    """Do nothing, because :func:`note_lateness` has already seen this deadline."""
+
+
 def lags(state: NodeState) -> bool:
     return state.lag >= limits.LAG_STEP
 

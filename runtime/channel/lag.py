@@ -30,7 +30,7 @@ class Lag:
 
     def __init__(self, send: Callable[[Echo], None], clock: Callable[[], float]) -> None:
         self._send = send
-        self._clock = clock
+        self.clock = clock
         self._average = 0.0
         self._returned_at = -math.inf
         self._sent_at: float | None = None
@@ -38,7 +38,7 @@ class Lag:
     @property
     def seconds(self) -> float:
         """The current estimate. It fades while nothing is measured."""
-        return self._estimate(self._clock())
+        return self._estimate(self.clock())
 
     def _estimate(self, now: float) -> float:
         if self._sent_at is None:
@@ -51,7 +51,7 @@ class Lag:
 
     def measure(self) -> None:
         """Begin a round trip, unless one is under way or has just ended."""
-        now = self._clock()
+        now = self.clock()
         if self._sent_at is None and now >= self._returned_at + _INTERVAL_S:
             self._average = self._estimate(now)
             self._sent_at = now
@@ -60,7 +60,7 @@ class Lag:
     def on_echo(self) -> None:
         """End the round trip, because the node has returned the frame."""
         assert self._sent_at is not None
-        self._returned_at = self._clock()
+        self._returned_at = self.clock()
         self._average = self._with_sample(self._returned_at - self._sent_at)
         self._sent_at = None
 

@@ -65,11 +65,7 @@ class Expectations:
         self._early[number] = self._evaluate(expect)
 
     def _evaluate(self, expect: Expect) -> Finding:
-        finding = KINDS[expect.kind](self, expect)
-        if expect.known_failure:
-            text = f"known failure: it is not true yet that {finding.text}"
-            return Finding(text, not finding.held, finding.found)
-        return finding
+        return KINDS[expect.kind](self, expect)
 
     def findings(self) -> list[Finding]:
         """Return all findings, in the scenario's order. Call this when the scenario has ended."""

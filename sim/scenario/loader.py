@@ -373,7 +373,6 @@ def _expect(node: yaml.Node) -> Expect:
         "times": _number,
         "at_most": _number,
         "among": _number,
-        "known_failure": _flag,
     }
     keys |= {"and": _text, "within": _duration}
     found = _mapping(node, keys)

@@ -240,8 +240,7 @@ def play(
         _run(world, until if early and until is not None else scenario.end)
         findings = [] if early else expectations.findings()
         has_failed = fail_fast and not all(finding.held for finding in findings)
-        is_known_to_fail = any(expect.known_failure for expect in scenario.expect)
-        if not (early or has_failed or is_known_to_fail):
+        if not (early or has_failed):
             length = len(world.story)
             states = {database: [*rows] for database, rows in states.items()}
             workload.stopped = True

@@ -265,8 +265,6 @@ class Expect:
     at_most: int | None = None
     among: int = 0
     """An expectation about queries covers this many databases, as in :class:`Traffic`."""
-    known_failure: bool = False
-    """Whether the engine does not meet this expectation yet. The scenario fails if it does."""
 
 
 @frozen

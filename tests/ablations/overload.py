@@ -7,6 +7,7 @@ from typing import Final
 from protocol.config import Config
 from protocol.hibernate import current
 from protocol.local import overload
+from protocol.membership import startup
 from protocol.replica import admission, election
 from protocol.state.node import NodeState
 from protocol.state.replica import Replica
@@ -63,13 +64,37 @@ OVERLOAD: Final[tuple[Ablation, ...]] = (
         ),
     ),
     Ablation(
-        "running-limit",
-        "a strained node wakes further databases",
-        replaced(overload, "strained", nothing),
+        "start-limit",
+        "wakes begin at once, and wait for their starts afterwards",
+        replaced(overload, "shortage", nothing),
         UnitTest(
             "replica/test_overload",
-            "test_strained_node_rejects_wakes_of_a_heavy_application_and_evicts_nothing",
+            "test_burst_of_wakes_is_served_and_a_standing_queue_rejects_with_nothing_changed",
         ),
+    ),
+    Ablation(
+        "start-limit",
+        "a wake begins before the eviction that it needs is certain",
+        replaced(admission, "_is_stopping", always),
+        UnitTest(
+            "replica/test_admission",
+            "test_database_keeps_its_seal_if_another_member_vetoes_the_eviction",
+        ),
+    ),
+    Ablation(
+        "running-limit",
+        "a node that lags abandons a wake at the usual deadline",
+        replaced(startup, "_is_delayed_by_lag", nothing),
+        UnitTest(
+            "replica/test_overload",
+            "test_node_that_lags_finishes_a_slow_wake_before_it_begins_another",
+        ),
+    ),
+    Ablation(
+        "running-limit",
+        "timeouts do not grow with the lag",
+        replaced(Turn, "timeout", Turn.after),
+        UnitTest("replica/test_overload", "test_node_that_lags_finishes_a_slow_hibernation"),
     ),
     Ablation(
         "running-limit",
@@ -120,14 +145,5 @@ OVERLOAD: Final[tuple[Ablation, ...]] = (
         "a database hibernates although its wake would take longer than R43 allows",
         replaced(admission, "_wakes_slowly", nothing),
         "huge_database_stays_awake",
-    ),
-    Ablation(
-        "wake-cost",
-        "a wake that was slow on a strained node keeps its database awake",
-        replaced(overload, "strained", nothing),
-        UnitTest(
-            "hibernate/test_large_databases",
-            "test_restore_on_a_strained_node_does_not_extend_the_idle_time",
-        ),
     ),
 )

@@ -143,6 +143,12 @@ class TorporRun(Run):
             await eventually(partial(woken, tenant), WITHIN, f"tenant {tenant} is not awake", 1)
             self.acknowledged[tenant].add(0)
 
+    async def kill_last_node(self, after_s: float) -> None:
+        """Kill the third node with all its processes, after so many seconds."""
+        await trio.sleep(after_s)
+        *self.pids, _ = self.pids
+        await self.ours.nodes[-1].killed()
+
     def wakes(self) -> int:
         """Count them in the logs, because an overloaded node may not answer a request."""
         return sum(node.log.read_bytes().count(b'"event": "woken"') for node in self.ours.nodes)

@@ -5,6 +5,7 @@
     pages     an ORM's page for a busy, a hibernating and a quiet tenant, and a busy tenant's reads
     rest      the CPU time of awake databases that nobody uses, against that of none
     overload  the goodput at 0.5, 1, 2 and 4 times the measured capacity, and the time to recover
+    burst     hibernating tenants, and then all awake ones, are written at once; a node is killed
 
 The same work can run beside it on other settings, on another checkout or on PostgreSQL
 (:mod:`tests.bench.systems`). Each run of Torpor ends with a check that every acknowledged write is
@@ -44,6 +45,12 @@ GOODPUT: Final = Objective(least=0.8, binding=True)
 WAKES: Final = Objective(least=1, binding=True)
 BUSY_READS: Final = Objective(least=95, binding=True)
 """These four bind, because the load is relative to the capacity of the machine."""
+ALL_SERVED: Final = Objective(most=0, binding=True)
+BACK_AT_REST: Final = Objective(most=1.5, binding=True)
+WRITTEN_AGAIN: Final = Objective(most=30, binding=True)
+_SLEEPERS: Final = 22
+_REST_S: Final = 10.0
+"""The CPU time at rest is measured for this long, which covers one heartbeat."""
 _MULTIPLES: Final = (0.5, 1, 2, 4)
 _BUSIEST: Final = 10
 _CAPACITY_USERS: Final = 8
@@ -294,6 +301,42 @@ async def _overload(run: Run, load: Load) -> list[Figure]:
     ]
 
 
+async def _burst(run: Run, load: Load) -> list[Figure]:
+    """Each tenant has a user who writes without a pause. The second time, the third node is killed
+    after a third of the time, and the users avoid its gateway."""
+    if not isinstance(run, systems.TorporRun):
+        raise BenchFailed("this case measures only Torpor")
+    rows = itertools.count(1)
+
+    def writes(count: int, gateways: int) -> list[Request]:
+        return [Request(0, 1 + n % load.tenants, n % gateways, next(rows)) for n in range(count)]
+
+    sleepers = await run.send(writes(_SLEEPERS, 1), _soon())
+    figures = [failures("failures_of_sleepers", sleepers, ALL_SERVED)]
+    await run.wake(load.tenants)
+    await trio.sleep(_SETTLE_S)
+    at_rest = await run.cores(_REST_S)
+    for name, gateways in (("burst", GATEWAYS), ("kill", GATEWAYS - 1)):
+        requests = writes(_MAX_RATE * load.seconds, gateways)
+        ends = time.monotonic() + load.seconds
+        async with trio.open_nursery() as nursery:
+            if gateways < GATEWAYS:
+                nursery.start_soon(run.kill_last_node, load.seconds / 3)
+            responses = await run.send_in_turn(requests, load.tenants, load.seconds)
+        await trio.sleep(max(0, ends + _SETTLE_S - time.monotonic()))
+        cores = await run.cores(_REST_S)
+        after = await run.send_in_turn(writes(load.tenants, gateways), _CAPACITY_USERS)
+        goodput = sum(response.is_good for response in responses) / load.seconds
+        figures += [
+            Figure(f"goodput_in_{name}", goodput, "/s"),
+            failures(f"failures_in_{name}", responses, None),
+            Figure(f"cpu_after_{name}", cores / at_rest, "", None, BACK_AT_REST, "of that before"),
+            failures(f"failures_after_{name}", after, ALL_SERVED),
+            Figure(f"written_after_{name}", time.monotonic() - ends, "s", None, WRITTEN_AGAIN),
+        ]
+    return figures
+
+
 @frozen
 class Case:
     """What to measure, with its default numbers of tenants and seconds, and its own settings."""
@@ -306,13 +349,15 @@ class Case:
 
 
 _STAY_AWAKE: Final = "database.hibernation_timeout=1h"
+_ALL_AWAKE: Final = (_STAY_AWAKE, "database.max_databases=300")
 CASES: Final[Mapping[str, Case]] = {
     # The warm-up fills the nodes, and outlasts the first hibernation timeouts.
     "zipf": Case(_zipf, 1_000, 50, warm_up=90),
-    "awake": Case(_awake, 150, 24, 8, (_STAY_AWAKE, "database.max_databases=300")),
+    "awake": Case(_awake, 150, 24, 8, _ALL_AWAKE),
     "pages": Case(_pages, 25, 6),
     "rest": Case(_rest, 100, 15, settings=(_STAY_AWAKE,)),
     "overload": Case(_overload, 1_000, 60, warm_up=90),
+    "burst": Case(_burst, 150, 30, settings=_ALL_AWAKE),
 }
 
 

@@ -150,3 +150,27 @@ async def test_messages_from_peers_cannot_fill_the_queue_for_local_inputs(
             driver.feed(Tick(0))
         with pytest.raises(QueueFull):
             driver.feed(Tick(0))
+
+
+async def test_engine_keeps_up_beside_tasks_that_block_the_event_loop(tmp_path: Path) -> None:
+    """Each step takes 5 ms, and the other tasks take 500 ms in each iteration of the loop."""
+    now = 0
+    effects: list[Effects] = []
+
+    def take_time(*_: object) -> None:
+        nonlocal now
+        now += 5_000
+
+    with Store(tmp_path, create=True) as store:
+        engine = node()
+        engine.step(Boot(0, SEED, found=True))
+        driver = Driver(engine, store, effects.append, clock=lambda: now, record=take_time)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(driver.run)
+            for _ in range(18):
+                for _ in range(20):
+                    driver.feed(Tick(0))
+                now += 500_000
+                await trio.lowlevel.checkpoint()
+            nursery.cancel_scope.cancel()
+    assert len(effects) >= 100

@@ -5,12 +5,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from typing import Any
-from unittest.mock import patch
 
 from protocol import inputs as ip
 from protocol.config import Config
 from protocol.limits import LAG_COUNTED, SECOND
-from protocol.local import overload
 from protocol.report import views
 from protocol.state.replica import Replica
 from protocol.wire.records import Record
@@ -155,9 +153,13 @@ def with_databases(count: int, starts: int) -> Solo:
     return solo
 
 
-def sole_members_take_cpu() -> Any:
-    """Decorate a test in which databases with one member can strain a node, so one node is enough."""
-    return patch.object(overload, "_takes_cpu", lambda _: True)
+def wait_with_lag(solo: Solo, time: int) -> None:
+    """Let time pass on a node that handles each of its deadlines late."""
+    until = solo.now + time
+    while solo.now < until:
+        solo.node.state.timers.set("lag", "", solo.now)
+        solo.now += LAG_COUNTED
+        solo.step(ip.Tick)
 
 
 def lag(solo: Solo) -> None:

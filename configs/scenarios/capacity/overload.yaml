@@ -38,9 +38,8 @@ expect:
   - {answered: 24, database: old/d, among: 1000, after: 60s, at: 119.9s, within: 8s}
   - {seen: woken, after: 70s, at: 120s}
   - {answered: 456, database: old/busy, among: 10, after: 120s, at: 179.9s, within: 8s}
-  - {answered: 24, database: old/d, among: 1000, after: 120s, at: 179.9s, within: 8s,
-     known_failure: true}
+  - {answered: 24, database: old/d, among: 1000, after: 120s, at: 179.9s, within: 8s}
   - {seen: woken, after: 130s, at: 180s}
-  - {never: wake failed, known_failure: true}
+  - {never: wake failed}
   - {answered: all, after: 200s, within: 8s}
 final_clients: [nobody]

@@ -26,7 +26,7 @@ from attrs import define, frozen
 
 from protocol import limits
 from runtime.channel.lag import ROUND_TRIPS, Lag
-from runtime.machine import clock, cores
+from runtime.machine import cores
 from runtime.requests.calls import Call
 from runtime.requests.problems import ApiError
 from runtime.requests.shares import Tenant
@@ -69,6 +69,7 @@ class Limiter:
 
     def __init__(self, lag: Lag) -> None:
         self._lag = lag
+        self._clock = lag.clock
         self._limit = SLOTS_PER_CORE * cores.usable()
         self._slots: dict[Tenant, Slot] = {}
         self._waiters: list[_Waiter] = []
@@ -82,7 +83,7 @@ class Limiter:
                 finds a standing queue of its application only for :data:`STANDING_WAIT_S`.
         """
         tenant = call.app, name
-        now = clock.monotonic()
+        now = self._clock()
         self._advance(now)
         if tenant in self._slots or len(self._slots) < self._limit:
             return self._slots.setdefault(tenant, Slot(now))
@@ -98,13 +99,16 @@ class Limiter:
 
     def release(self, slot: Slot) -> None:
         """Note that a request with this slot has ended."""
-        now = clock.monotonic()
+        now = self._clock()
         slot.ended = min(slot.ended, now)
         if self._waiters:
             self._advance(now)
 
     def _advance(self, now: float) -> None:
         """Give the slots that have become free to the next databases."""
+        is_slow = any(slot.began + POLL_S <= now < slot.ended for slot in self._slots.values())
+        if self._waiters or is_slow:
+            self._lag.measure()
         lag = self._lag.seconds
         self._slots = {key: slot for key, slot in self._slots.items() if slot.is_taken(now, lag)}
         while self._waiters and len(self._slots) < self._limit:
@@ -126,7 +130,7 @@ class Limiter:
         return min(self._waiters, key=rank).tenant
 
     def _poll(self) -> None:
-        now = clock.monotonic()
+        now = self._clock()
         self._advance(now)
         for waiter in self._waiters:
             if now >= waiter.deadline and not waiter.slot.done():
@@ -135,5 +139,4 @@ class Limiter:
         self._waiters = [waiter for waiter in self._waiters if not waiter.slot.done()]
         self._polls = bool(self._waiters)
         if self._polls:
-            self._lag.measure()
             asyncio.get_running_loop().call_later(POLL_S, self._poll)

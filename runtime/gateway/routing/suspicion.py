@@ -62,7 +62,7 @@ class Suspicion:
         if now < self._slowest_until:
             slow_s = min(max(slow_s, 2 * self._slowest_s), SUSPECT_BY_S)
         for permit, began in [*self._watched.items()]:
-            if began + slow_s <= now:
+            if began + SUSPECT_AFTER_S <= now:
                 slow_s = self._lag.stretched(slow_s)
             if began + slow_s > now:
                 self._loop.call_later(_POLL_S, self._report_slow_calls)

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from runtime.gateway.callers.admission import BODIES, STRAINED_LIMIT, Admission
+from runtime.gateway.callers.admission import BODIES, Admission
 from runtime.gateway.edge.exchange import Exchange
 from runtime.requests.calls import Call, Caller, Ticket, checked
 from runtime.requests.problems import ApiError
@@ -187,25 +187,7 @@ def test_request_with_a_key_of_all_databases_is_charged_to_the_database_that_it_
             tickets.append(request("loud"))
     for ticket in (*tickets, request("quiet")):
         admission.leave(ticket)
-    assert (admission.requests.used, admission.bodies.used, admission._working) == (0, 0, {})
-
-
-def test_strained_node_sheds_the_load_of_busy_databases_and_of_very_many() -> None:
-    admission = Admission(3_000, ignore)
-    for _ in range(100):
-        entered(admission, "loud")
-        entered(admission, "followed", waits=True)
-    admission.strained = True
-    with pytest.raises(ApiError, match="short of CPU time"):
-        entered(admission, "loud")
-    entered(admission, "loud", essential=True)
-    entered(admission, "loud", forwarded=True)
-    entered(admission, "followed")
-    for number in range(STRAINED_LIMIT - 2):
-        entered(admission, f"quiet{number}")
-    with pytest.raises(ApiError, match="short of CPU time"):
-        entered(admission, "one-more")
-    admission.enter(Ticket(("another", "loud")))
+    assert (admission.requests.used, admission.bodies.used) == (0, 0)
 
 
 def test_large_bodies_of_one_database_are_bounded_together() -> None:

@@ -76,6 +76,7 @@ ANY_FRAME = st.one_of(
     st.builds(frames.Names, REQUESTS, st.lists(TEXTS, max_size=4).map(tuple), TEXTS),
     st.builds(workers.WorkerJoined, NUMBERS, NUMBERS),
     st.builds(frames.Alive, NUMBERS),
+    st.builds(frames.Echo),
     st.builds(workers.DatabaseRequest, NUMBERS, REQUESTS, TEXTS, TEXTS, st.booleans()),
     st.builds(frames.ListNames, NUMBERS, REQUESTS, TEXTS, TEXTS, TEXTS),
     st.builds(workers.GateAck, NUMBERS, NUMBERS, TEXTS, NUMBERS, NUMBERS),

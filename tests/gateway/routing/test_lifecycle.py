@@ -152,7 +152,7 @@ async def test_query_waits_for_a_slot_until_its_own_timeout(rqlited: Rqlited) ->
                     await trio.sleep(0.01)
                     if len(requests := world.engine.of(DatabaseRequest)) == count:
                         break
-                world.host.send(None, ExtendWake("one", "users", f"full {count}"))
+                world.host.send(None, ExtendWake("one", "users", f"full {count}", "max-databases"))
                 if count == 1:
                     world.host.send(None, Answer(requests[0].request, "max-databases", "early"))
 

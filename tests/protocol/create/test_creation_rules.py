@@ -41,18 +41,15 @@ def test_P10_each_creation_attempt_is_higher_and_names_the_next_coordinator() ->
     )
 
 
-@pytest.mark.parametrize(("starts", "at_once"), [(1, 1), (4, 2), (6, 3)])
-def test_creations_queue_up_to_a_limit_and_are_then_rejected_as_busy(
-    starts: int, at_once: int
-) -> None:
+@pytest.mark.parametrize("starts", [1, 4])
+def test_creations_queue_up_to_a_limit_and_are_then_rejected_as_busy(starts: int) -> None:
     trial = moment("p1", "CreateRequest").when(node(config=but(starts=starts)))
-    for number in range(1, at_once * (1 + limits.CREATIONS_WAITING)):
+    for number in range(1, starts + limits.ROOM_WAITING):
         trial.take(given(name=f"d{number}", request=plus(1)))
-        assert ("CreateRequest" in trial.emitted) == (number < at_once)
+        assert ("CreateRequest" in trial.emitted) == (number < starts)
         assert "Answer" not in trial.emitted
-    assert trial.take(given(name="last")).first(fx.Answer).problem == "busy"
-    assert "myapp_last" not in trial.state.pending
-    assert not trial.take(SYNCING).emitted
+    assert trial.take(given(name="last", request=plus(1))).first(fx.Answer).problem == "busy"
+    assert len(trial.state.pending) == len(trial.state.names) == starts
 
 
 def test_node_makes_one_offer_per_creation_attempt() -> None:

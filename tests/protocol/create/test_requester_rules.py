@@ -74,11 +74,9 @@ def test_oldest_queued_creation_starts_when_another_ends_or_is_slow() -> None:
     def slow(trial: Trial) -> None:
         trial.state.pending[NAME].begun -= limits.START_SHARE
 
-    assert queued().take(expires("next")).due("next") == limits.ROOM_POLL
-    for why in (expires("request"), both(slow, expires("next"))):
+    assert queued().take(expires("slot")).due("slot") == limits.ROOM_POLL
+    for why in (expires("request"), both(slow, expires("slot"))):
         assert [request.name for request in queued().take(why).effects.broadcasts] == ["b"]
-    never_begun = node(pending=each(begun=-1))
-    assert answers(requested().take(expires("request"), never_begun))[7] == "busy"
 
 
 def test_node_that_made_an_offer_joins_that_attempt_for_its_own_client() -> None:
@@ -116,8 +114,9 @@ def test_P10_next_attempt_exceeds_every_attempt_that_superseded_this_one() -> No
 def test_creation_failure_does_not_end_a_later_attempt(
     attempt: Attempt, name: str, answered: bool, released: bool
 ) -> None:
-    trial = requested().take(comes("p1", ms.CreateFailed(attempt, "myapp", name, "busy", "")))
-    assert answers(trial) == ({7: "busy", 8: "busy"} if answered else {})
+    failed = ms.CreateFailed(attempt, "myapp", name, "insufficient-nodes", "")
+    trial = requested().take(comes("p1", failed))
+    assert answers(trial) == ({7: failed.problem, 8: failed.problem} if answered else {})
     assert (trial.due("request") is None) == answered
     assert ("offer released" in trial.emitted) == (trial.due("lease") is None) == released
 
@@ -187,3 +186,10 @@ def test_record_answers_all_lookups_of_its_name_and_no_others() -> None:
         comes("p3", ms.RecordUpdate(evolve(EXISTING, creation=evolve(OTHER, attempt=LATER))))
     )
     assert [route.request for route in actions(trial, fx.Route)] == [7, 8]
+
+
+@pytest.mark.parametrize("shortage", ["busy", "max-databases"])
+def test_clients_keep_waiting_if_other_nodes_have_no_room_for_a_creation(shortage: str) -> None:
+    trial = requested().take(comes("p1", ms.CreateFailed(FIRST, "myapp", "users", shortage, "")))
+    assert not answers(trial)
+    assert trial.state.room_waits.keys() == {7, 8}

@@ -122,7 +122,7 @@ def test_concurrent_repairs_are_limited_by_the_start_limit(starts: int) -> None:
 
 
 def test_queued_start_ends_on_a_drop_a_superseded_join_or_the_deadline() -> None:
-    starts, crowded = Moment(stories.woken, "p2", "Start"), node(starting={*"abcd"})
+    starts, crowded = Moment(stories.woken, "p2", "Start"), node(starting={*"abcdefghijkl"})
     record = starts.when().replica.record
     dropped = starts.when(crowded).take(comes("p1", ms.Dropped(record.incarnation)))
     assert not dropped.state.queued_starts | dropped.state.awake

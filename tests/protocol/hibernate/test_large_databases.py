@@ -183,7 +183,9 @@ def test_idle_time_that_an_operator_has_set_does_not_grow() -> None:
 
 def test_waiting_for_a_slot_or_a_quorum_does_not_extend_the_idle_time() -> None:
     solo = hibernating(LARGE)
-    solo.node.state.starting |= {f"other-{n}" for n in range(CONFIG.starts)}
+    solo.node.state.starting |= {
+        f"other-{n}" for n in range(CONFIG.starts * limits.FOLLOWED_STARTS)
+    }
     solo.query()
     solo.wait(10 * SECOND)
     assert not solo.held
@@ -191,15 +193,3 @@ def test_waiting_for_a_slot_or_a_quorum_does_not_extend_the_idle_time() -> None:
     solo.used(0)  # any step admits the start
     restore(solo, 2, quorum_seconds=10)
     assert_hibernates_after(solo, 2)
-
-
-def test_restore_on_a_strained_node_does_not_extend_the_idle_time() -> None:
-    solo = hibernating(LARGE)
-    solo.query()
-    start, state = solo.release(fx.Start), solo.node.state
-    solo.wait(5 * SECOND)
-    with patch.object(limits, "LIGHT", 0):  # so one database is enough to cause strain
-        state.lag = limits.LAG
-        solo.step(ip.LeaderChanged, incarnation=start.incarnation, run=start.run, leader="")
-    solo.ready(start)
-    assert_hibernates_after(solo, 1)

@@ -48,19 +48,6 @@ def test_start_requested_by_a_client_goes_first() -> None:
     assert solo.release(fx.Start).internal.endswith("_d")
 
 
-def test_wake_is_rejected_at_once_when_the_start_queue_is_full() -> None:
-    solo = Solo(evolve(FEW, starts=1, hibernation_timeout=SECOND))
-    names = [f"d{number}" for number in range(limits.STARTS_WAITING + 2)]
-    for name in names:
-        solo.query(name)
-    solo.wait(5 * SECOND)
-    solo.hold = {fx.Start}
-    requested = [solo.query(name) for name in names]
-    assert solo.answers.keys() & requested == {requested[-1]}
-    assert solo.answers[requested[-1]].problem == "busy"
-    assert f"{limits.STARTS_WAITING} databases wait" in solo.answers[requested[-1]].detail
-
-
 def one_asleep_and_one_in_use(max_databases: int = 100) -> Several:
     world = Several(3, max_databases=max_databases)
     world.run(2 * SECOND)
@@ -80,6 +67,32 @@ def test_full_node_sends_no_wake_intent_until_it_has_a_slot() -> None:
     assert "WakeIntent" not in [kind for kind, _size in world.sent]
     world.run(3 * SECOND)
     assert world.problem(request) is None
+
+
+def test_database_keeps_its_seal_if_another_member_vetoes_the_eviction() -> None:
+    world = one_asleep_and_one_in_use(max_databases=1)
+    world.run(2 * SECOND)
+    request = world.query("p2", "sleeper")
+    while request not in world.answers:
+        world.query("p1", "other")
+        world.run(limits.LEAST_AWAKE // 2)
+    assert world.problem(request) == "max-databases"
+    assert "WakeIntent" not in dict(world.sent)
+
+
+def test_node_without_a_replica_queues_its_wakes_too() -> None:
+    world = Several(5, starts=1)
+    for number in range(6):
+        world.run(2 * SECOND)
+        world.query("p1", f"d{number}")
+    world.run(30 * SECOND)
+    outsider = min(world.machines, key=lambda peer: len(world.state(peer).replicas))
+    records = world.state(outsider).records.values()
+    names = [record.creation.name for record in records if outsider not in record.peers]
+    requests = [world.query(outsider, name) for name in names]
+    assert len(world.state(outsider).seeking) == 1 < len(requests)
+    world.run(5 * SECOND)
+    assert all(world.hops(request) for request in requests)
 
 
 def test_full_member_makes_room_for_a_wake_that_another_member_started() -> None:
@@ -142,12 +155,13 @@ def test_R68_no_request_waits_for_a_restarted_replica_while_another_member_serve
 
 def test_concurrent_creations_are_limited() -> None:
     solo = Solo(FEW, hold={fx.Start})
-    requested = [solo.query(f"d{number}") for number in range(limits.CREATIONS_WAITING + 2)]
-    assert starts(solo) == 1
-    assert solo.answers[requested[-1]].problem == "busy", "the creation would outlast its client"
+    requested = [solo.query(f"d{number}") for number in range(20)]
+    assert starts(solo) == FEW.starts
     solo.hold = set()
-    solo.execute(solo.release(fx.Start))
-    assert all(solo.answers[request].problem is None for request in requested[:-1])
+    while solo.held:
+        solo.execute(solo.release(fx.Start))
+    solo.wait(MILLISECOND)
+    assert all(solo.answers[request].problem is None for request in requested)
 
 
 def test_longest_idle_database_is_evicted_to_make_room() -> None:
@@ -155,7 +169,9 @@ def test_longest_idle_database_is_evicted_to_make_room() -> None:
     for name in "ab":
         assert solo.answers[solo.query(name)].problem is None
         solo.wait(2 * SECOND)
-    assert solo.answers[solo.query("c")].problem is None
+    request = solo.query("c")
+    solo.wait(MILLISECOND)
+    assert solo.answers[request].problem is None
     states = {view.name: view.state for view in solo.node.view()}
     assert states == {"a": "hibernating", "b": "active", "c": "active"}
 

@@ -174,6 +174,29 @@ def test_P81_leader_is_not_paused_while_a_candidate_copies() -> None:
     assert replica.process.paused
 
 
+def test_P81_unused_leader_is_paused_at_once_and_runs_again_for_a_follower_that_is_behind() -> None:
+    world = Led()
+    world.run(10 * MILLISECOND)  # The check of the last heartbeat ends.
+    actions = watch(world, fx.Pause | fx.CheckFollowers | fx.Resume)
+    world.step("p1", ip.UsageChanged, **world.run_of("p1"), in_use=False)
+    checked = {"incarnation": world.incarnation, "token": actions[-1][1].token}
+    world.step("p1", ip.FollowersChecked, **checked, states=("current", "behind"))
+    assert [type(action) for _, action in actions] == [fx.Pause, fx.CheckFollowers, fx.Resume]
+    world.step("p1", ip.UsageChanged, **world.run_of("p1"), in_use=False)
+    assert not world.replica("p1").process.paused
+
+
+def test_P81_check_that_began_before_the_last_use_is_repeated() -> None:
+    world = Led()
+    world.run(10 * MILLISECOND)
+    checks = watch(world, fx.CheckFollowers)
+    world.step("p1", ip.LeaderSuspected, incarnation=world.incarnation)
+    world.now += 1
+    world.step("p1", ip.UsageChanged, **world.run_of("p1"), in_use=False)
+    world.run(10 * MILLISECOND)
+    assert len(checks) == 2
+
+
 def test_P81_leader_in_use_checks_its_followers_with_each_heartbeat() -> None:
     world = Led()
     checks = watch(world, fx.CheckFollowers)

@@ -145,7 +145,7 @@ def test_offers_in_flight_count_against_max_databases() -> None:
         )
     request = solo.query("three")
     assert list(solo.node.state.room_waits) == [request]
-    assert "max_databases (2) reached" in solo.actions(fx.ExtendWake)[0].full
+    assert "max_databases (2) reached" in solo.actions(fx.ExtendWake)[0].detail
 
 
 def test_invalid_name_is_rejected_before_any_creation() -> None:
@@ -495,9 +495,8 @@ def test_P7_deadlines_expire_before_the_input_is_handled() -> None:
     solo.held.clear()
     solo.wait(3 * SECOND)
     closed = solo.release(fx.Gate)
-    solo.now += (
-        DRAIN_WINDOW + SECOND
-    )  # no tick: the paused node's next input is the acknowledgement itself
+    # The paused node's next input is the acknowledgement itself. Its lag doubles the timeout.
+    solo.now += 2 * DRAIN_WINDOW + SECOND
     solo.ack(closed)
     assert solo.db.open, (
         "the drain's deadline had passed: the late acknowledgement is of a closed chapter"

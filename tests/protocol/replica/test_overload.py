@@ -16,8 +16,8 @@ from tests.protocol.setups import (
     lag,
     lose,
     nothing,
-    sole_members_take_cpu,
     until,
+    wait_with_lag,
     with_databases,
 )
 from tests.protocol.several import Several, only
@@ -84,17 +84,12 @@ def test_node_that_lags_runs_one_start_at_a_time() -> None:
     assert solo.answers.keys().isdisjoint(requests), "the others wait"
 
 
-@pytest.mark.parametrize(("late_deadlines", "strained"), [(1, False), (4, True)])
-@sole_members_take_cpu()
-def test_node_is_strained_by_several_late_deadlines_but_not_by_one(
-    late_deadlines: int, strained: bool
-) -> None:
-    solo = with_databases(limits.LIGHT + 1, starts=1)
-    for _ in range(late_deadlines):
-        solo.node.state.timers.set("room", "", solo.now)
-        solo.now += 10 * SECOND
-        solo.step(ip.Tick)
-    assert overload.strained(solo.node.state) == strained
+def test_node_notices_a_lag_that_comes_only_from_queries() -> None:
+    solo = with_databases(1, starts=4)
+    for _ in range(10):
+        solo.used(in_flight=1)
+        solo.now += 2 * limits.LAG_INTERVAL
+    assert overload.lags(solo.node.state)
 
 
 def test_quiet_node_forgets_its_lag() -> None:
@@ -107,33 +102,49 @@ def test_quiet_node_forgets_its_lag() -> None:
     assert len(solo.actions(fx.Start)) == 4
 
 
-@sole_members_take_cpu()
-def test_strained_node_rejects_wakes_of_a_heavy_application_and_evicts_nothing() -> None:
-    solo = some_asleep(awake=limits.LIGHT + 1, starts=1)
-    lag(solo)
-    assert solo.answers[solo.query("d0")].problem == "busy"
-    assert solo.answers[solo.query("users", "other")].problem is None
-    solo.wait(30 * SECOND)
-    assert len(asleep(solo)) == 8
-    assert solo.answers[solo.query("d0")].problem is None
+def test_burst_of_wakes_is_served_and_a_standing_queue_rejects_with_nothing_changed() -> None:
+    solo = some_asleep(awake=0, starts=1)
+    solo.hold = {fx.Start}
+    burst = [solo.query(f"d{number}") for number in range(7)]
+    late = None
+    for number in range(7):
+        solo.wait(limits.START_SHARE - MILLISECOND)
+        solo.execute(solo.release(fx.Start))
+        if number == 2:
+            late = solo.query("d7")
+    assert [solo.answers[request].problem for request in burst] == [None] * 7
+    assert solo.answers[late].problem == "busy"
+    assert [view.name for view in solo.node.view() if view.seal is not None] == ["d7"]
 
 
-def test_databases_with_one_member_never_strain_a_node() -> None:
-    solo = some_asleep(awake=40, starts=1)
-    lag(solo)
-    assert solo.answers[solo.query("d0")].problem is None
-
-
-@sole_members_take_cpu()
-def test_strained_node_serializes_creations_and_rejects_those_that_waited_too_long() -> None:
-    solo = with_databases(30, starts=4)
-    lag(solo)
+def test_node_that_lags_finishes_a_slow_wake_before_it_begins_another() -> None:
+    solo = some_asleep(awake=0, starts=1)
     solo.hold, solo.log = {fx.Start}, []
-    requested = [solo.query(name, "other") for name in "abcdefgh"]
-    solo.wait(limits.START_SHARE + SECOND // 4)
+    request = solo.query("d0")
+    solo.query("d1")
+    wait_with_lag(solo, 2 * limits.WAKE_DEADLINE)
     assert len(solo.actions(fx.Start)) == 1
-    solo.wait(limits.CREATION_WAIT - limits.START_SHARE)
-    assert solo.answers[requested[-1]].problem == "busy"
+    solo.execute(solo.release(fx.Start))
+    assert solo.answers[request].problem is None
+
+
+def test_node_that_always_lags_still_ends_a_start_that_hangs() -> None:
+    solo = some_asleep(awake=0, starts=1)
+    solo.hold = {fx.Start}
+    request = solo.query("d0")
+    wait_with_lag(solo, (limits.MOST_STRETCH + 1) * limits.WAKE_DEADLINE)
+    assert solo.answers[request].problem == "wake-timeout"
+
+
+def test_node_that_lags_finishes_a_slow_hibernation() -> None:
+    solo = with_databases(1, starts=1)
+    solo.hold = {fx.Gate}
+    solo.step(ip.PutToSleep, request=-1)
+    closed = solo.release(fx.Gate)
+    solo.hold = set()
+    wait_with_lag(solo, 2 * limits.VOTE_WINDOW)
+    solo.ack(closed)
+    assert asleep(solo) == ["d0"]
 
 
 def test_background_wakes_leave_room_for_a_wake_that_a_client_waits_for() -> None:
@@ -165,12 +176,13 @@ def test_reads_wake_databases_only_while_fewer_than_half_of_the_slots_are_in_use
 
 @pytest.mark.parametrize("exist", [True, False], ids=["wakes", "creations"])
 def test_another_application_passes_a_full_queue(exist: bool) -> None:
-    solo = with_databases(12 if exist else 0, starts=1)
+    count = limits.ROOM_WAITING + 2
+    solo = with_databases(count if exist else 0, starts=1)
     if exist:
         solo.query("users", "other")
     solo.wait(700 * SECOND)
     solo.hold = {fx.Start}
-    requested = [solo.query(f"d{number}") for number in range(12)]
+    requested = [solo.query(f"d{number}") for number in range(count)]
     assert solo.answers[requested[-1]].problem == "busy"
     assert solo.query("users", "other") not in solo.answers
     solo.execute(solo.release(fx.Start))

@@ -124,7 +124,7 @@ def test_clients_get_the_cause_of_the_failure_at_the_wake_deadline() -> None:
         (starting(), "wake-timeout", "strong read"),
         (starting(exits("port_taken"), database(hung=3)), "instance-failed", "port_taken"),
         (launches(FULL), "max-databases", "all are in use"),
-        (launches(settings(starts=0)), "busy", "wait for their start"),
+        (launches(settings(starts=0)), "busy", "other databases are starting"),
         (launches(database(readers=but(workers={1}))), "wake-timeout", "not awake"),
         (starting(ready(), database(error="past")).take(exits()), "wake-timeout", "strong read"),
     ):

@@ -14,6 +14,9 @@ from tests.protocol.led import Led
 from tests.protocol.setups import watch
 from tests.protocol.several import only
 
+STRETCH = 4
+"""The factor by which the lag in these tests lengthens timeouts."""
+
 
 def leaderless() -> Led:
     """Return a group that has just lost its leader, and whose campaigns have no effect."""
@@ -25,7 +28,7 @@ def leaderless() -> Led:
 
 def lag(world: Led) -> None:
     for peer in world.machines:
-        world.state(peer).lag = limits.LAG_COUNTED
+        world.state(peer).lag = STRETCH * limits.LAG_STEP - 1
         world.state(peer).lag_at = world.now
 
 
@@ -98,7 +101,7 @@ def test_leader_whose_node_begins_to_lag_checks_again_before_it_steps_down() -> 
         checked = {"incarnation": world.incarnation, "token": actions[-1][1].token}
         world.step("p1", ip.FollowersChecked, **checked, states=("unreachable",) * 2)
         assert isinstance(actions[-1][1], expected)
-    assert actions[1][1].timeout == limits.MOST_STRETCH * limits.RAFT_PORT_TIMEOUT
+    assert actions[1][1].timeout == STRETCH * limits.RAFT_PORT_TIMEOUT
 
 
 @patch.object(limits, "ELECTIONS_AT_ONCE", 2)

@@ -14,7 +14,6 @@ from tests.protocol.setups import (
     lag,
     message_with,
     record,
-    sole_members_take_cpu,
     until,
     with_databases,
 )
@@ -59,13 +58,9 @@ def test_R61_node_without_a_response_is_slow_only_while_it_shows_signs_of_life()
     assert kind(last + 2 * interval, connected=True) == "unresponsive"
 
 
-@sole_members_take_cpu()
 def test_R61_cpu_warning_is_one_line_and_ends_with_the_overload() -> None:
     solo = with_databases(40, starts=1)
-    solo.step(PutToSleep, request=-2, incarnation=solo.node.view()[0].incarnation)
-    solo.wait(3 * SECOND)
     lag(solo)
-    assert solo.answers[solo.query("d0")].problem == "busy"
     assert [finding.kind for finding in views.node(solo.node.state, solo.now).advice] == [
         "overloaded"
     ]

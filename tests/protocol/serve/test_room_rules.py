@@ -31,7 +31,6 @@ from tests.protocol.moments import (
     database,
     given,
     message_with,
-    node,
     plus,
     update,
 )
@@ -45,7 +44,6 @@ from tests.protocol.situations import (
     queries,
     sends,
     settings,
-    starting,
     stopping,
 )
 
@@ -99,32 +97,33 @@ def second_start(trial: Trial) -> Trial:
 
 
 @pytest.mark.parametrize(
-    ("fields", "leaves"),
+    ("fields", "outcome"),
     [
-        ({}, True),
-        ({"state": "idle"}, True),
-        ({"requested_until": ago(SECOND)}, True),
-        ({"requested_until": ago(-SECOND)}, True),
-        ({"state": "hibernating", "process__state": "stopping"}, True),
-        ({"state": "hibernating", "process__state": "stopping", "wake_pending": True}, False),
-        ({"state": "waking"}, False),
-        ({"process__state": "stopping"}, False),
-        ({"in_flight": {1: 0, 2: 1}, "requested_until": ago(SECOND)}, False),
-        ({"last_used": ago(limits.LEAST_AWAKE // 2)}, False),
-        ({"record": but(preference=Preference(1, "", 0))}, False),
+        ({}, "evicts"),
+        ({"state": "idle"}, "evicts"),
+        ({"requested_until": ago(SECOND)}, "evicts"),
+        ({"requested_until": ago(-SECOND)}, "waits"),
+        ({"state": "hibernating", "process__state": "stopping"}, "wakes"),
+        ({"state": "hibernating", "process__state": "stopping", "wake_pending": True}, "waits"),
+        ({"state": "waking"}, "waits"),
+        ({"process__state": "stopping"}, "waits"),
+        ({"in_flight": {1: 0, 2: 1}, "requested_until": ago(SECOND)}, "waits"),
+        ({"last_used": ago(limits.LEAST_AWAKE // 2)}, "waits"),
+        ({"record": but(preference=Preference(1, "", 0))}, "waits"),
     ],
 )
-def test_full_node_wakes_one_database_for_each_that_it_can_evict(
-    fields: dict[str, Any], leaves: bool
+def test_full_node_wakes_a_database_once_another_one_is_stopping(
+    fields: dict[str, Any], outcome: str
 ) -> None:
     trial = crowd(queries(), NO_PLACE, other("more1", in_flight={1: 1}), other("more2", **fields))
-    assert ("WakeIntent" in trial.emitted) == leaves
-    assert trial.take(queries(8, "more0")).first(fx.ExtendWake).full.startswith("max_databases")
+    assert ("WakeIntent" in trial.emitted) == (outcome == "wakes")
+    assert trial.take(queries(8, "more0")).first(fx.ExtendWake).shortage == "max-databases"
+    assert chosen(trial, "eviction requested") == (["more2"] if outcome == "evicts" else [])
 
 
 def test_start_that_waits_for_a_slot_counts_against_the_next_request() -> None:
     trial = crowd(queries(), NO_PLACE, other("more1", in_flight={1: 1}))
-    assert trial.take(queries(8, "more0")).first(fx.ExtendWake).full.startswith("max_databases")
+    assert trial.take(queries(8, "more0")).first(fx.ExtendWake).detail.startswith("max_databases")
 
 
 def test_R68_database_wakes_if_it_still_holds_its_slot_or_its_node_is_decommissioning() -> None:
@@ -158,16 +157,16 @@ def test_node_evicts_no_more_databases_than_clients_need() -> None:
         )
 
 
-@pytest.mark.parametrize(
-    ("sought", "order"), [(True, ["users", "more0"]), (False, ["more0", "users"])]
-)
-def test_starts_run_in_turn_and_those_requested_by_clients_go_first(
-    sought: bool, order: list[str]
-) -> None:
+def test_starts_that_another_node_has_admitted_do_not_wait_for_each_other() -> None:
+    trial = second_start(crowd(CALLED, settings(starts=1)))
+    assert [start.internal for start in actions(trial, fx.Start)] == ["myapp_more0"]
+
+
+def test_start_without_a_client_waits_for_one_that_has_a_client() -> None:
     trial = second_start(
-        crowd(CALLED, settings(starts=0)).take(passes("room"), database(requested=sought))
+        crowd(CALLED, settings(starts=0)).take(passes("room"), database(requested=False))
     )
-    for timer, name in zip(("room", "start"), order, strict=True):
+    for timer, name in (("room", "more0"), ("start", "users")):
         trial.take(passes(timer), settings(starts=1))
         assert [start.internal for start in actions(trial, fx.Start)] == [f"myapp_{name}"]
         assert trial.due("start") == limits.START_SHARE
@@ -178,16 +177,14 @@ def test_start_that_exceeds_its_time_share_frees_only_its_own_turn() -> None:
     assert len(trial.take(passes("start")).state.starting) == 1
 
 
-def test_only_starts_that_clients_wait_for_fill_the_start_queue() -> None:
-    held = {"process__state": "starting", "queued": starting().first(fx.Start)}
-    queue = [other(f"more{n}", state="waking", requested=True, **held) for n in range(3)]
-    crowded = both(queries(), *queue, settings(starts=1), node(starting={"another"}))
-    assert crowd(crowded).first(fx.Answer).problem == "busy"
+def test_only_recent_starts_that_clients_wait_for_delay_a_wake() -> None:
+    waking = other("more0", state="waking", requested=True, waiters=[9], woken_at=ago(0))
+    crowded = both(queries(), waking, settings(starts=1))
+    assert crowd(crowded).first(fx.ExtendWake).shortage == "busy"
     for relief in (
-        node(starting=set()),
         other("more0", requested=False),
-        other("more0", process__state="requesting", queued=None),
-        other("more0", queued=None),
+        other("more0", waiters=[]),
+        other("more0", woken_at=ago(limits.START_SHARE)),
     ):
         assert "WakeIntent" in crowd(crowded, relief).emitted
 
@@ -234,4 +231,4 @@ def test_R68_offer_needs_a_free_slot_and_occupies_it() -> None:
     for why in (DECOMMISSIONING, FULL):
         assert asleep(REQUEST, why).first(ms.CreateResponse).offer is None
     trial = asleep(REQUEST, settings(max_databases=1)).take(queries())
-    assert trial.first(fx.ExtendWake).full.startswith("max_databases")
+    assert trial.first(fx.ExtendWake).detail.startswith("max_databases")

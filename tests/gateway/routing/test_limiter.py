@@ -1,0 +1,113 @@
+"""A worker serves few databases at a time while its node lags, and any number otherwise."""
+
+from __future__ import annotations
+
+import asyncio
+from unittest.mock import patch
+
+from protocol.limits import SECOND
+from protocol.workers import LeaseGranted
+from runtime.gateway.routing.limiter import BURST_S, SLOTS_PER_CORE, STANDING_WAIT_S, Limiter
+from runtime.machine import cores
+from runtime.requests.calls import Call, Caller
+from runtime.requests.problems import ApiError
+from runtime.sql.leases import WAIT_S, Leases
+from tests.gateway.routing.slow_node import SlowNode
+
+PROMPT_S = 0.0002
+LAGGING_S = 0.02
+TIMEOUT_S = 30
+
+
+class Worker:
+    """A limiter for one core, and the requests that are planned for it."""
+
+    def __init__(self, round_trip_s: float) -> None:
+        self.node = SlowNode(round_trip_s)
+        with patch.object(cores, "usable", lambda: 1):
+            self.limiter = Limiter(self.node.lag)
+        self.tasks: list[asyncio.Task[float | str]] = []
+
+    def request(
+        self, name: str, at: float = 0, takes: float = 0.1, app: str = "shop"
+    ) -> asyncio.Task[float | str]:
+        """Plan a request. Its result is the time that it has waited, or the type of its error."""
+
+        async def run() -> float | str:
+            await asyncio.sleep(at)
+            call = Call(Caller(app), "", "", b"", TIMEOUT_S, at + TIMEOUT_S)
+            try:
+                slot = await self.limiter.acquire(call, name)
+            except ApiError as problem:
+                return problem.type
+            waited = self.node.now - at
+            await asyncio.sleep(takes)
+            self.limiter.release(slot)
+            return waited
+
+        self.tasks.append(self.node.create_task(run()))
+        return self.tasks[-1]
+
+    def run(self) -> None:
+        self.node.run(asyncio.wait(self.tasks))
+
+
+def test_long_statements_keep_nobody_waiting_on_a_prompt_node() -> None:
+    worker = Worker(PROMPT_S)
+    for number in range(20):
+        worker.request(f"long{number}", takes=10)
+    quiet = worker.request("quiet", at=0.3)
+    worker.run()
+    assert quiet.result() < 0.001
+
+
+def test_burst_on_a_node_that_lags_is_served_completely_a_few_databases_at_a_time() -> None:
+    worker = Worker(LAGGING_S)
+    burst = [worker.request(f"d{number}") for number in range(80)]
+    worker.run()
+    waits = sorted(request.result() for request in burst)
+    assert waits[-1] > BURST_S + STANDING_WAIT_S
+    gaps = [later - wait for wait, later in zip(waits, waits[SLOTS_PER_CORE:], strict=False)]
+    assert min(gaps) >= 0.1
+    assert gaps[-1] > 0.25, "a slot cools down after its request"
+
+
+def test_requests_of_one_database_share_a_slot() -> None:
+    worker = Worker(LAGGING_S)
+    for number in range(10):
+        worker.request(f"d{number}")
+    together = [worker.request("busy", at=0.01) for _ in range(100)]
+    worker.run()
+    assert len({request.result() for request in together}) == 1
+
+
+def test_overload_is_rejected_early_spares_other_applications_and_ends_with_its_load() -> None:
+    worker = Worker(LAGGING_S)
+    flood = [worker.request(f"d{number}", at=number / 30) for number in range(30 * 30)]
+    other = worker.request("d0", at=25, app="other")
+    afterwards = worker.request("d0", at=31 + STANDING_WAIT_S)
+    worker.run()
+    served = [request.result() for request in flood[-300:] if request.result() != "busy"]
+    assert 50 < len(served) < 100
+    assert max(served) < STANDING_WAIT_S + 0.05
+    assert other.result() < 0.7
+    assert afterwards.result() < 0.001
+
+
+def test_cancelled_request_does_not_block_the_queue() -> None:
+    worker = Worker(LAGGING_S)
+    *earlier, last = (worker.request(f"d{number}", at=number / 1e6) for number in range(50))
+    for request in earlier[SLOTS_PER_CORE:]:
+        worker.node.call_later(0.01, request.cancel)
+    worker.run()
+    assert last.result() < 0.3
+
+
+def test_read_waits_longer_for_the_lease_of_a_node_that_lags() -> None:
+    async def story(node: SlowNode, *, is_granted: bool) -> None:
+        leases = Leases(lambda _frame: None, node.time, node.lag)
+        node.call_later(2 * WAIT_S, leases.grant, LeaseGranted(SECOND, ("d",)))
+        assert await leases.wait("d", 0) == is_granted
+
+    for node, is_granted in ((SlowNode(PROMPT_S), False), (SlowNode(0.1), True)):
+        node.run(story(node, is_granted=is_granted))
