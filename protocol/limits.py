@@ -169,7 +169,7 @@ CAMPAIGN_CHECK: Final = PRE_VOTE_WINDOW // 2
 """A candidate that has not won after this time checks whether its supporters have voted."""
 ELECTION_DOUBLINGS: Final = 3
 """How often the timeouts of an election may double, for failures and for lag together."""
-ELECTIONS_AT_ONCE: Final = 16
+ELECTIONS_AT_ONCE: Final = 8
 """A node that lags is the candidate of at most this many failovers at a time. Each spends most of
 its time waiting for the check of the old leader."""
 RAFT_PORT_TIMEOUT: Final = 1 * SECOND

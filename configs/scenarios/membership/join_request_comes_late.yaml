@@ -12,7 +12,7 @@ workload:
 faults:
   - {wipe: databases, node: n3, at: 8s, back: 1s}
   - {hold: in, node: n2, source: n3, at: 8500ms, for: 20s}
-  - {pause: rqlited, node: n1, database: shop/orders, at: 19s, for: 12s}
+  - {kill: rqlited, node: n1, at: 19s}
 expect:
   - {seen: election started, node: n2, after: 19s, at: 28s}
   - {seen: copy complete, node: n3, at: 20s}
