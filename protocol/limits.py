@@ -186,6 +186,8 @@ same node."""
 # These constants concern pauses (P81) and leases (P80).
 PAUSE_RETRY: Final = 1 * SECOND
 """A pause that was not possible is tried again after this time."""
+RECHECK_INTERVAL: Final = 30 * MILLISECOND
+"""The time between the checks of two databases' followers, when their node has come back."""
 LEASE_PROMISE: Final = 400 * MILLISECOND
 """A member that vouches for its leader supports no other candidate for this long."""
 READ_LEASE: Final = 350 * MILLISECOND
@@ -327,21 +329,21 @@ SLEEP_ORDER: Final = 8 * SECOND
 """How long an operator's request to sleep is valid. An attempt takes up to two seconds, and the
 first one can fail, for example on an epoch that a restarted member has fenced."""
 LAG_STEP: Final = 8 * MILLISECOND
-"""A node halves its concurrent starts for each such time by which it handles its deadlines late on
-average."""
-MOST_STRETCH: Final = 16
-"""A node that lags waits up to this many times as long before it suspects a failure."""
+"""For each such time by which a node handles its deadlines late on average, it halves its
+concurrent starts, and adds their usual length to its timeouts."""
 LAG_HALF_LIFE: Final = 1 * SECOND
 """That average is halved for each such time without a deadline."""
 LAG: Final = 25 * MILLISECOND
-"""A node that handles its deadlines this late on average reports that it is overloaded."""
+"""A node that handles its deadlines this late on average is overloaded, if work waits."""
 LAG_INTERVAL: Final = 100 * MILLISECOND
 """The time between two deadlines that measure the lag, while many databases are in use."""
 LAG_OF: Final = 16
 """The average delay is taken over about this many deadlines."""
-LAG_COUNTED: Final = 150 * MILLISECOND
-"""A single delay counts for at most this much in the average, so that one pause of the machine does
-not look like an overload."""
+LAG_COUNTED: Final = 120 * MILLISECOND
+"""The upper limit of that average. A first delay counts for at most this much too, so that one
+pause of the machine does not look like an overload."""
+MOST_STRETCH: Final = 1 + LAG_COUNTED // LAG_STEP
+"""A node that lags waits up to this many times as long before it suspects a failure."""
 RESTART_BACKOFF: Final = 200 * MILLISECOND
 RESTART_BACKOFF_MAX: Final = 10 * SECOND
 MIN_HEALTHY_UPTIME: Final = 5 * SECOND
@@ -397,6 +399,7 @@ assert OFFER_WINDOW + CREATION_RETRY < CREATION_DEADLINE
 assert OFFER_WINDOW + REBUILD_WINDOW <= OFFERED_SPACE
 assert BURST < STANDING_WAIT, "or a standing queue would be taken for a new burst"
 assert MOST_STRETCH * CURRENT_TIMEOUT < CURRENT_LONGEST
+assert LAG_COUNTED // LAG_OF < LAG_STEP
 assert WAKE_REPEAT < WAKE_DEADLINE
 assert READ_LEASE < LEASE_PROMISE < min(SUPPORT_BINDS, LEASE)
 assert DRAIN_WINDOW < VOTE_WINDOW

@@ -83,6 +83,8 @@ TIMER_WORK: Final = 100
 STEP_WORK: Final = 4 * MILLISECOND
 """The CPU time that a node needs for one input, including libp2p and the effects of the step. A
 wake and a sleep cost three nodes 380 ms for 100 inputs."""
+REPORT_WORK: Final = 500
+"""The CPU time that a node needs for a worker's report of use, or its request for a lease."""
 QUERY_WORK: Final = 1 * MILLISECOND
 """The CPU time that a gateway worker needs for one query. A real query takes 0.3 ms if there are
 many, and 2 ms if it comes alone."""
@@ -162,6 +164,11 @@ LEASE_REPEAT: Final = 25 * MILLISECOND
 """The worker repeats that request after this time, and then at doubling intervals."""
 LEASE_WAIT: Final = 500 * MILLISECOND
 """A read that has waited this long for a lease goes through the log."""
+MOST_LAG: Final = 300 * MILLISECOND
+ROUND_TRIPS: Final = 50
+LEASE_LAGS: Final = 10
+"""A worker's timeouts last at least ``ROUND_TRIPS`` times its node's lag, which counts up to
+``MOST_LAG``. It repeats the request for a lease ``LEASE_LAGS`` times that lag later."""
 
 # Clients and the network between machines.
 TO_GATEWAY: Final[Range] = (50, 150)

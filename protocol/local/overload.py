@@ -17,15 +17,18 @@ from protocol.wire.messages import Shortage
 CROWDED: Final = "other databases are starting on this node: retry later"
 
 
-def note_lateness(state: NodeState, now: int) -> None:
-    """Update the lag, if a deadline is due."""
+def note_lateness(state: NodeState, previous: int, now: int) -> None:
+    """Update the lag, if a deadline is due. ``previous`` is the time of the last step."""
     deadline = state.timers.deadline
-    if deadline is None or now < deadline:
+    # A timer without a delay expires within the driver's batch, however late that batch is.
+    if deadline is None or not previous < deadline <= now:
         return
     # A quiet node has few deadlines, so its average also has to fall with time.
     state.lag >>= max(0, deadline - state.lag_at) // limits.LAG_HALF_LIFE
     state.lag_at = now
-    state.lag += (min(now - deadline, limits.LAG_COUNTED) - state.lag) // limits.LAG_OF
+    # A very slow node has few too, so a delay counts for more if it confirms earlier ones.
+    counted = min(now - deadline, max(limits.LAG_COUNTED, limits.LAG_OF * state.lag))
+    state.lag = min(state.lag + (counted - state.lag) // limits.LAG_OF, limits.LAG_COUNTED)
 
 
 def keep_measuring(turn: Turn) -> None:
@@ -46,8 +49,8 @@ def lags(state: NodeState) -> bool:
 def stretched(state: NodeState, timeout: int) -> int:
     """Return a timeout whose expiry causes work, lengthened by this node's own lag (µs). A slow
     node must not take its own slowness for another's failure (Lifeguard, Dadgar and others 2018).
-    The factor is bounded, so that a node that always lags still notices failures."""
-    return timeout * min(1 + state.lag // limits.LAG_STEP, limits.MOST_STRETCH)
+    The lag is bounded, so that a node that always lags still notices failures."""
+    return timeout * (1 + state.lag // limits.LAG_STEP)
 
 
 def start_slots(state: NodeState) -> int:

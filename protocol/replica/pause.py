@@ -160,12 +160,16 @@ def _why_deposed(replica: Replica, followers: dict[Peer, FollowerState]) -> str:
 
 
 def on_heartbeat(turn: Turn, sender: Peer) -> None:
-    """Check again whether this peer's members are reachable, and need what they have missed."""
+    """Check again whether this peer's members are reachable, and need what they have missed. The
+    checks are spread out, because each takes new connections, and may resume its leader."""
+    delay = 0
     for incarnation in sorted(turn.state.awake):
         replica = turn.state.replicas[incarnation]
         leadership = _leadership(replica)
         if leadership is not None and leadership.followers.get(sender) == "unreachable":
-            check_followers(turn, replica)
+            if not turn.state.timers.is_set("followers", incarnation):
+                turn.after("followers", incarnation, delay)
+            delay += limits.RECHECK_INTERVAL
 
 
 def review(turn: Turn) -> None:

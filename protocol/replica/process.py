@@ -48,7 +48,7 @@ def fire(turn: Turn, replica: Replica, event: str) -> None:
     else:
         replica.process.election = None
         replica.process.unused_since = 0
-        for kind in ("election", "transfer", "pause"):
+        for kind in ("election", "transfer", "pause", "followers"):
             turn.cancel(kind, incarnation)
         archive.on_process_ended(turn, replica)
     if replica.process.state != "starting":

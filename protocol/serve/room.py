@@ -13,7 +13,6 @@ from collections.abc import Sequence
 from protocol import limits
 from protocol.effects import ExtendWake
 from protocol.ids import derived
-from protocol.local import overload
 from protocol.state.node import NodeState, RoomWait
 from protocol.state.replica import Replica
 from protocol.turn import Turn
@@ -46,7 +45,7 @@ def _deadline(turn: Turn, app: str, shortage: Shortage) -> int:
     late without serving more of them."""
     longest = turn.state.config.room_deadline
     is_standing = any(turn.now >= wait.since + limits.BURST for wait in _queued(turn.state, app))
-    if is_standing and (shortage == "busy" or overload.lags(turn.state)):
+    if is_standing and (shortage == "busy" or turn.state.lag >= limits.LAG):
         return turn.now + min(longest, limits.STANDING_WAIT)
     return turn.now + longest
 

@@ -46,6 +46,11 @@ class Gateway(ABC):
         self._up_at = 0
         self._held: list[tuple[Callable[..., None], tuple[Any, ...]]] = []
 
+    @property
+    @abstractmethod
+    def lag(self) -> int:
+        """How slow this worker's node is (µs). It is 0 without ``full_costs``."""
+
     def notify_node(self, kind: type, *fields: object) -> None:
         at = self._up_at = max(
             self._up_at, self._schedule.now + between(self._rng, timings.CHANNEL)

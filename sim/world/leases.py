@@ -31,6 +31,10 @@ class Leases:
         self._clock = clock
         self._leases: dict[str, Lease] = {}
 
+    @property
+    def _interval(self) -> int:
+        return timings.LEASE_REPEAT + timings.LEASE_LAGS * self._worker.lag
+
     def grant(self, granted: LeaseGranted) -> None:
         for incarnation in granted.incarnations:
             lease = self._leases.setdefault(incarnation, Lease())
@@ -74,17 +78,18 @@ class Leases:
             return
         lease.waiting[then] = self._clock()
         if len(lease.waiting) == 1:
-            self._worker.later(timings.LEASE_REPEAT, self._repeat, incarnation, lease)
+            self._worker.later(self._interval, self._repeat, incarnation, lease)
 
     def _repeat(self, incarnation: str, lease: Lease) -> None:
         """Request the lease again, at doubling intervals, or give up."""
         if not lease.waiting:
             return
         waited = self._clock() - min(lease.waiting.values())
-        if waited >= timings.LEASE_WAIT:
+        timeout = max(timings.LEASE_WAIT, timings.ROUND_TRIPS * self._worker.lag)
+        if waited >= timeout:
             lease.has_failed = True
             self._release(lease)
             return
         self._worker.notify_node(LeaseWanted, incarnation, True)
-        delay = min(waited + timings.LEASE_REPEAT, timings.LEASE_WAIT - waited)
+        delay = min(waited + self._interval, timeout - waited)
         self._worker.later(delay, self._repeat, incarnation, lease)

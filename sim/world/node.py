@@ -15,6 +15,7 @@ from attrs import evolve
 from protocol import inputs
 from protocol.effects import NOTHING, Effects
 from protocol.node import Node
+from protocol.workers import LeaseWanted
 from sim import timings
 from sim.schedule import Call
 from sim.streams import between
@@ -27,6 +28,8 @@ from sim.world.worker import Worker
 
 ASLEEP_AFTER: Final = ("hibernated", "wake failed", "asleep after the others")
 """After these decisions a database may be asleep on this node."""
+REPORTS: Final = (inputs.Used, LeaseWanted)
+"""The inputs that come with every query, and that need neither the network nor a process."""
 NOTED: Final = frozenset(
     (
         inputs.DatabaseRequest,
@@ -68,8 +71,10 @@ class NodeProcess:
         self._rng = machine.streams["node"]
         self._timers = self.engine.state.timers
         self._queue: deque[tuple[type, tuple[Any, ...]]] = deque()
-        self._backlog: list[tuple[Call, tuple[object, ...]]] = []
+        self._backlog: list[tuple[int, Call, tuple[object, ...]]] = []
         """With ``full_costs``, the inputs and ticks that wait for CPU time."""
+        self._iteration_began = 0
+        self._last_iteration = 0
         self._committing = False
         self._stepping = False
         self._own_clock = bool(machine.settings.offset or machine.settings.drift)
@@ -85,14 +90,15 @@ class NodeProcess:
     def feed(self, kind: type, *fields: Any) -> None:
         """Queue an input. Its ``now`` is set when the engine steps it."""
         if self.alive:
-            self._work(self._take, kind, fields)
+            work = timings.REPORT_WORK if kind in REPORTS else timings.STEP_WORK
+            self._work(work, self._take, kind, fields)
 
-    def _work(self, call: Call, *arguments: object) -> None:
-        """Call ``call(*arguments)`` after the CPU time of one step."""
+    def _work(self, work: int, call: Call, *arguments: object) -> None:
+        """Call ``call(*arguments)`` after ``work`` µs of CPU time."""
         if not self.machine.host.full_costs:
-            self.machine.host.run(self, timings.STEP_WORK, call, *arguments)
+            self.machine.host.run(self, work, call, *arguments)
             return
-        self._backlog.append((call, arguments))
+        self._backlog.append((work, call, arguments))
         if len(self._backlog) == 1:
             self._begin_iteration()
 
@@ -101,14 +107,23 @@ class NodeProcess:
         stepped after each input, its timers would overtake the backlog, and it would measure
         hardly any lag while its messages wait for seconds."""
         count = len(self._backlog)
-        self.machine.host.run(self, count * timings.STEP_WORK, self._end_iteration, count)
+        self._iteration_began = self._schedule.now
+        total = sum(work for work, _, _ in self._backlog)
+        self.machine.host.run(self, total, self._end_iteration, count)
 
     def _end_iteration(self, count: int) -> None:
-        for call, arguments in self._backlog[:count]:
+        self._last_iteration = self._schedule.now - self._iteration_began
+        for _, call, arguments in self._backlog[:count]:
             call(*arguments)
         del self._backlog[:count]
         if self._backlog:
             self._begin_iteration()
+
+    @property
+    def lag(self) -> int:
+        """The time of one iteration, which a real worker measures as a round trip (µs)."""
+        current = self._schedule.now - self._iteration_began if self._backlog else 0
+        return min(max(self._last_iteration, current), timings.MOST_LAG)
 
     def _take(self, kind: type, fields: tuple[Any, ...]) -> None:
         if not self.alive:
@@ -223,7 +238,7 @@ class NodeProcess:
     def _tick(self, at: int) -> None:
         if self._tick_at == at:
             self._tick_at = None
-            self._work(self._pump)
+            self._work(timings.STEP_WORK, self._pump)
 
     # Durability.
 

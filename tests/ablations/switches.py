@@ -89,8 +89,8 @@ def handle_before_expiring() -> Generator[None]:
         ticking.append(type(given) is Tick)
         return step(engine, given)
 
-    def expired_by_tick(timers: Timers, now: int) -> Name | None:
-        return expired(timers, now) if ticking[-1] else None
+    def expired_by_tick(timers: Timers, now: int, stretch: int) -> Name | None:
+        return expired(timers, now, stretch) if ticking[-1] else None
 
     with (
         patch.object(Timers, "expired", expired_by_tick),
@@ -200,7 +200,7 @@ def end_any_sleep(turn: Turn, sender: str, message: WakeIntent) -> None:
 
 def one_intent_each(turn: Turn, record: Record, request: int) -> None:
     seeking = turn.state.seeking.setdefault(
-        record.incarnation, Seeking(turn.now + limits.WAKE_DEADLINE)
+        record.incarnation, Seeking(turn.now, turn.now + limits.WAKE_DEADLINE)
     )
     seeking.waiters.append(request)
     routing._seek_on(turn, record, seeking)  # pyright: ignore[reportPrivateUsage]
@@ -319,7 +319,7 @@ def zero(*_: object) -> int:
     return 0
 
 
-def nothing(*_: object) -> None:
+def nothing(*_: object, **__: object) -> None:
     return None
 
 

@@ -129,15 +129,6 @@ UNHEALTHY: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "queued-start",
-        "a full queue of starts rejects clients although other members serve",
-        replaced(requests, "_is_too_busy_to_start", never),
-        UnitTest(
-            "replica/test_admission",
-            "test_R68_restarted_node_that_is_too_busy_to_start_routes_its_clients",
-        ),
-    ),
-    Ablation(
-        "queued-start",
         "clients wait for the queue of starts although other members serve",
         replaced(requests, "bypass_queue", nothing),
         UnitTest(

@@ -157,8 +157,8 @@ def wait_with_lag(solo: Solo, time: int) -> None:
     """Let time pass on a node that handles each of its deadlines late."""
     until = solo.now + time
     while solo.now < until:
-        solo.node.state.timers.set("lag", "", solo.now)
-        solo.now += LAG_COUNTED
+        solo.node.state.timers.set("lag", "", solo.now + 1)
+        solo.now += 2 * LAG_COUNTED
         solo.step(ip.Tick)
 
 

@@ -4,7 +4,8 @@ story: |
   beside 120 reads of ten busy ones. They get twice that load for a minute, and then four times. In
   both minutes they should serve 24 of the writes, which is 0.8 of their capacity, and 95 % of the
   reads. Every wake that has begun should finish. Then the load falls to half the capacity, and
-  after 20 s no query should fail.
+  after 20 s no query should fail. In the overload a wake takes 5 s on this core, so with its wait
+  in the queue a write gets 15 s.
 seed: 2
 lasts: 250s
 nodes:
@@ -35,10 +36,10 @@ workload:
   - {database: old/d, among: 1000, writes: 1, at: 188s, until: 239.9s, every: 12s, node: n3}
 expect:
   - {answered: 228, database: old/busy, among: 10, after: 60s, at: 119.9s, within: 8s}
-  - {answered: 24, database: old/d, among: 1000, after: 60s, at: 119.9s, within: 8s}
+  - {answered: 24, database: old/d, among: 1000, after: 60s, at: 119.9s, within: 15s}
   - {seen: woken, after: 70s, at: 120s}
   - {answered: 456, database: old/busy, among: 10, after: 120s, at: 179.9s, within: 8s}
-  - {answered: 24, database: old/d, among: 1000, after: 120s, at: 179.9s, within: 8s}
+  - {answered: 24, database: old/d, among: 1000, after: 120s, at: 179.9s, within: 15s}
   - {seen: woken, after: 130s, at: 180s}
   - {never: wake failed}
   - {answered: all, after: 200s, within: 8s}

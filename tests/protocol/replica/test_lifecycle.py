@@ -495,8 +495,8 @@ def test_P7_deadlines_expire_before_the_input_is_handled() -> None:
     solo.held.clear()
     solo.wait(3 * SECOND)
     closed = solo.release(fx.Gate)
-    # The paused node's next input is the acknowledgement itself. Its lag doubles the timeout.
-    solo.now += 2 * DRAIN_WINDOW + SECOND
+    # The paused node's next input is the acknowledgement itself.
+    solo.now += DRAIN_WINDOW + SECOND
     solo.ack(closed)
     assert solo.db.open, (
         "the drain's deadline had passed: the late acknowledgement is of a closed chapter"
