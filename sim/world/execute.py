@@ -135,8 +135,10 @@ class Executor:
             deadline = self._schedule.now + action.deadline - self.machine.clock()
             # A second process under the leader's peer id says that it does not lead (P63).
             has_twin = any(site.duplicated for site in self.machine.sites.values())
-            leader = (rqlited.known_leader or "").partition(".")[0]
-            transfer = has_twin or leader in self._node.engine.state.unhealthy
+            # A successor may replace an unhealthy leader of which it has not heard yet.
+            leader = rqlited.group.leader if rqlited.group is not None else None
+            peer = leader.start.node_id.partition(".")[0] if leader is not None else ""
+            transfer = has_twin or peer in self._node.engine.state.unhealthy
             rqlited.use()
             self._pauses.campaign(action, rqlited, deadline, transfer=transfer)
 
