@@ -108,7 +108,7 @@ OVERLOAD: Final[tuple[Ablation, ...]] = (
         "rejoin-slot",
         "a start that no client has requested waits behind all others",
         replaced(admission, "_urgent", requested),
-        "restart_of_a_full_node",
+        UnitTest("serve/test_room_rules", "test_start_without_a_client_evicts_after_a_delay"),
     ),
     Ablation(
         "crossed-wakes",

@@ -114,7 +114,12 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         off.replaced(replica_status, "send", off.nothing),
         "commit_then_death",
     ),
-    Ablation("P2", "all try again at one moment", off.at_one_moment, "both_record_the_wake"),
+    Ablation(
+        "P2",
+        "all try again at one moment",
+        off.at_one_moment,
+        UnitTest("hibernate/test_wake_rules", "test_P2_members_try_to_record_a_wake_in_rank_order"),
+    ),
     Ablation(
         "P5",
         "each coordinator signs the creation that it resumes",

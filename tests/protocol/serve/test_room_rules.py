@@ -172,6 +172,12 @@ def test_start_without_a_client_waits_for_one_that_has_a_client() -> None:
         assert trial.due("start") == limits.START_SHARE
 
 
+def test_start_without_a_client_evicts_after_a_delay() -> None:
+    for waited, evicts in ((0, False), (limits.START_SHARE, True)):
+        trial = waiting(NO_PLACE, database(requested=False, woken_at=ago(waited)))
+        assert ("eviction requested" in trial.emitted) == evicts
+
+
 def test_start_that_exceeds_its_time_share_frees_only_its_own_turn() -> None:
     trial = second_start(crowd(CALLED))
     assert len(trial.take(passes("start")).state.starting) == 1
