@@ -230,7 +230,7 @@ async def campaign(run: Run, deadline: float, leaders_seen: int) -> bool:
 async def have_voted(run: Run, addresses: Sequence[str]) -> bool:
     """Return whether this candidate can expect no further vote from the members at these Raft
     addresses. Raft handles one RPC at a time, so a member that reports the candidate's term has
-    already given or refused its vote. A closed port counts as a refusal, unlike a slow one."""
+    already given or refused its vote. A closed port means no vote, unlike a slow one."""
     with trio.move_on_after(_RESPONSE_TIMEOUT):
         try:
             terms = [(await _report_of(run, address))[0] for address in addresses]
