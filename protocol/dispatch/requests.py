@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Container
-from functools import cache
+from functools import cache, partial
 from typing import Literal
 
 from protocol import limits
@@ -128,15 +128,15 @@ def on_slot_poll(turn: Turn, _key: str) -> None:
     """Retry the first queued request that can proceed, reject those that are overdue, and make room
     for the others. The next request is retried in the same step, once the messages of the first
     have taken its slot."""
-    may_start = cache(lambda app: admission.start_error(turn, app) is None)
-    has_cpu = cache(lambda app: overload.shortage(turn, app) is None)
+    local_error = cache(partial(admission.start_error, turn))
+    remote_error = cache(partial(overload.shortage, turn))
     starts_here = defaultdict[str, set[str]](set)
     for request, wait in room.queue(turn.state):
         need = _need(turn, wait)
         if (
             need == "nothing"
-            or (need == "local start" and may_start(wait.app))
-            or (need == "remote start" and has_cpu(wait.app))
+            or (need == "local start" and local_error(wait.app) is None)
+            or (need == "remote start" and remote_error(wait.app) is None)
         ):
             wait.queued = False
             turn.after("slot", "", 0)

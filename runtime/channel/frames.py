@@ -149,6 +149,14 @@ class Gate:
 
 
 @frozen
+class Restarting:
+    """The rqlited of this database has exited, and the next one is about to rebuild its files. A
+    query that is still in flight must not open them."""
+
+    incarnation: str
+
+
+@frozen
 class NewLeader:
     """The Raft group of this database has another leader, or the local rqlited has lost its leader.
     That rqlited may have forwarded queries to the previous leader, which may never answer them."""
@@ -446,6 +454,7 @@ ToWorker = (
     | Leave
     | Gate
     | NewLeader
+    | Restarting
     | LeaseGranted
     | SnapshotPending
     | Hold

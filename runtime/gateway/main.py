@@ -53,6 +53,7 @@ from runtime.channel.frames import (
     NewCertificate,
     NewLeader,
     Operated,
+    Restarting,
     SealedReplica,
     SetsLoaded,
     ShortOfDisk,
@@ -395,6 +396,8 @@ class Worker:
                     parts.router.opened(frame)
                     parts.queues.opened(frame.app, frame.name)
                     self._set_url(frame.incarnation, frame.url)
+            case Restarting():
+                parts.router.restarting(frame.incarnation)
             case NewLeader():
                 parts.gates.leases.end(frame.incarnation)
                 if url := self._urls.get(frame.incarnation):

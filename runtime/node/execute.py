@@ -256,6 +256,8 @@ class Executor:
         place = self._directories.replica(action.internal, action.incarnation)
         # Record the start at once, before the next action reads the state of the sealed file.
         self._sealed_files.begins(place, self._supervisor.spare)
+        if action.incarnation in self._served:
+            self._gateway.send(None, frames.Restarting(action.incarnation))
         self._scheduled.add(action.run)
         self._processes.start_soon(
             self._run, action, name=f"rqlited {action.internal} run {action.run}"

@@ -58,6 +58,9 @@ class Source:
     paths: tuple[str, ...]
     cached: bool = True
     """A sandbox may keep them open for the next request."""
+    is_replaced: bool = False
+    """The paths may name other files by now. An rqlited that starts puts its last snapshot there,
+    which lacks acknowledged writes."""
 
     @classmethod
     def running(cls, file: str, run: int) -> Source:
@@ -68,6 +71,10 @@ class Source:
     def empty(cls, app: str, name: str) -> Source:
         """Return the source that stands in for a database that does not exist."""
         return cls(f"empty {app}/{name}", (), cached=False)
+
+
+def _restarted() -> Retry:
+    return Retry(ApiError("unavailable", "the database's replica has restarted: retry"))
 
 
 class Crashed(Exception):
@@ -130,10 +137,10 @@ class Sandbox:
                     # A disk that hangs must not stop the worker.
                     async with asyncio.timeout_at(deadline):
                         await loop.run_in_executor(None, self._give, paths)
+                    if self.source.is_replaced:
+                        raise _restarted()
                 elif reply.status == "lost":
-                    raise Retry(
-                        ApiError("unavailable", "the database's replica has restarted: retry")
-                    )
+                    raise _restarted()
                 elif reply.status != "stage":
                     if not 0 < len(reply.outcomes) <= len(job.requests):
                         raise Ended
@@ -284,8 +291,10 @@ class Sandboxes:
         sandbox.pool.release(account.tenant)
 
     def forget(self, source: Source) -> None:
-        """Have all sandboxes close these files. Deleted ones would keep their space on the disk."""
+        """Have all sandboxes close these files, and open them no more. Deleted ones would keep
+        their space on the disk."""
         source.cached = False
+        source.is_replaced = True
         self._processes.forget(source.name)
 
     async def end(self) -> None:

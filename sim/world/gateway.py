@@ -35,6 +35,8 @@ class Gateway(ABC):
         self.leased = True
         """Whether a message from the node has arrived within the lease. Without a lease the worker
         admits no query, because nobody could close an open gate."""
+        self.lag: Callable[[], int] = lambda: 0
+        """Returns how slow this worker's node is (µs). That is 0 without ``full_costs``."""
         self.keys: dict[bytes, bool] = {}
         """SHA-256 of each API key that the worker knows → whether the key is still valid."""
         self.trusted: tuple[bytes, ...] = ()
@@ -45,11 +47,6 @@ class Gateway(ABC):
         self._feed = feed
         self._up_at = 0
         self._held: list[tuple[Callable[..., None], tuple[Any, ...]]] = []
-
-    @property
-    @abstractmethod
-    def lag(self) -> int:
-        """How slow this worker's node is (µs). It is 0 without ``full_costs``."""
 
     def notify_node(self, kind: type, *fields: object) -> None:
         at = self._up_at = max(

@@ -33,7 +33,7 @@ class Leases:
 
     @property
     def _interval(self) -> int:
-        return timings.LEASE_REPEAT + timings.LEASE_LAGS * self._worker.lag
+        return timings.LEASE_REPEAT + timings.LEASE_LAGS * self._worker.lag()
 
     def grant(self, granted: LeaseGranted) -> None:
         for incarnation in granted.incarnations:
@@ -85,7 +85,7 @@ class Leases:
         if not lease.waiting:
             return
         waited = self._clock() - min(lease.waiting.values())
-        timeout = max(timings.LEASE_WAIT, timings.ROUND_TRIPS * self._worker.lag)
+        timeout = max(timings.LEASE_WAIT, timings.ROUND_TRIPS * self._worker.lag())
         if waited >= timeout:
             lease.has_failed = True
             self._release(lease)

@@ -119,9 +119,8 @@ class NodeProcess:
         if self._backlog:
             self._begin_iteration()
 
-    @property
-    def lag(self) -> int:
-        """The time of one iteration, which a real worker measures as a round trip (µs)."""
+    def _lag(self) -> int:
+        """Return the time of one iteration, which a real worker measures as a round trip (µs)."""
         current = self._schedule.now - self._iteration_began if self._backlog else 0
         return min(max(self._last_iteration, current), timings.MOST_LAG)
 
@@ -141,6 +140,7 @@ class NodeProcess:
             if worker is None:
                 return False
             self.executor.workers[worker.number] = worker
+            worker.lag = self._lag
         else:
             # The high bits of a worker's request are the worker's number. No worker has the number
             # 0, so it stands for an operator.

@@ -189,11 +189,6 @@ class Worker(Gateway):
     def on_sealed(self, copy: SealedCopy) -> None:
         self.sealed.learn(copy)
 
-    @property
-    def lag(self) -> int:
-        node = self.machine.node
-        return 0 if node is None else node.lag
-
     def on_waking(self, order: ExtendWake) -> None:
         wait = timings.QUERY_TIMEOUT if order.shortage else timings.GATE_TIMEOUT
         error = order.shortage and f"{order.shortage}: {order.detail}"
@@ -376,7 +371,7 @@ class Worker(Gateway):
         query yet."""
         now = self._schedule.now
         if self.alive and not self.paused and query.verdict is None:
-            if now < query.begun + timings.ROUND_TRIPS * self.lag:
+            if now < query.begun + timings.ROUND_TRIPS * self.lag():
                 self._after(timings.SUSPECT_AFTER, self._suspect, gate, query)
             elif now >= gate.suspected_at + timings.SUSPECT_EVERY:
                 gate.suspected_at = now

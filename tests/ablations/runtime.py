@@ -14,6 +14,7 @@ from unittest.mock import patch
 
 from protocol.replica import archive
 from protocol.wire.records import Generation
+from runtime.gateway.routing.router import Router
 from runtime.history import search
 from runtime.history.archiver import Archiver
 from runtime.history.bucket.lag import Lag
@@ -77,6 +78,8 @@ def _no_evidence(*_: object) -> str:
 BUGS: Final[dict[str, Callable[[], Switch]]] = {
     # One failed disk write could apply a write twice.
     "doubled_write": replaced(log_check.LogCheck, "_compare", _trust_the_file),
+    # A read that was in flight when rqlited crashed could see its last snapshot.
+    "read_opens_rebuilt_file": replaced(Router, "restarting", never),
     # A fork that slept for longer than `history.keep` could not wake.
     "fork_cannot_wake": replaced(Histories, "fetch", _fetch_only_the_origin),
     # A backup lacked acknowledged writes while the status showed no lag.

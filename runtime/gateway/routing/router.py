@@ -173,6 +173,11 @@ class Router:
                 # workers with different claims would each become the writer.
                 self.forget(gate.incarnation)
 
+    def restarting(self, incarnation: str) -> None:
+        """Keep the queries in flight from the files that a new rqlited is rebuilding."""
+        if local := self._locals.get(incarnation):
+            self._services.sandboxes.forget(local.replica.source)
+
     def new_leader(self, incarnation: str) -> None:
         """Handle the news that the local rqlited has a new leader, or has lost its leader."""
         if local := self._locals.get(incarnation):
