@@ -17,6 +17,7 @@ from attrs import Factory, define
 
 from protocol.cluster import maintenance
 from protocol.report import advice, views
+from protocol.serve import room
 from protocol.state.catalog import size_of
 from protocol.state.node import NodeState
 from protocol.turn import Turn
@@ -108,7 +109,7 @@ def of_cluster(state: NodeState, now: int) -> dict[str, Any]:
         + sum(bool(state.replicas[key].sleep.conflict) for key in state.awake | state.troubled),
         "repairs_in_progress": len(repaired | state.repairs.keys()),
         "replicas_replacing": sum(replica.state == "replacing" for replica in awake),
-        "starts_waiting": len(state.queued_starts),
+        "starts_waiting": len(state.queued_starts) + len(room.queue(state)),
         "replicas": len(state.replicas),
         "replicas_awake": state.load(),
         "replicas_paused": views.paused(state),

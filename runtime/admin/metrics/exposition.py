@@ -33,7 +33,7 @@ GAUGES: Final = {
     "database_hourly_wakes_max": "The most wakes of one replica here, in this hour or in the last.",
     "repairs_in_progress": "Databases for whose missing replica this node works now.",
     "replicas_replacing": "Replicas on this node whose database is replacing a member.",
-    "starts_waiting": "Replicas that wait to start here.",
+    "starts_waiting": "Replicas that wait to start here, and queued wakes and creations.",
     "replicas": "Databases of which this node has a replica.",
     "replicas_awake": "Replicas that are awake here.",
     "replicas_paused": "Awake replicas whose rqlited is paused here, because nothing needs it.",

@@ -183,8 +183,8 @@ class Gateway:
             try:
                 if not request.path.isprintable():  # a route would also match with a line's end
                     raise ApiError("not-found", "there is nothing at this path: see /docs")
-                if request.path not in self._open:
-                    self._require_lease()
+                if not self._gates.serving and request.path not in self._open:
+                    raise ApiError("stopping", LOST_NODE)
                 caller, handler = await identify(request)
                 request.caller = caller
                 self._classify(request)

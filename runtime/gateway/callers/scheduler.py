@@ -244,6 +244,8 @@ class Scheduler:
 
     def _next_iteration(self) -> None:
         self._probing = False
+        if not self._queues:
+            return
         self._queues = {app: queue for app, queue in self._queues.items() if queue}
         if self._queues:
             now, cpu_time = self._clock(), self._cpu_clock()

@@ -31,7 +31,10 @@ from runtime.requests.calls import Call
 from runtime.requests.problems import ApiError
 from runtime.requests.shares import Tenant
 
-SLOTS_PER_CORE: Final = 2
+WRITES_PER_CORE: Final = 6
+SEALED_READS_PER_CORE: Final = 2
+"""The numbers of slots. Writes have more, because a busy database that has to wait is paused and
+resumed between its writes, which costs more than the writes do."""
 TARGET_LAG_S: Final = 0.01
 COOLDOWN_LAGS: Final = 20
 """A slot cools down for this many times the amount by which the lag exceeds its target."""
@@ -67,10 +70,10 @@ class _Waiter:
 class Limiter:
     """The slots for one kind of work in one worker."""
 
-    def __init__(self, lag: Lag) -> None:
+    def __init__(self, lag: Lag, slots_per_core: int) -> None:
         self._lag = lag
         self._clock = lag.clock
-        self._limit = SLOTS_PER_CORE * cores.usable()
+        self._limit = slots_per_core * cores.usable()
         self._slots: dict[Tenant, Slot] = {}
         self._waiters: list[_Waiter] = []
         self._polls = False

@@ -33,7 +33,7 @@ from runtime.channel.frames import Gate, ReplicaDamaged
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.callers.tokens import DROPPED, unauthorized
 from runtime.gateway.routing.forwarding import Forwarding, most_useful
-from runtime.gateway.routing.limiter import Limiter
+from runtime.gateway.routing.limiter import WRITES_PER_CORE, Limiter
 from runtime.gateway.routing.messages import Work
 from runtime.gateway.routing.queues import Queues
 from runtime.gateway.routing.routes import ROUTES, Routes
@@ -155,8 +155,8 @@ class Router:
         self._leaving = False
         self._send = send
         self._suspicion = Suspicion(send, self._gates.lag)
-        self._own_calls = Limiter(self._gates.lag)
-        self._forwarded_calls = Limiter(self._gates.lag)
+        self._own_calls = Limiter(self._gates.lag, WRITES_PER_CORE)
+        self._forwarded_calls = Limiter(self._gates.lag, WRITES_PER_CORE)
         """Forwarded calls have slots of their own. Otherwise two gateways could fill all their
         slots with calls that wait for each other's."""
         self._loop = asyncio.get_running_loop()

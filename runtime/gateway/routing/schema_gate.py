@@ -109,7 +109,7 @@ class SchemaGate:
         """Whether a call has to go through :meth:`run`. This check is the only cost for
         applications that have no migration sets."""
         known = self._known
-        in_question = call.app in known.of_app or not known.loaded.is_set()
+        in_question = call.caller.app in known.of_app or not known.loaded.is_set()
         return in_question and call.migrates
 
     def target(self, call: Call, name: str) -> int:

@@ -29,7 +29,7 @@ from protocol import limits
 from protocol.workers import ReadSealed, SealedAck, SealedReadServed
 from runtime.channel.frames import SealedReplica
 from runtime.channel.worker_config import WorkerConfig
-from runtime.gateway.routing.limiter import Limiter
+from runtime.gateway.routing.limiter import SEALED_READS_PER_CORE, Limiter
 from runtime.gateway.routing.routes import Routes
 from runtime.machine.file_stat import is_sealed
 from runtime.requests.calls import Call
@@ -104,7 +104,7 @@ class SealedReader:
     _limiter: Limiter = field(init=False)
 
     def __attrs_post_init__(self) -> None:
-        self._limiter = Limiter(self.gates.lag)
+        self._limiter = Limiter(self.gates.lag, SEALED_READS_PER_CORE)
 
     # Messages from the node.
 

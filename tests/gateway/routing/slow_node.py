@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Coroutine
-from contextlib import closing
 from selectors import SelectSelector
 from typing import Any
 
@@ -34,5 +33,5 @@ class SlowNode(asyncio.SelectorEventLoop):
         return self.now
 
     def run(self, story: Coroutine[Any, Any, None]) -> None:
-        with closing(self):
-            self.run_until_complete(story)
+        with asyncio.Runner(loop_factory=lambda: self) as runner:
+            runner.run(story)

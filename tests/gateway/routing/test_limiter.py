@@ -3,20 +3,38 @@
 from __future__ import annotations
 
 import asyncio
+import socket
+from pathlib import Path
 from unittest.mock import patch
 
+import pytest
+
 from protocol.limits import SECOND
-from protocol.workers import LeaseGranted
-from runtime.gateway.routing.limiter import BURST_S, SLOTS_PER_CORE, STANDING_WAIT_S, Limiter
-from runtime.machine import cores
+from protocol.workers import LeaseGranted, ReadSealed
+from runtime.channel.frames import Gate, RqlitedInUse
+from runtime.channel.worker_config import WorkerConfig
+from runtime.gateway.log import Log
+from runtime.gateway.main import Components
+from runtime.gateway.routing.limiter import (
+    BURST_S,
+    SEALED_READS_PER_CORE,
+    STANDING_WAIT_S,
+    WRITES_PER_CORE,
+    Limiter,
+)
+from runtime.gateway.routing.schema_gate import KnownSets
+from runtime.machine import clock, cores
 from runtime.requests.calls import Call, Caller
 from runtime.requests.problems import ApiError
 from runtime.sql.leases import WAIT_S, Leases
+from runtime.sql.messages import Request, Statement
+from runtime.sql.storage import Storage
 from tests.gateway.routing.slow_node import SlowNode
 
 PROMPT_S = 0.0002
 LAGGING_S = 0.02
 TIMEOUT_S = 30
+SLOTS = 2
 
 
 class Worker:
@@ -25,7 +43,7 @@ class Worker:
     def __init__(self, round_trip_s: float) -> None:
         self.node = SlowNode(round_trip_s)
         with patch.object(cores, "usable", lambda: 1):
-            self.limiter = Limiter(self.node.lag)
+            self.limiter = Limiter(self.node.lag, SLOTS)
         self.tasks: list[asyncio.Task[float | str]] = []
 
     def request(
@@ -67,7 +85,7 @@ def test_burst_on_a_node_that_lags_is_served_completely_a_few_databases_at_a_tim
     worker.run()
     waits = sorted(request.result() for request in burst)
     assert waits[-1] > BURST_S + STANDING_WAIT_S
-    gaps = [later - wait for wait, later in zip(waits, waits[SLOTS_PER_CORE:], strict=False)]
+    gaps = [later - wait for wait, later in zip(waits, waits[SLOTS:], strict=False)]
     assert min(gaps) >= 0.1
     assert gaps[-1] > 0.25, "a slot cools down after its request"
 
@@ -97,7 +115,7 @@ def test_overload_is_rejected_early_spares_other_applications_and_ends_with_its_
 def test_cancelled_request_does_not_block_the_queue() -> None:
     worker = Worker(LAGGING_S)
     *earlier, last = (worker.request(f"d{number}", at=number / 1e6) for number in range(50))
-    for request in earlier[SLOTS_PER_CORE:]:
+    for request in earlier[SLOTS:]:
         worker.node.call_later(0.01, request.cancel)
     worker.run()
     assert last.result() < 0.3
@@ -111,3 +129,45 @@ def test_read_waits_longer_for_the_lease_of_a_node_that_lags() -> None:
 
     for node, is_granted in ((SlowNode(PROMPT_S), False), (SlowNode(0.1), True)):
         node.run(story(node, is_granted=is_granted))
+
+
+@pytest.mark.parametrize(
+    ("sql", "consistency", "awake", "begun"),
+    [
+        ("DELETE FROM t", "weak", True, WRITES_PER_CORE),
+        ("SELECT 1", "strong", True, WRITES_PER_CORE),
+        ("SELECT 1", "weak", False, SEALED_READS_PER_CORE),
+        ("SELECT 1", "weak", True, 10),
+    ],
+    ids=["write", "strong read", "sealed read", "default read"],
+)
+def test_only_default_reads_of_awake_databases_need_no_slot(
+    tmp_path: Path, sql: str, consistency: str, awake: bool, begun: int
+) -> None:
+    """Ten databases get a request each, and neither the node nor an rqlited responds."""
+    silent = socket.create_server(("127.0.0.1", 0))
+    url = f"http://127.0.0.1:{silent.getsockname()[1]}"
+    frames: list[object] = []
+
+    async def story() -> None:
+        parts = Components(WorkerConfig({}), frames.append, Log("info", 0), Storage(), KnownSets())
+        requests = []
+        for name in "abcdefghij":
+            file = str(tmp_path / name / "replica" / "rqlite" / "db.sqlite")
+            parts.gates.update(Gate(name, "shop", name, 1, awake, url, file))
+            call = Call(Caller("shop"), "", "", b"", TIMEOUT_S, TIMEOUT_S)
+            request = Request(
+                name, [Statement(sql, sql.split(maxsplit=1)[0].lower())], consistency=consistency
+            )
+            requests.append(asyncio.create_task(parts.gateway._sql.executor.serve(call, request)))
+        await asyncio.sleep(0.01)
+        assert sum(isinstance(frame, ReadSealed | RqlitedInUse) for frame in frames) == begun
+        parts.router.leave()
+
+    node = SlowNode(0)
+    with (
+        silent,
+        patch.object(cores, "usable", lambda: 1),
+        patch.object(clock, "monotonic", node.time),
+    ):
+        node.run(story())
