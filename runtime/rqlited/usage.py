@@ -22,6 +22,9 @@ from runtime.machine.directories import WalState
 LINGER_S: Final = 0.15
 """A process counts as used for this long after its last user. A leader tells its followers of a
 commit within 0.1 s."""
+BREAK_EVEN_S: Final = 0.6
+"""A pause and its resume cost about as much CPU time as an idle group takes in this time. So a
+leader whose last pause was shorter counts as used for this long."""
 MEMBERS: Final = "members"
 """The user that stands for all connections from other members. A worker is named by its number."""
 
@@ -43,6 +46,8 @@ class Usage:
         self._unused = False
         self._report: Callable[[bool], None] = lambda _in_use: None
         self._stopped: trio.Process | None = None
+        self._stopped_at = 0.0
+        self._linger_s = LINGER_S
 
     def set(self, user: object, *, in_use: bool) -> None:
         """Record that this user begins to need the process, or no longer does."""
@@ -58,6 +63,8 @@ class Usage:
         if self._stopped is not None:
             # trio's Process does not signal a process that was reaped.
             self._stopped.send_signal(signal.SIGCONT)
+            has_paid = trio.current_time() >= self._stopped_at + BREAK_EVEN_S
+            self._linger_s = LINGER_S if has_paid else BREAK_EVEN_S
         self.paused, self._stopped, self.wal_state = False, None, None
         self.uses += changes
         self.used_at = trio.current_time()
@@ -90,6 +97,7 @@ class Usage:
         self.paused = True
         if process is not None:
             self._stopped = process
+            self._stopped_at = trio.current_time()
             process.send_signal(signal.SIGSTOP)
 
     async def track(self, is_settled: Callable[[], bool], report: Callable[[bool], None]) -> None:
@@ -100,8 +108,8 @@ class Usage:
             self._changed = trio.Event()
             if self._users or self._unused:
                 await self._changed.wait()
-            elif trio.current_time() < self.used_at + LINGER_S:
-                await trio.sleep_until(self.used_at + LINGER_S)
+            elif trio.current_time() < self.used_at + self._linger_s:
+                await trio.sleep_until(self.used_at + self._linger_s)
             elif is_settled():
                 self._unused = True
                 report(False)

@@ -157,7 +157,7 @@ def test_only_default_reads_of_awake_databases_need_no_slot(
             parts.gates.update(Gate(name, "shop", name, 1, awake, url, file))
             call = Call(Caller("shop"), "", "", b"", TIMEOUT_S, TIMEOUT_S)
             request = Request(
-                name, [Statement(sql, sql.split(maxsplit=1)[0].lower())], consistency=consistency
+                [Statement(sql, sql.split(maxsplit=1)[0].lower())], database=name, consistency=consistency
             )
             requests.append(asyncio.create_task(parts.gateway._sql.executor.serve(call, request)))
         await asyncio.sleep(0.01)
