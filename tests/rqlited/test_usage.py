@@ -8,7 +8,9 @@ import trio
 from runtime.rqlited.usage import BREAK_EVEN_S, LINGER_S, Usage
 
 
-async def test_leader_runs_for_longer_after_a_pause_that_was_too_short_to_pay(autojump_clock: trio.abc.Clock) -> None:
+async def test_leader_runs_for_longer_after_a_pause_that_was_too_short_to_pay(
+    autojump_clock: trio.abc.Clock,
+) -> None:
     usage = Usage()
     reported_at: dict[bool, float] = {}
 

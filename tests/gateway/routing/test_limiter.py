@@ -150,14 +150,18 @@ def test_only_default_reads_of_awake_databases_need_no_slot(
     frames: list[object] = []
 
     async def story() -> None:
-        parts = Components(WorkerConfig({}), frames.append, Log("info", 0), Storage(), KnownSets())
+        parts = Components(
+            WorkerConfig({}, cold_reads=True), frames.append, Log("info", 0), Storage(), KnownSets()
+        )
         requests = []
         for name in "abcdefghij":
             file = str(tmp_path / name / "replica" / "rqlite" / "db.sqlite")
             parts.gates.update(Gate(name, "shop", name, 1, awake, url, file))
             call = Call(Caller("shop"), "", "", b"", TIMEOUT_S, TIMEOUT_S)
             request = Request(
-                [Statement(sql, sql.split(maxsplit=1)[0].lower())], database=name, consistency=consistency
+                [Statement(sql, sql.split(maxsplit=1)[0].lower())],
+                database=name,
+                consistency=consistency,
             )
             requests.append(asyncio.create_task(parts.gateway._sql.executor.serve(call, request)))
         await asyncio.sleep(0.01)
