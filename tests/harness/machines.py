@@ -132,11 +132,13 @@ class Machines:
                         if machine.node not in nodes:
                             await machine.node.close()
 
-    def join(self, number: int) -> None:
-        """Add a machine, whose node gets the cluster's secret and the others' addresses."""
+    async def join(self, number: int) -> None:
+        """Add a machine, whose node gets the cluster's secret and the others' addresses. After
+        a power cut of all machines, this waits until one of them has started."""
+        while not (serving := [machine.node for machine in self.present if machine.node.running]):  # noqa: ASYNC110 (there is no callback)
+            await trio.sleep(0.3)
         cable, own_disk = self.install(number)
         first = self.by_number[1].node
-        serving = [machine.node for machine in self.present if machine.node.running]
         keys = {"security": {"api_keys": first.settings["security"]["api_keys"]}}
         own = self.settings, network.settings(cable.host), joining(*serving), keys
         node = Node.of(self._directory_of(number), {}, *own)

@@ -161,6 +161,7 @@ def test_only_default_reads_of_awake_databases_need_no_slot(
             request = Request(
                 [Statement(sql, sql.split(maxsplit=1)[0].lower())],
                 database=name,
+                wake=None,
                 consistency=consistency,
             )
             requests.append(asyncio.create_task(parts.gateway._sql.executor.serve(call, request)))

@@ -183,7 +183,7 @@ class Injector:
 
     machines: Mapping[int, Machine]
     journal: Journal
-    join: Callable[[int], None]
+    join: Callable[[int], Awaitable[None]]
     replicated: Callable[[], Awaitable[bool]]
     _stayed: list[int] = field(init=False, factory=list[int])
     _substitutes: dict[int, int] = field(init=False, factory=dict[int, int])
@@ -202,7 +202,7 @@ class Injector:
                     self._substitutes[number] = stayed = self._stayed.pop(0)
                     self.journal.log(f"node {number} does not join: node {stayed} has stayed")
                 else:
-                    self.join(number)
+                    await self.join(number)
                     faults.record(self.machines[number], "join", "joins")
 
     def _resolve(self, numbers: Iterable[int]) -> list[Machine]:

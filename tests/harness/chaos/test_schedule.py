@@ -66,7 +66,7 @@ async def test_cluster_stops_growing_when_no_machine_can_be_removed(
 ) -> None:
     machines: dict[int, Any] = {}
 
-    def join(number: int) -> None:
+    async def join(number: int) -> None:
         machines[number] = SimpleNamespace(number=number, lost=False, journal=journal)
 
     async def never() -> bool:
@@ -76,7 +76,7 @@ async def test_cluster_stops_growing_when_no_machine_can_be_removed(
 
     with closing(Journal(tmp_path / "journal")) as journal:
         for number in range(1, 6):
-            join(number)
+            await join(number)
         await Injector(machines, journal, join, never).play(changes)
     assert len(lost(changes)) > 10
     assert len(machines) == 6
