@@ -112,7 +112,7 @@ def on_sync_timer(turn: Turn, _key: str = "") -> None:
     """While syncing, repeat the requests, because messages may be lost. Log which nodes are missing
     whenever that changes, so that an operator can act."""
     state = turn.state
-    turn.timeout("sync", "", limits.SYNC_TIMEOUT)
+    turn.after("sync", "", limits.SYNC_TIMEOUT)
     missing = tuple(sorted(known_nodes.joined(turn) - state.synced))
     for peer in missing:
         exchange = state.exchanges.get(peer)
