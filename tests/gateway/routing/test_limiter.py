@@ -70,7 +70,7 @@ class Worker:
         self.node.run(asyncio.wait(self.tasks))
 
 
-def test_long_statements_keep_nobody_waiting_on_a_prompt_node() -> None:
+def test_slots_of_long_statements_expire_on_a_node_without_lag() -> None:
     worker = Worker(PROMPT_S)
     for number in range(20):
         worker.request(f"long{number}", takes=10)
