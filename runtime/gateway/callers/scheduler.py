@@ -28,6 +28,7 @@ from typing import Final, Literal
 
 from attrs import Factory, define
 
+from protocol import limits
 from runtime.requests.calls import Call
 from runtime.requests.problems import ApiError
 from runtime.requests.rates import Rates
@@ -39,7 +40,7 @@ SATURATED_S: Final = 0.001
 """The worker is saturated when a callback has waited this long for the event loop."""
 PER_ITERATION: Final = 4
 """The number of requests that an application with a queue may begin in each loop iteration."""
-STANDING_S: Final = 3.0
+STANDING_S: Final = limits.BURST / limits.SECOND
 """A queue rejects nothing until it has existed for this long. Some clients never retry, so a burst
 must be served, and only its duration tells it from an overload."""
 QUEUE_TIMEOUT_S: Final = 0.5
