@@ -18,7 +18,7 @@ from typing import Literal
 from attrs import frozen
 
 from protocol import limits
-from protocol.wire.messages import Message
+from protocol.wire.messages import Degradation, Message
 from protocol.wire.records import LimitKind, LogEnd, Origin, Position, Record, Scope
 from protocol.workers import (
     DatabaseRequest,
@@ -228,6 +228,16 @@ class RaftChecked:
     now: int
     peer: str
     reached: bool
+
+
+@frozen
+class DegradationChanged:
+    """The detector of gray failures has a new verdict on ``peer``, which may be this node (P82).
+    None means that the node is no longer degraded."""
+
+    now: int
+    peer: str
+    verdict: Degradation | None
 
 
 @frozen
@@ -614,4 +624,5 @@ Input = (
     | DiskChanged
     | RqlitedChecked
     | RaftChecked
+    | DegradationChanged
 )

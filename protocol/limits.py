@@ -146,6 +146,25 @@ WITNESS_WINDOW: Final = 5 * SECOND
 """How long after its boot a node waits for absent peers before it starts replicas (P71). That is
 enough to connect to a peer that runs, and less than a client waits for a wake."""
 
+# These constants concern gray failures (P82).
+HEALTH_ROUND: Final = 1 * SECOND
+HEALTH_ROUND_PER_NODE: Final = 100 * MILLISECOND
+"""A node syncs its disk and reports to its peers at the longer of these two intervals."""
+SILENT_ROUNDS: Final = 3.5
+"""A peer is unreachable once three whole rounds have passed without a report."""
+BLAMED_ROUNDS: Final = 4
+"""A link counts as broken after so many further rounds, because a node that returns does not
+connect to all its peers at once."""
+HUNG_SYNC: Final = 2500 * MILLISECOND
+SYNCS_KEPT: Final = 9
+SLOW_SYNC: Final = 100 * MILLISECOND
+SLOW_RATIO: Final = 5
+"""A disk hangs if one sync takes ``HUNG_SYNC``, and is slow if most of the last ``SYNCS_KEPT``
+take ``SLOW_SYNC``. It must also be ``SLOW_RATIO`` times as slow as those of a majority."""
+DEGRADED_HOLD: Final = 10 * SECOND
+DEGRADED_HOLD_MAX: Final = 320 * SECOND
+"""A node stays degraded for a time between these two after the cause has ended."""
+
 # These constants concern epochs.
 PROMISE_WINDOW: Final = 2 * SECOND
 PROMISE_DOUBLES: Final = 2

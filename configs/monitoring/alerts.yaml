@@ -25,8 +25,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            {{ $labels.peer }} is up, but cannot host replicas ({{ $labels.reason }}). `torpor
-            status` says what to do.
+            {{ $labels.peer }} is up, but cannot host or lead databases ({{ $labels.reason }}).
+            `torpor status` says what to do.
       - alert: TorporNoMajority
         expr: 2 * torpor_peers_live <= torpor_peers_known
         for: 3m

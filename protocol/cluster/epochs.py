@@ -33,10 +33,14 @@ def live(turn: Turn, peers: Iterable[Peer]) -> tuple[Peer, ...]:
 
 
 def candidates(turn: Turn, peers: Iterable[Peer]) -> tuple[Peer, ...]:
-    """Return the nodes that may coordinate, in order (P2). They are the eligible peers or, if there
-    are none, all live peers."""
+    """Return the nodes that may coordinate, in order (P2). They are the eligible peers that are
+    not degraded or, if there are none, all live peers."""
     known = live(turn, peers)
-    return tuple(peer for peer in known if liveness.eligible(turn, peer)) or known
+    return tuple(peer for peer in known if _should_coordinate(turn, peer)) or known
+
+
+def _should_coordinate(turn: Turn, peer: Peer) -> bool:
+    return peer not in turn.state.degraded and liveness.eligible(turn, peer)
 
 
 def present(replica: Replica) -> tuple[Peer, ...]:
@@ -54,7 +58,7 @@ def coordinator(turn: Turn, replica: Replica) -> Peer:
     at the first candidate, because every sample of an idle database calls this function."""
     known = live(turn, present(replica))
     return next(
-        (peer for peer in known if liveness.eligible(turn, peer)), next(iter(known), turn.me)
+        (peer for peer in known if _should_coordinate(turn, peer)), next(iter(known), turn.me)
     )
 
 

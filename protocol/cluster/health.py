@@ -10,6 +10,9 @@ verdict, so no two nodes disagree. It still votes, coordinates and serves client
 
 A relapse during the probation continues the earlier period, so a node that flaps is replaced too.
 
+A node that is only *degraded* (:mod:`protocol.cluster.gray_failures`) gives up its leaders in the
+same way, but keeps its replicas.
+
 See ``specs/design/membership.md#unhealthy-nodes``.
 """
 
@@ -19,12 +22,13 @@ from collections.abc import Iterable, Set
 
 from protocol import limits
 from protocol.cluster import liveness
+from protocol.cluster.gray_failures import REASONS
 from protocol.cluster.known_nodes import majority
 from protocol.ids import Peer
-from protocol.inputs import DiskChanged, RaftChecked, RqlitedChecked
+from protocol.inputs import DegradationChanged, DiskChanged, RaftChecked, RqlitedChecked
 from protocol.state.node import Unhealthy
 from protocol.turn import Turn
-from protocol.wire.messages import Condition, Heartbeat
+from protocol.wire.messages import Condition, Degradation, Heartbeat
 from protocol.wire.records import Record, enough
 
 # --- what the others ask --------------------------------------------------------------------------
@@ -43,6 +47,24 @@ def condition(turn: Turn, peer: Peer, replicas: int = limits.MEMBERS) -> Conditi
 def healthy(turn: Turn, peers: Iterable[Peer]) -> list[Peer]:
     """Return those of ``peers`` that are live and healthy."""
     return [peer for peer in peers if liveness.is_live(turn, peer) and not condition(turn, peer)]
+
+
+def should_lead(turn: Turn, peer: Peer) -> bool:
+    """Return whether this node is neither unhealthy nor degraded (P82)."""
+    return peer not in turn.state.degraded and not condition(turn, peer)
+
+
+def fit_to_lead(turn: Turn, peers: Iterable[Peer]) -> list[Peer]:
+    """Return those of ``peers`` that are live, and should lead."""
+    return [peer for peer in peers if liveness.is_live(turn, peer) and should_lead(turn, peer)]
+
+
+def degradation(turn: Turn, peer: Peer) -> Degradation | None:
+    """Return the gray failure to report for this node. That a node does not respond is no news
+    once it is down, or has announced its stop."""
+    verdict = turn.state.degraded.get(peer)
+    is_absent = peer in turn.state.away or not liveness.is_live(turn, peer)
+    return None if is_absent and verdict == "unresponsive" else verdict
 
 
 def blocked(turn: Turn, peer: Peer) -> Set[Peer]:
@@ -115,6 +137,16 @@ def on_raft(turn: Turn, checked: RaftChecked) -> None:
         turn.state.blocked.symmetric_difference_update((checked.peer,))
         turn.after("heartbeat", "", 0)
         review(turn)
+
+
+def on_degradation(turn: Turn, changed: DegradationChanged) -> None:
+    peer = changed.peer
+    if changed.verdict is None:
+        turn.state.degraded.pop(peer, None)
+        turn.decide("node recovered", None, "it is no longer degraded", "P82", peer=peer)
+    else:
+        turn.state.degraded[peer] = changed.verdict
+        turn.decide("node degraded", None, REASONS[changed.verdict], "P82", peer=peer)
 
 
 def on_heartbeat(turn: Turn, sender: Peer, beat: Heartbeat) -> None:

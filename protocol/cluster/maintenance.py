@@ -35,8 +35,8 @@ def is_decommissioning(turn: Turn, peer: Peer) -> bool:
 def yields(turn: Turn) -> bool:
     """Return whether this node leaves the Raft leadership to other members. A node that is
     unhealthy or being decommissioned does so, because its replicas can be replaced only while they
-    do not lead."""
-    return turn.state.decommissioning or health.condition(turn, turn.me) is not None
+    do not lead. So does a degraded node."""
+    return turn.state.decommissioning or not health.should_lead(turn, turn.me)
 
 
 def on_decommission(turn: Turn, order: Decommission) -> None:

@@ -24,8 +24,8 @@ class Rank(NamedTuple):
     the best place."""
 
     avoided: bool
-    """Whether the node is unhealthy, is on probation, or has no disk space to spare. Such a node
-    ranks last, whatever its zone (P78)."""
+    """Whether the node is unhealthy, degraded or on probation, or has no disk space to spare. Such
+    a node ranks last, whatever its zone (P78)."""
     same_zone: int
     """How many other replicas of the database are in the node's zone."""
     full: bool
@@ -44,7 +44,7 @@ def rank(state: NodeState, peer: Peer, others: Iterable[Peer], room: int = 1) ->
     own = zone(state, peer)
     same_zone = sum(zone(state, other) == own for other in others if other != peer) if own else 0
     load = _replicas(state, peer) + _stored(state, peer) // BYTES_PER_REPLICA
-    avoided = peer in state.unhealthy or not spare(state, peer)
+    avoided = peer in state.unhealthy or peer in state.degraded or not spare(state, peer)
     return Rank(avoided, same_zone, room <= 1, load, -room)
 
 

@@ -248,9 +248,7 @@ def on_heartbeat(turn: Turn, sender: Peer, before: PeerView | None) -> None:
     if before is not None and view is not None and view.process != before.process:
         followed = [replica.incarnation for replica, _ in lease.led_by(turn, sender)]
         _send_following(turn, sender, followed)
-    if turn.state.unhealthy:
-        for incarnation in sorted(turn.state.awake):
-            _schedule_transfer(turn, turn.state.replicas[incarnation])
+    schedule_transfers(turn)
 
 
 # --- from one round to the next -------------------------------------------------------------------
@@ -360,7 +358,7 @@ def _yields(turn: Turn, replica: Replica, election: Election) -> bool:
 def _others_can_elect(turn: Turn, replica: Replica) -> bool:
     """Return whether the other healthy members are a majority, and one of them is going to stay.
     They may need several rounds, because a candidate with a shorter log loses."""
-    others = health.healthy(turn, [peer for peer in replica.record.peers if peer != turn.me])
+    others = health.fit_to_lead(turn, [peer for peer in replica.record.peers if peer != turn.me])
     stays = any(not maintenance.is_decommissioning(turn, peer) for peer in others)
     return stays and enough(others, replica.record)
 
@@ -404,6 +402,8 @@ def _supporters(work: ElectionRound) -> set[Peer]:
 
 def _reason(turn: Turn, replica: Replica, election: Election) -> tuple[str, str]:
     """Return why a pre-vote has succeeded, and the rule behind that, for the log."""
+    if _successors(turn, replica) and election.leader in turn.state.degraded:
+        return f"its leader on {election.leader} is degraded", "P82"
     if _successors(turn, replica):
         return f"its leader on {election.leader} is unhealthy", "P78"
     if election.leader:
@@ -610,12 +610,18 @@ def _successors(turn: Turn, replica: Replica) -> list[Peer]:
     try. The list is empty if the leader should stay. A hash spreads a node's databases over the
     other nodes."""
     election, record = _running(replica), replica.record
-    if election is None or not health.condition(turn, election.leader):
+    if election is None or health.should_lead(turn, election.leader):
         return []
-    healthy = health.healthy(turn, [member.peer for member in record.joined])
+    healthy = health.fit_to_lead(turn, [member.peer for member in record.joined])
     healthy.sort(key=lambda peer: derived(record.incarnation.encode(), peer))
     healthy.sort(key=lambda peer: maintenance.is_decommissioning(turn, peer))
     return healthy if enough(healthy, record) else []
+
+
+def schedule_transfers(turn: Turn) -> None:
+    if turn.state.unhealthy or turn.state.degraded:
+        for incarnation in sorted(turn.state.awake):
+            _schedule_transfer(turn, turn.state.replicas[incarnation])
 
 
 def _schedule_transfer(turn: Turn, replica: Replica) -> None:

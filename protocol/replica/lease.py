@@ -141,7 +141,7 @@ def on_wanted(turn: Turn, wanted: LeaseWanted) -> None:
         _grant(turn, [(replica, election)])
         return
     others = [member.peer for member in record.joined if member.peer != turn.me]
-    others.sort(key=lambda peer: -_vouched(election).get(peer, 0))
+    others.sort(key=lambda peer: (peer in turn.state.degraded, -_vouched(election).get(peer, 0)))
     shared = overload.stretched(turn.state, limits.LEASE_SHARED)
     for peer in others if wanted.again else others[: record.quorum - 1]:
         requested_at = requested.get(peer, 0)

@@ -13,8 +13,8 @@ with each heartbeat while the leader is in use. The result decides between three
 - The leader steps down if no majority responds, or if a follower has a later term. That ends the
   writes that wait in it. This is etcd's ``CheckQuorum``.
 - The leader runs while a follower that responds lacks entries.
-- Otherwise it may be paused. A follower that has not responded is checked again with each heartbeat
-  of its node.
+- Otherwise it may be paused. A follower that has not responded, or was degraded, is checked again
+  with each heartbeat of its node.
 
 See ``specs/design/hibernation.md#pausing``.
 """
@@ -44,7 +44,7 @@ def on_usage(turn: Turn, usage: UsageChanged) -> None:
 def on_timer(turn: Turn, replica: Replica) -> None:
     """Try again to pause, or check a follower again that was behind."""
     leadership = _leadership(replica)
-    if leadership is not None and _is_behind(leadership.followers):
+    if leadership is not None and _is_behind(turn, leadership.followers):
         check_followers(turn, replica)
     else:
         _pause_if_unused(turn, replica)
@@ -61,7 +61,7 @@ def _pause_if_unused(turn: Turn, replica: Replica) -> None:
     # The pause does not wait for the check. Running leaders take CPU time from the node that checks
     # them, so once there were enough of them, none would ever be paused.
     leadership = _leadership(replica)
-    if leadership is None or not _is_behind(leadership.followers):
+    if leadership is None or not _is_behind(turn, leadership.followers):
         _pause(turn, replica)
     check_followers(turn, replica)
 
@@ -133,7 +133,7 @@ def on_followers_checked(turn: Turn, checked: FollowersChecked) -> None:
         turn.act(StepDown(replica.incarnation, replica.process.run, timeout))
         # An unused leader is checked again, in case that has failed.
         turn.after("pause", replica.incarnation, limits.PAUSE_RETRY)
-    elif _is_behind(leadership.followers):
+    elif _is_behind(turn, leadership.followers):
         resume(turn, replica)
         turn.after("pause", replica.incarnation, limits.PAUSE_RETRY)
     elif 0 < unused_since <= check.began and _may_pause(replica):
@@ -146,8 +146,11 @@ def on_followers_checked(turn: Turn, checked: FollowersChecked) -> None:
         _pause_if_unused(turn, replica)
 
 
-def _is_behind(followers: dict[Peer, FollowerState]) -> bool:
-    return "behind" in followers.values()
+def _is_behind(turn: Turn, followers: dict[Peer, FollowerState]) -> bool:
+    """Return whether the leader has to run for a follower. A degraded one may never catch up, and
+    would keep all the leaders of the other nodes running (P82)."""
+    degraded = turn.state.degraded
+    return any(state == "behind" and peer not in degraded for peer, state in followers.items())
 
 
 def _why_deposed(replica: Replica, followers: dict[Peer, FollowerState]) -> str:
@@ -162,11 +165,13 @@ def _why_deposed(replica: Replica, followers: dict[Peer, FollowerState]) -> str:
 def on_heartbeat(turn: Turn, sender: Peer) -> None:
     """Check again whether this peer's members are reachable, and need what they have missed. The
     checks are spread out, because each takes new connections, and may resume its leader."""
+    if sender in turn.state.degraded:
+        return
     delay = 0
     for incarnation in sorted(turn.state.awake):
         replica = turn.state.replicas[incarnation]
         leadership = _leadership(replica)
-        if leadership is not None and leadership.followers.get(sender) == "unreachable":
+        if leadership is not None and leadership.followers.get(sender) in ("unreachable", "behind"):
             if not turn.state.timers.is_set("followers", incarnation):
                 turn.after("followers", incarnation, delay)
             delay += limits.RECHECK_INTERVAL

@@ -15,6 +15,7 @@ from attrs import frozen
 
 from protocol import limits
 from protocol.cluster import epochs, health, maintenance, placement, upgrade
+from protocol.cluster.gray_failures import REASONS
 from protocol.cluster.known_nodes import quorum_lost
 from protocol.cluster.liveness import is_live, majority
 from protocol.ids import DatabaseName, InvalidName, Peer
@@ -99,7 +100,7 @@ def of_node(turn: Turn) -> list[Finding]:
     ]
     found = [*_lost(state), *_replication(turn, down), *_membership(turn, down), *_zones(turn)]
     found += _versions(turn)
-    found += [*_unhealthy(turn), *_blocked(turn), *_moved(turn)]
+    found += [*_unhealthy(turn), *_degraded(turn), *_blocked(turn), *_moved(turn)]
     for group in state.catalog.groups("quarantined"):
         found += map(quarantined, group.records.values())
     return worst_first([*found, *local(state, turn.now)])
@@ -219,6 +220,11 @@ _REMEDIES: Final = {
     "rqlited": "Repair its rqlited.",
     "disk": "Make room on its disk.",
     "raft-ports": "Open node.raft_port between all nodes.",
+    "hung-disk": "Check its disk.",
+    "slow-disk": "Check its disk.",
+    "cut-off": "Check the network, and the other nodes.",
+    "broken-link": "Check the network between the nodes.",
+    "unresponsive": "Check its machine.",
 }
 
 
@@ -257,6 +263,15 @@ def _unhealthy(turn: Turn) -> Iterator[Finding]:
             size_of(its),
             age,
         )
+
+
+def _degraded(turn: Turn) -> Iterator[Finding]:
+    """Report each node that has a gray failure (P82)."""
+    for peer in turn.state.known:
+        if verdict := health.degradation(turn, peer):
+            then = "Healthy members take over its leaders, and it returns by itself."
+            detail = f"{REASONS[verdict].capitalize()}. {_REMEDIES[verdict]} {then}"
+            yield Finding("warning", "node-unhealthy", f"{peer} is degraded", detail, peer)
 
 
 def _replacement(turn: Turn, peer: Peer, groups: list[Group]) -> str:

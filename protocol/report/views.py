@@ -11,6 +11,7 @@ from attrs import frozen
 
 from protocol import limits
 from protocol.cluster import digest, epochs, health, maintenance, placement, upgrade
+from protocol.cluster.gray_failures import REASONS
 from protocol.cluster.liveness import eligible, is_live
 from protocol.ids import DatabaseName, Peer
 from protocol.report import advice
@@ -27,8 +28,8 @@ class PeerStatus:
     None if this process has had none. ``databases`` is the number of databases of which it is a
     member. ``maintenance`` is the time left of its planned stop (µs). ``version`` is its release,
     and ``protocols`` the oldest and the newest protocol version that it speaks; both are empty if
-    unknown. ``unhealthy`` is the kind of condition that keeps it from hosting replicas, or
-    empty."""
+    unknown. ``unhealthy`` is the kind of condition that keeps it from hosting replicas or from
+    leading, or empty."""
 
     peer: Peer
     me: bool
@@ -166,7 +167,7 @@ def peers(state: NodeState, now: int) -> tuple[PeerStatus, ...]:
 def _peer(turn: Turn, peer: Peer, databases: int) -> PeerStatus:
     view = turn.state.peers.get(peer)
     me, versions = peer == turn.me, upgrade.announced(turn.state, peer)
-    condition = health.condition(turn, peer)
+    kind, reason = _condition(turn, peer)
     return PeerStatus(
         peer=peer,
         me=me,
@@ -180,9 +181,17 @@ def _peer(turn: Turn, peer: Peer, databases: int) -> PeerStatus:
         version=versions.release if versions else "",
         protocols=(versions.oldest, versions.newest) if versions else (),
         zone=placement.zone(turn.state, peer),
-        unhealthy=condition.kind if condition else "",
-        unhealthy_reason=condition.reason if condition else "",
+        unhealthy=kind,
+        unhealthy_reason=reason,
     )
+
+
+def _condition(turn: Turn, peer: Peer) -> tuple[str, str]:
+    if condition := health.condition(turn, peer):
+        return condition.kind, condition.reason
+    if verdict := health.degradation(turn, peer):
+        return verdict, REASONS[verdict]
+    return "", ""
 
 
 def scarce(state: NodeState, now: int) -> frozenset[str]:

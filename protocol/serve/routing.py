@@ -6,7 +6,10 @@ sends intents, and never mints an epoch (P8)."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from protocol import limits
+from protocol.cluster import health
 from protocol.cluster.liveness import is_live
 from protocol.effects import Hop, Problem, Route
 from protocol.ids import Peer, derived, label_of
@@ -15,7 +18,7 @@ from protocol.serve import room
 from protocol.state.node import Seeking
 from protocol.turn import Turn
 from protocol.wire.messages import WakeIntent
-from protocol.wire.records import Record
+from protocol.wire.records import Record, enough
 
 
 def route(turn: Turn, record: Record, request: int) -> None:
@@ -61,13 +64,25 @@ def gateways(turn: Turn, record: Record) -> tuple[Hop, ...]:
     Each node breaks ties differently, so that the load spreads over the members."""
     interval = turn.state.config.health_interval
     ranked: dict[tuple[int, str], Hop] = {}
-    for peer in record.peers:
+    for peer in _usable_members(turn, record):
         view = turn.state.peers.get(peer)
         if peer != turn.me and view is not None and view.gateway and is_live(turn, peer):
             missed = (turn.now - view.last_seen) // interval
             own = derived(b"", "hop", turn.me, record.incarnation, peer)
             ranked[missed, own] = Hop(peer, view.gateway, view.fingerprint)
     return tuple(ranked[place] for place in sorted(ranked))
+
+
+def _usable_members(turn: Turn, record: Record) -> Sequence[Peer]:
+    """Return the members without the degraded ones, if the others can do without them (P82). A
+    member whose disk hangs may still believe that it leads, and a write there would be in doubt."""
+    degraded = turn.state.degraded
+    if not degraded or not enough(health.fit_to_lead(turn, record.peers), record):
+        return record.peers
+    replica = turn.state.replicas.get(record.incarnation)
+    election = replica.process.election if replica is not None else None
+    leader = election.leader if election is not None else ""
+    return [peer for peer in record.peers if peer not in degraded or peer == leader]
 
 
 def _members(turn: Turn, record: Record) -> str:

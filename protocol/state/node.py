@@ -28,7 +28,7 @@ from protocol.state.rounds import (
     UploadRound,
 )
 from protocol.timers import Timers
-from protocol.wire.messages import SYNC_START, Condition, Shortage, SyncCursor
+from protocol.wire.messages import SYNC_START, Condition, Degradation, Shortage, SyncCursor
 from protocol.wire.records import ApiKey, AppLimit, Attempt, Membership, Record, Stamp
 from protocol.wire.rows import Identity, Known, NamePromise, ProcessMark, UploadReceipt
 from protocol.wire.versions import UNKNOWN, Versions
@@ -307,6 +307,8 @@ class NodeState:
     """Databases that sleep here, and whose data the last scan of the disk did not find."""
     unhealthy: dict[Peer, Unhealthy] = Factory(dict[Peer, Unhealthy])
     """The nodes that are unhealthy or on probation, this one included (P78)."""
+    degraded: dict[Peer, Degradation] = Factory(dict[Peer, Degradation])
+    """The nodes that have a gray failure, this one included (P82)."""
     outbreak_at: int = 0
     """When some nodes were last unhealthy, and the healthy ones were no majority."""
     rqlited_error: str = ""

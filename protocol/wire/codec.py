@@ -116,6 +116,7 @@ TAGS: Final[dict[int, type]] = {
     234: messages.LeaseRequest,
     235: messages.LeaseResponse,
     236: messages.Following,
+    237: messages.HealthReport,
     # Durable rows are never on the wire. They have the same encoding, so that tools that read
     # messages can read a store too.
     65: rows.NamePromise,

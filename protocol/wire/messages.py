@@ -8,7 +8,7 @@ same step.
 
 from __future__ import annotations
 
-from typing import Final, Literal, NamedTuple
+from typing import ClassVar, Final, Literal, NamedTuple
 
 from attrs import frozen
 
@@ -124,6 +124,25 @@ class Heartbeat:
     blocked: tuple[int, ...] = ()
     spare: int = 1
     raft: int = 0
+
+
+Degradation = Literal["hung-disk", "slow-disk", "cut-off", "broken-link", "unresponsive"]
+
+
+@frozen
+class HealthReport:
+    """A node sends this to each peer about once a second, without waiting for its disk (P82).
+
+    A sync of the sender's disk takes ``sync_time`` µs, and ``degraded`` is its verdict on itself.
+    The reports of the ``unreachable`` nodes no longer arrive there. The ``blamed`` nodes should
+    step back, because each has a broken link to another node that the sender reaches."""
+
+    SINCE: ClassVar[int] = 4
+
+    sync_time: int
+    degraded: Degradation | None = None
+    unreachable: tuple[str, ...] = ()
+    blamed: tuple[str, ...] = ()
 
 
 @frozen
@@ -1066,6 +1085,7 @@ Message = (
     | LeaseRequest
     | LeaseResponse
     | Following
+    | HealthReport
     | ReplacementNeeded
     | ReplacementOffer
     | JoinOrder

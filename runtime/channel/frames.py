@@ -79,6 +79,10 @@ class Lease:
 
     protocol: int = OLDEST
     """The active protocol version (P75)."""
+    not_ready: str = ""
+    """Why a load balancer should not use this node, or an empty string (P82)."""
+    degraded: frozenset[str] = frozenset()
+    """The nodes that are degraded."""
 
 
 @frozen

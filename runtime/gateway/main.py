@@ -386,6 +386,8 @@ class Worker:
         match frame:
             case Lease():
                 parts.gates.protocol = frame.protocol
+                parts.gates.not_ready = frame.not_ready
+                parts.router.avoid(frame.degraded)
                 self._channel.send(Alive(parts.gates.worker))
             case Echo():
                 parts.gates.lag.on_echo()

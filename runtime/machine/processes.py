@@ -50,8 +50,8 @@ class Resources:
 
 
 @frozen
-class BlockedThread:
-    """One continuous wait of a thread. Two samples are equal only if it has not run in between."""
+class StoppedThread:
+    """One continuous stop of a thread. Two samples are equal only if it has not run in between."""
 
     thread: int
     number: int
@@ -167,16 +167,16 @@ def resources(pid: int) -> Resources | None:
         return None
 
 
-def blocked_threads(pid: int) -> frozenset[BlockedThread]:
-    """Return the threads that are stopped or in uninterruptible disk wait."""
-    found: set[BlockedThread] = set()
+def stopped_threads(pid: int) -> frozenset[StoppedThread]:
+    """Return the threads that are stopped by a signal or a debugger."""
+    found: set[StoppedThread] = set()
     with contextlib.suppress(OSError):  # The process or one of its threads may have just ended.
         for thread in Path(f"/proc/{pid}/task").iterdir():
             state = thread.joinpath("stat").read_bytes().rpartition(b")")[2].split()[0]
-            if state in (b"D", b"T", b"t"):
+            if state in (b"T", b"t"):
                 lines = thread.joinpath("status").read_text().splitlines()
                 switches = [int(line.split()[1]) for line in lines if "ctxt_switches" in line]
-                found.add(BlockedThread(int(thread.name), sum(switches)))
+                found.add(StoppedThread(int(thread.name), sum(switches)))
     return frozenset(found)
 
 

@@ -8,5 +8,6 @@
 - ``recorder`` and ``checkpoints`` are the flight recorder.
 - ``housekeeping`` finds data that no database uses.
 - ``monitors`` runs the checks of :mod:`runtime.rqlited.monitors`, and reports what they find.
+- ``gray_failures`` probes the disk, and compares this node with its peers.
 - ``collector`` keeps the pauses of Python's garbage collector short.
 """

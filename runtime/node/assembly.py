@@ -27,6 +27,7 @@ from protocol.inputs import (
     Boot,
     Input,
     LeaderChanged,
+    Received,
     UsageChanged,
 )
 from protocol.node import Config, Node
@@ -34,6 +35,7 @@ from protocol.report import views
 from protocol.report.advice import Finding
 from protocol.turn import Turn
 from protocol.wire import codec
+from protocol.wire.messages import HealthReport
 from protocol.wire.records import Record
 from protocol.workers import WorkerLeft
 from runtime import __version__
@@ -41,7 +43,7 @@ from runtime.admin.control import Control
 from runtime.admin.feature import add_admin
 from runtime.admin.rotation import Rotation, credentials
 from runtime.changes.feature import add_changes
-from runtime.channel.frames import FromWorker, Lease, NewLeader
+from runtime.channel.frames import FromWorker, NewLeader
 from runtime.fleet.query import FleetQuery
 from runtime.fleet.tasks import QUERY
 from runtime.gateway.node_side.bind import bound, reached_at
@@ -71,6 +73,7 @@ from runtime.network.join.server import JoinServer, Welcome
 from runtime.network.network import Network
 from runtime.node.driver import Driver, monotonic
 from runtime.node.execute import Executor, Halted, RolledBack
+from runtime.node.gray_failures import GrayFailures
 from runtime.node.housekeeping import Housekeeping
 from runtime.node.monitors import Monitors
 from runtime.node.recorder import DIRECTORY as RECORDINGS
@@ -272,6 +275,9 @@ async def assemble(
         driver.feed(outcome)
 
     def offer(message: Input) -> bool:
+        if isinstance(message, Received) and isinstance(message.message, HealthReport):
+            gray_failures.detector.on_report(message.sender, message.message)
+            return True
         return cluster_time.offer(message)
 
     def offer_to_engine(message: Input) -> bool:
@@ -342,14 +348,15 @@ async def assemble(
         stderr=logs.descriptor(),
         bind=platform.bind,
     )
-    gateway.lease = lambda: Lease(engine.state.versions.written)
 
     # The features.
     node = LocalNode(engine.state, monotonic, feed, network, data_dir)
     cluster_time = ClusterTime(
         clock.CURRENT.get(), engine.state, network, offer_to_engine, gateway.set_time
     )
-    node.add(cluster_time)
+    gray_failures = GrayFailures(node, partial(gateway.send, None))
+    gateway.lease = gray_failures.lease
+    node.add(cluster_time, gray_failures)
     logs.name_nodes(node.names.shown)
     audit = AuditLog(node)
     control = Control(node, audit, gateway.send)

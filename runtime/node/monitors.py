@@ -137,7 +137,7 @@ class Monitors(Service):
         for incarnation, stall in self._stalls.found().items():
             process = f"The rqlited of {self._name(incarnation)} (pid {stall.pid})"
             summary = f"{process} is stalled for {stall.seconds:.0f} s"
-            detail = "It survives SIGKILL: check the disk." if stall.killed else "Check the disk."
+            detail = "It survives SIGKILL." if stall.killed else "It is about to be restarted."
             found.append(Finding("warning", "stalled", summary, detail))
         if damaged := self._recently_damaged():
             more = f" and {len(damaged) - 1} more" if len(damaged) > 1 else ""

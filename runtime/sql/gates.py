@@ -90,6 +90,8 @@ class Gates:
     _shut: bool = field(default=False, init=False)
     stopping: bool = field(default=False, init=False)
     """This worker is about to stop. Queries still enter, but new ones should go elsewhere."""
+    not_ready: str = field(default="", init=False)
+    """Why the node is degraded, or an empty string. Queries still enter."""
     lag: Lag = field(init=False)
     leases: Leases = field(init=False)
 

@@ -1,5 +1,6 @@
-"""Cluster scenarios with nodes that are up but cannot host replicas (P78), and with machines that
-come back at other addresses (P79). Either may hit one node, most or all, once or again and again.
+"""Cluster scenarios with nodes that are up but cannot host replicas (P78), with disks that are
+slow or hang (P82), and with machines that come back at other addresses (P79). Each may hit one
+node, most or all, once or again and again.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ OTHERS: Final = 7_000_000
 """This offset is added to the seed, so that these scenarios differ from those of ``cluster``."""
 CONDITIONS: Final = (
     *(("remove", "binary"), ("fill", "reserve")) * 2,
+    *(("hang", "disk"), ("slow", "disk")),
     *(("readdress", target) for target in ("machine", "port")),
     *(("firewall", direction) for direction in DIRECTIONS),
 )
@@ -28,6 +30,7 @@ def scenario(seed: int) -> Scenario:
     machines = evolve(
         base.machines,
         health_interval=rng.choice((500, 1000, 3000)) * MILLISECOND,
+        health_reports=True,
         replace_after=rng.choice((0, 2, 5, 12)) * SECOND,
     )
     faults = [
@@ -44,8 +47,11 @@ def _episode(rng: Random, names: tuple[str, ...]) -> list[Fault]:
     at = cluster.FORMED + rng.randrange(-5_000, 35_000) * MILLISECOND
     lasts, times = rng.choice(((1, 5), (3, 3), (10, 1), (25, 1), (60, 1)))
     back = rng.choice((0, 500, 5000)) * MILLISECOND
+    fault = Fault(verb, target, at, lasts=lasts * SECOND, back=back)
+    if verb == "slow":
+        fault = evolve(fault, factor=300)
     return [
-        Fault(verb, target, at + 2 * turn * lasts * SECOND, node, lasts=lasts * SECOND, back=back)
+        evolve(fault, at=at + 2 * turn * lasts * SECOND, node=node)
         for node in nodes
         for turn in range(times)
     ]

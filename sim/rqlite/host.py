@@ -57,6 +57,8 @@ class Host:
     """Whether starts take ``START_WORK``, and the node's backlog delays its timers."""
     flush: int = 0
     """The additional time of each flush of the disk, in µs."""
+    hung_until: int = 0
+    """No flush ends before this time."""
     needs_reserve: Callable[[str], bool] = lambda _incarnation: False
     """Returns whether the node lets this database start in its disk's reserve (P37)."""
     node_responds: Callable[[], bool] = lambda: False

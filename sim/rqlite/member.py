@@ -159,14 +159,16 @@ class Member(ABC):
         # The leader stores an entry before it sends it to the followers, which store it too.
         took += (2 if self.replicated else 1) * timings.LOG_FLUSHES * self.host.flush
         now = self._schedule.now
-        at = self._committed_at = max(self._committed_at + 1, now + took)
+        begins = max(now, self.host.hung_until)
+        at = self._committed_at = max(self._committed_at + 1, begins + took)
         self.host.after(self, at - now, timings.REQUEST_WORK, done, *arguments)
 
     # Flushes.
 
     def flush(self, count: int) -> None:
         """Begin ``count`` flushes, one after the other, after those that are under way."""
-        self.flushed_at = max(self.flushed_at, self._schedule.now) + count * self.host.flush
+        begins = max(self.flushed_at, self._schedule.now, self.host.hung_until)
+        self.flushed_at = begins + count * self.host.flush
 
     def after_flushes(self, call: Callable[..., None], *arguments: object) -> None:
         """Call ``call(*arguments)`` when the flushes that are under way have ended."""

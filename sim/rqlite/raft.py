@@ -454,7 +454,9 @@ class Group:
                 electors.append(other)
         for elector in electors:
             elector.flush(timings.VOTE_FLUSHES)
-        stored_at = max((elector.flushed_at for elector in electors), default=0)
+        # The candidate waits for its own disk, and for those of the fastest majority.
+        fastest = sorted(elector.flushed_at for elector in electors)[: len(self.voters) // 2 + 1]
+        stored_at = max([member.flushed_at, *fastest])
         if stored_at > member.host.schedule.now:
             member.not_before(stored_at, self._count_votes, member, term, electors, reached)
         elif 2 * len(electors) > len(self.voters):

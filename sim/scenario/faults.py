@@ -367,6 +367,14 @@ class Faults:
 
         self._arm(machine, fault, event, hit)
 
+    def hang(self, machine: Machine, fault: Fault) -> None:
+        if fault.target == "start":
+            self.start_fault(machine, fault)
+            return
+        self._note(machine, fault, f"the disk hangs for {duration(fault.lasts)}")
+        until = self._world.schedule.now + fault.lasts
+        machine.host.hung_until = max(machine.host.hung_until, until)
+
     def slow(self, machine: Machine, fault: Fault) -> None:
         if fault.target == "start":
             self.start_fault(machine, fault)
@@ -654,7 +662,7 @@ INJECTORS: Final[dict[str, Callable[[Faults, Machine, Fault], None]]] = {
     "crash": Faults.crash,
     "stop": Faults.stop,
     "fail": Faults.fail,
-    "hang": Faults.start_fault,
+    "hang": Faults.hang,
     "slow": Faults.slow,
     "fill": Faults.fill,
     "remove": Faults.remove,

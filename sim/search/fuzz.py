@@ -13,7 +13,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from attrs import Factory, define
+from attrs import Factory, define, evolve
 
 from sim.generators import (
     apart,
@@ -93,7 +93,11 @@ def scenario(
     if profile == "all":
         turn, place = divmod(seed - 1, len(IN_TURN))
         seed, profile = turn + 1, IN_TURN[place]
-    return _generated(seed, profile, nodes, kinds).all_optional()
+    generated = _generated(seed, profile, nodes, kinds).all_optional()
+    if seed % 2:
+        # The other half runs like nodes of a release that sends no health reports.
+        return evolve(generated, machines=evolve(generated.machines, health_reports=True))
+    return generated
 
 
 def _generated(seed: int, profile: str, nodes: int, kinds: tuple[str, ...]) -> Scenario:

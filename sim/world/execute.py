@@ -138,7 +138,8 @@ class Executor:
             # A successor may replace an unhealthy leader of which it has not heard yet.
             leader = rqlited.group.leader if rqlited.group is not None else None
             peer = leader.start.node_id.partition(".")[0] if leader is not None else ""
-            transfer = has_twin or peer in self._node.engine.state.unhealthy
+            state = self._node.engine.state
+            transfer = has_twin or peer in state.unhealthy or peer in state.degraded
             rqlited.use()
             self._pauses.campaign(action, rqlited, deadline, transfer=transfer)
 

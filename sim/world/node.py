@@ -15,12 +15,14 @@ from attrs import evolve
 from protocol import inputs
 from protocol.effects import NOTHING, Effects
 from protocol.node import Node
+from protocol.wire.messages import HealthReport
 from protocol.workers import LeaseWanted
 from sim import timings
 from sim.schedule import Call
 from sim.streams import between
 from sim.world import paths
 from sim.world.execute import HANDLERS, Executor
+from sim.world.gray_failures import GrayFailures
 from sim.world.moments import name_of
 from sim.world.network import Network
 from sim.world.site import Site
@@ -84,12 +86,17 @@ class NodeProcess:
         resumes."""
         self._fell_asleep: list[str] = []
         """The databases that may have hibernated here in the current batch."""
+        self._gray_failures = GrayFailures(
+            machine, self, network, self._sync_time, lambda: self.paused
+        )
 
     # Inputs.
 
     def feed(self, kind: type, *fields: Any) -> None:
         """Queue an input. Its ``now`` is set when the engine steps it."""
-        if self.alive:
+        if kind is inputs.Received and type(fields[1]) is HealthReport:
+            self._gray_failures.detector.on_report(*fields)
+        elif self.alive:
             work = timings.REPORT_WORK if kind in REPORTS else timings.STEP_WORK
             self._work(work, self._take, kind, fields)
 
@@ -158,6 +165,9 @@ class NodeProcess:
         self._pump()
         self._network.up(self.machine.name)
         self._scan_data()
+        settings = self.machine.settings
+        if settings.health_reports and settings.config.protocols[1] >= HealthReport.SINCE:
+            self._gray_failures.start()
 
     def _scan_data(self) -> None:
         """Report to the engine which databases have data here, now and every hour."""
@@ -250,10 +260,14 @@ class NodeProcess:
         for step in batch:
             if step.writes:
                 disk.write(step.writes)
-        delay = between(self._rng, timings.STORE_COMMIT) * disk.slowness + self.machine.host.flush
-        self._schedule.after(delay, self._committed, batch)
+        self._schedule.after(self._sync_time(), self._committed, batch)
         if "Write" in self.machine.moments.names:
             self.machine.moments.seen(self.machine.name, "Write", "")
+
+    def _sync_time(self) -> int:
+        host = self.machine.host
+        usual = between(self._rng, timings.STORE_COMMIT) * self.machine.disk.slowness + host.flush
+        return max(0, host.hung_until - self._schedule.now) + usual
 
     def _committed(self, batch: list[Effects]) -> None:
         if not self.alive:

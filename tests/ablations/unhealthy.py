@@ -7,13 +7,14 @@ from unittest.mock import patch
 
 from protocol import limits
 from protocol.cluster import health
+from protocol.cluster.gray_failures import Detector
 from protocol.dispatch import requests
 from protocol.hibernate import wake
 from protocol.ids import Peer
 from protocol.membership import unhealthy
 from protocol.planner import observe
 from protocol.reconfigure import successor
-from protocol.replica import election, process
+from protocol.replica import election, pause, process
 from protocol.turn import Turn
 from protocol.wire.records import Member, Record
 from tests.ablations.ablation import Ablation, UnitTest
@@ -23,6 +24,10 @@ from tests.ablations.switches import Switch, always, never, nothing, replaced
 
 def anyone(count: int, _of: int) -> bool:
     return count > 0
+
+
+def anyone_is_behind(_turn: Turn, followers: dict[Peer, str]) -> bool:
+    return "behind" in followers.values()
 
 
 def compare_only_hosts() -> Switch:
@@ -49,6 +54,32 @@ TAKEN_ADDRESS: Final = UnitTest(
     "test_P79_member_at_the_former_address_of_another_is_never_taken_for_it",
 )
 UNHEALTHY: Final[tuple[Ablation, ...]] = (
+    Ablation(
+        "degraded-leader",
+        "a node whose disk hangs keeps its leaders",
+        replaced(health, "on_degradation", nothing),
+        "hung_disk",
+    ),
+    Ablation(
+        "degraded-alone",
+        "a disk counts as slow although the others are no faster",
+        replaced(Detector, "_is_outlier", always),
+        "all_disks_slow",
+    ),
+    Ablation(
+        "degraded-hold",
+        "a node recovers as soon as its disk is fast for a moment",
+        replaced(limits, "DEGRADED_HOLD", 0),
+        "slow_disk",
+    ),
+    Ablation(
+        "degraded-follower",
+        "a leader runs for a follower whose disk hangs",
+        replaced(pause, "_is_behind", anyone_is_behind),
+        UnitTest(
+            "replica/test_leases", "test_P82_degraded_follower_catches_up_only_when_it_recovers"
+        ),
+    ),
     Ablation(
         "unhealthy-placement",
         "an unhealthy node is chosen",

@@ -16,7 +16,7 @@ import httpx
 import pytest
 import trio
 
-from runtime.machine.processes import blocked_threads
+from runtime.machine.processes import stopped_threads
 from runtime.spawned.cluster import node_rpc
 from runtime.sql.leases import RENEW_S
 from tests.cluster.actions import messages_sent
@@ -70,12 +70,12 @@ async def test_P80_paused_database_answers_reads_without_a_resume(three: list[No
     async def stays_paused() -> bool:
         leader = await until_paused(three)
         (process,) = leader.rqliteds()
-        before = blocked_threads(process.pid)
+        before = stopped_threads(process.pid)
         for node in three:
             for consistency in ("weak", "none"):
                 assert await read(node, consistency) == [0]
         counts = [(await node_rpc(node, "figures"))["replicas_paused"] for node in three]
-        return blocked_threads(process.pid) == before and counts == [1, 1, 1]
+        return stopped_threads(process.pid) == before and counts == [1, 1, 1]
 
     await eventually(stays_paused, WAIT_TIMEOUT)
 

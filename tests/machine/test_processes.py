@@ -106,14 +106,14 @@ def test_R62_resources_are_reported_for_a_live_process_and_not_for_a_dead_one() 
     assert processes.resources(process.pid) is None
 
 
-def test_blocked_threads_stay_equal_only_while_a_process_remains_stopped() -> None:
+def test_stopped_threads_stay_equal_only_while_a_process_remains_stopped() -> None:
     process = started([sys.executable, "-c", "print('up', flush=True)\nwhile True: pass"])
-    assert processes.blocked_threads(process.pid) == frozenset(), "it only waits for the CPU"
-    seen: list[frozenset[processes.BlockedThread]] = []
+    assert processes.stopped_threads(process.pid) == frozenset(), "it only waits for the CPU"
+    seen: list[frozenset[processes.StoppedThread]] = []
     for _ in range(2):
         process.send_signal(signal.SIGSTOP)
         os.waitpid(process.pid, os.WUNTRACED)
-        seen += [processes.blocked_threads(process.pid), processes.blocked_threads(process.pid)]
+        seen += [processes.stopped_threads(process.pid), processes.stopped_threads(process.pid)]
         process.send_signal(signal.SIGCONT)
     first, again, later, _ = seen
     assert len(first) == 1
@@ -121,4 +121,4 @@ def test_blocked_threads_stay_equal_only_while_a_process_remains_stopped() -> No
     assert first != later
     process.kill()
     process.wait()
-    assert processes.blocked_threads(process.pid) == frozenset()
+    assert processes.stopped_threads(process.pid) == frozenset()

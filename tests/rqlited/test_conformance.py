@@ -12,7 +12,7 @@ import pytest
 import trio
 from attrs import Factory, define, evolve
 
-from runtime.machine.processes import blocked_threads
+from runtime.machine.processes import stopped_threads
 from runtime.rqlited import raft, raft_log, running
 from runtime.rqlited.http import RqliteError
 from runtime.rqlited.preparation import TEN_YEARS
@@ -190,7 +190,7 @@ class RealGroup:
         self.paused_in_term = self._term()
         process = self._kernel_process(name)
         process.suspend()
-        await self._until(lambda: len(blocked_threads(process.pid)) == process.num_threads())
+        await self._until(lambda: len(stopped_threads(process.pid)) == process.num_threads())
         return ""
 
     async def _resume(self, name: str) -> str:

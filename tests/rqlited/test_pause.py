@@ -14,7 +14,7 @@ import pytest
 import trio
 from attrs import Factory, define
 
-from runtime.machine.processes import blocked_threads
+from runtime.machine.processes import stopped_threads
 from runtime.rqlited import raft, raft_log
 from runtime.rqlited.monitors import logs
 from runtime.rqlited.monitors.damage import DamageMonitor
@@ -181,11 +181,11 @@ async def test_resume_does_not_end_a_freeze_and_its_threads_count_as_blocked(
         pid = three.process.pid
         await three.pause()
         with frozen([pid]):
-            await until(lambda: len(blocked_threads(pid)) == three.process.num_threads())
+            await until(lambda: len(stopped_threads(pid)) == three.process.num_threads())
             assert not await raft.confirms_leadership(three.followers[0], three.group.address(0), 1)
             assert not three.leader.paused
-            blocked = blocked_threads(pid)
+            blocked = stopped_threads(pid)
             await trio.sleep(0.2)
-            assert blocked_threads(pid) == blocked
+            assert stopped_threads(pid) == blocked
             assert len(blocked) == three.process.num_threads()
         await three.group.insert(1)

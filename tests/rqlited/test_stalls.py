@@ -8,7 +8,6 @@ import psutil
 import pytest
 import trio
 
-from runtime.machine import processes
 from runtime.rqlited.monitors import stall
 from runtime.rqlited.monitors.stall import StallMonitor
 from tests.rqlited.rqlited_world import INCARNATION, Run, world
@@ -22,7 +21,6 @@ def soon(monkeypatch: pytest.MonkeyPatch) -> None:
         ("INTERVAL_S", 0.1),
         ("REPORT_AFTER_S", 0.3),
         ("KILL_AFTER_S", 1.0),
-        ("REQUEST_TIMEOUT_S", 1.0),
     ):
         monkeypatch.setattr(stall, name, value)
 
@@ -57,21 +55,4 @@ async def test_rqlited_that_stalls_is_killed_and_a_busy_one_is_not(
         with trio.fail_after(10):
             while monitor.found():  # noqa: ASYNC110
                 await trio.sleep(0.05)
-        nursery.cancel_scope.cancel()
-
-
-async def test_blocked_rqlited_that_answers_strong_reads_is_reported_but_not_killed(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The disk of a follower may hang while the other members commit without it."""
-    wait = processes.BlockedThread(1, 1)
-    monkeypatch.setattr(processes, "blocked_threads", lambda _pid: frozenset([wait]))
-    async with world(tmp_path) as w, trio.open_nursery() as nursery:
-        run = await w.start("bootstrap")
-        monitor = StallMonitor(w.supervisor)
-        nursery.start_soon(monitor.run)
-        with trio.fail_after(30):
-            while not monitor.found() or monitor.found()[INCARNATION].seconds < 3:  # noqa: ASYNC110
-                await trio.sleep(0.05)
-        assert run.exit is None
         nursery.cancel_scope.cancel()

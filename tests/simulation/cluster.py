@@ -47,6 +47,7 @@ from runtime.network.rpc import PeerRejected, PeerUnreachable
 from runtime.node import life
 from runtime.node.assembly import Parts, Platform, Prerequisites, assemble
 from runtime.node.execute import Halted
+from runtime.node.gray_failures import GrayFailures
 from runtime.node.monitors import Monitors
 from runtime.node.store import Store
 from runtime.rqlited import tls
@@ -71,7 +72,7 @@ SECRET = bytes(32)
 CLUSTER = identity.cluster_id(SECRET)
 _KEY = "torpor_00000000_" + 22 * "a"
 _CLIENT_PORT, _MEMBER_PORT = 8080, 8443
-_NOT_RUN = (Monitor, Rotation, Placement, Successors)
+_NOT_RUN = (GrayFailures, Monitor, Rotation, Placement, Successors)
 """These services poll often, and have no part in a tenant's life."""
 _UNDATED_S = 600
 """New files are dated only before a longer jump. The runtime compares their ages with days."""

@@ -144,7 +144,8 @@ class AppInfo:
 class NodeInfo:
     """A node. ``me``: it is the one that responded. ``databases``: of how many it is a member.
     ``version``: its release, or empty if unknown. ``unhealthy``: ``rqlited``, ``disk`` or
-    ``raft-ports`` if it is up but cannot host replicas, else empty.
+    ``raft-ports`` if it is up but cannot host replicas; ``hung-disk``, ``slow-disk``, ``cut-off``,
+    ``broken-link`` or ``unresponsive`` if it is degraded; or empty.
     ``unhealthy_reason`` says the same in words."""
 
     name: str

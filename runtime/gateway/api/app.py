@@ -367,6 +367,8 @@ class Gateway:
 
     async def _readyz(self, _call: Call) -> bytes:
         await self._ready()
+        if reason := self._gates.not_ready:
+            raise ApiError("unavailable", f"this node is degraded, as {reason}: use another node")
         return b'{"status":"ready"}'
 
     async def _ready(self) -> None:

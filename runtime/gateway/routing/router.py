@@ -152,6 +152,7 @@ class Router:
         self._locals: dict[str, Local] = {}
         """The databases that are awake on this node, by incarnation."""
         self._servers: dict[tuple[str, str], _Server] = {}
+        self._degraded: frozenset[str] = frozenset()
         self._leaving = False
         self._send = send
         self._suspicion = Suspicion(send, self._gates.lag)
@@ -189,6 +190,18 @@ class Router:
             # rqlited may only now have noticed the broken link that the relay bridges.
             if server is not None and server.hop is not None and server.role == "leader":
                 self._forwarding.avoid(server.hop)
+
+    def avoid(self, degraded: frozenset[str]) -> None:
+        """Forget the routes to nodes that have become degraded. Such a node may never learn that
+        it has lost its leaders, and a node without a replica does not see the election either."""
+        if degraded != self._degraded:
+            self._degraded = degraded
+            self._routes.clear()
+            self._servers = {
+                key: server
+                for key, server in self._servers.items()
+                if server.hop is None or server.hop.peer not in degraded
+            }
 
     def forget(self, incarnation: str) -> None:
         """Discard all state for a database that hibernates or was dropped."""

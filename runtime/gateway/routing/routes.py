@@ -40,6 +40,9 @@ class Routes:
         """Return whether the database has a route, even one that has expired."""
         return (app, name) in self._known
 
+    def clear(self) -> None:
+        self._known.clear()
+
     def drop(self, app: str, name: str) -> None:
         """Forget a route that was wrong or has failed."""
         self._known.pop((app, name), None)

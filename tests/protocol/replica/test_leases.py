@@ -11,7 +11,9 @@ from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
 from protocol.limits import LAG_COUNTED, MILLISECOND, SECOND
+from protocol.serve import routing
 from protocol.state.rounds import Election
+from protocol.turn import Turn
 from protocol.wire import codec
 from protocol.wire.messages import LeaseRequest, LeaseResponse, PreVoteRequest, PreVoteResponse
 from protocol.wire.records import Member
@@ -184,6 +186,35 @@ def test_P81_unused_leader_is_paused_at_once_and_runs_again_for_a_follower_that_
     assert [type(action) for _, action in actions] == [fx.Pause, fx.CheckFollowers, fx.Resume]
     world.step("p1", ip.UsageChanged, **world.run_of("p1"), in_use=False)
     assert not world.replica("p1").process.paused
+
+
+def test_P82_degraded_follower_catches_up_only_when_it_recovers() -> None:
+    world = Led()
+    world.run(10 * MILLISECOND)
+    world.step("p1", ip.DegradationChanged, peer="p3", verdict="hung-disk")
+    actions = watch(world, fx.Pause | fx.CheckFollowers | fx.Resume)
+    world.step("p1", ip.UsageChanged, **world.run_of("p1"), in_use=False)
+    checked = {"incarnation": world.incarnation, "token": actions[-1][1].token}
+    world.step("p1", ip.FollowersChecked, **checked, states=("current", "behind"))
+    world.run(11 * SECOND)
+    assert [type(action) for _, action in actions] == [fx.Pause, fx.CheckFollowers]
+    world.step("p1", ip.DegradationChanged, peer="p3", verdict=None)
+    world.run(11 * SECOND)
+    assert [type(action) for _, action in actions[2:]] == [fx.CheckFollowers]
+
+
+def test_P82_requests_go_to_a_degraded_member_only_while_it_leads_or_is_needed() -> None:
+    def hops(*degraded: str) -> set[str]:
+        world = Led()
+        state = world.state("p2")
+        state.peers = {peer: evolve(view, gateway=peer) for peer, view in state.peers.items()}
+        for peer in degraded:
+            world.step("p2", ip.DegradationChanged, peer=peer, verdict="slow-disk")
+        record = world.replica("p2").record
+        return {hop.peer for hop in routing.gateways(Turn(state, world.now), record)}
+
+    assert hops("p3") == {"p1"}
+    assert hops("p1") == hops("p2", "p3") == {"p1", "p3"}
 
 
 def test_P81_check_that_began_before_the_last_use_is_repeated() -> None:

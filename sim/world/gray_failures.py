@@ -1,0 +1,56 @@
+"""Drives a node's detector of gray failures, as :mod:`runtime.node.gray_failures` does."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from protocol.cluster.gray_failures import Detector
+from protocol.inputs import DegradationChanged
+from sim.streams import between
+from sim.world.network import Network
+from sim.world.site import NodeHandle, Site
+
+
+class GrayFailures:
+    """The rounds of one node process. ``sync_time`` returns the duration of a sync that begins now
+    (µs), and ``is_paused`` whether the process is stopped."""
+
+    def __init__(
+        self,
+        machine: Site,
+        node: NodeHandle,
+        network: Network,
+        sync_time: Callable[[], int],
+        is_paused: Callable[[], bool],
+    ) -> None:
+        self.detector = Detector(node.engine.state)
+        self._machine = machine
+        self._node = node
+        self._network = network
+        self._sync_time = sync_time
+        self._is_paused = is_paused
+        self._now = 0
+        self._last_sync = 0
+        self._sync_began = 0
+        self._sync_takes = 0
+
+    def start(self) -> None:
+        phase = between(self._machine.streams["node"], (0, self.detector.interval))
+        self._machine.schedule.after(phase, self._round)
+
+    def _round(self) -> None:
+        if not self._node.alive:
+            return
+        self._machine.schedule.after(self.detector.interval, self._round)
+        if self._is_paused():
+            return
+        self._now += self.detector.interval
+        if self._now >= self._sync_began + self._sync_takes:
+            self._last_sync = self._sync_takes
+            self._sync_began = self._now
+            self._sync_takes = self._sync_time()
+        result = self.detector.round(self._now, self._last_sync, self._now - self._sync_began)
+        for peer in result.receivers:
+            self._network.send(self._machine, peer, result.report)
+        for peer, verdict in result.changes:
+            self._node.feed(DegradationChanged, peer, verdict)
