@@ -23,7 +23,6 @@ See ``specs/design/membership.md#degraded-nodes``.
 from __future__ import annotations
 
 from collections import deque
-from statistics import median_low
 from typing import Final, NamedTuple
 
 from protocol import limits
@@ -133,7 +132,8 @@ class Detector:
             return None
         if unsynced_for >= limits.HUNG_SYNC and self._is_outlier(unsynced_for, serving):
             return self._held("hung-disk")
-        usual = min(self._syncs[-1], median_low(self._syncs))
+        median = sorted(self._syncs)[len(self._syncs) // 2]
+        usual = min(self._syncs[-1], median)
         if usual >= limits.SLOW_SYNC and self._is_outlier(usual, serving):
             return self._held("slow-disk" if self._syncs[-1] < limits.HUNG_SYNC else "hung-disk")
         if self._blamed_rounds >= limits.BLAMED_ROUNDS:
