@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import shutil
 import subprocess
-from collections.abc import Generator
+from collections.abc import Generator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Final
+from typing import Final, Protocol
 
 import httpx
 
 from tests.gateway.tls_world import Authority
-from tests.launcher import Node
 from tests.ports import free_port
 from tests.spawned.leftovers import REPOSITORY
 from tests.waits import listening, until
@@ -21,8 +20,14 @@ HOST: Final = "gateway.test"
 """The name that the gateways' certificate must have."""
 
 
+class Target(Protocol):
+    """A node, or whatever else has the URL of a gateway."""
+
+    gateway: str
+
+
 @contextmanager
-def haproxy(directory: Path, nodes: list[Node], authority: Authority) -> Generator[str]:
+def haproxy(directory: Path, nodes: Sequence[Target], authority: Authority) -> Generator[str]:
     """Balance three nodes with TLS, and yield the URL. The files go into ``directory``."""
     program = shutil.which("haproxy") or shutil.which("haproxy", path="/usr/sbin")
     assert program is not None, "haproxy is not installed: run `make test-tools`"
@@ -30,7 +35,8 @@ def haproxy(directory: Path, nodes: list[Node], authority: Authority) -> Generat
     replacements = {"bind 127.0.0.1:8080": f"bind 127.0.0.1:{port}"}
     for number, node in enumerate(nodes, 1):
         address = httpx.URL(node.gateway).netloc.decode()
-        replacements[f"10.0.0.{number}:9443 verifyhost db{number}"] = f"{address} verifyhost {HOST}"
+        replacements[f"10.0.0.{number}:9443"] = f"{address}"
+        replacements[f"verifyhost db{number}"] = f"verifyhost {HOST}"
     text = (REPOSITORY / "configs/install/haproxy.cfg").read_text()
     for shipped, ours in replacements.items():
         assert shipped in text, f"haproxy.cfg no longer has {shipped!r}"
