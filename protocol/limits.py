@@ -151,7 +151,7 @@ HEALTH_ROUND: Final = 1 * SECOND
 HEALTH_ROUND_PER_NODE: Final = 100 * MILLISECOND
 """A node syncs its disk and reports to its peers at the longer of these two intervals."""
 SILENT_ROUNDS: Final = 3.5
-"""A peer is unreachable once three whole rounds have passed without a report."""
+"""A report is valid for so many rounds. Then its sender counts as unreachable."""
 BLAMED_ROUNDS: Final = 4
 """A link counts as broken after so many further rounds, because a node that returns does not
 connect to all its peers at once."""

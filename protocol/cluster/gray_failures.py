@@ -50,8 +50,7 @@ class Round(NamedTuple):
 
 
 class Detector:
-    """The detector of one node. Its times are in µs, on a clock that does not count the time in
-    which this node could not run, so that it never takes its own pause for a peer's failure."""
+    """The detector of one node. All times are in µs."""
 
     def __init__(self, state: NodeState) -> None:
         self._state = state
@@ -80,7 +79,8 @@ class Detector:
 
     def round(self, now: int, last_sync: int, unsynced_for: int) -> Round:
         """Judge all nodes. ``last_sync`` is the duration of the last sync that has succeeded, and
-        ``unsynced_for`` is for how long the next one has been tried."""
+        ``unsynced_for`` is for how long the next one has been tried. ``now`` must not count the
+        time in which this node could not run, or it would take its own pause for its peers'."""
         self._now = now
         self._syncs.append(max(last_sync, unsynced_for))
         peers = tuple(peer for peer in self._state.known if self._takes_part(peer))
@@ -89,14 +89,15 @@ class Detector:
         verdicts: dict[Peer, Degradation] = {}
         for peer in sorted(self._reports.keys() & peers):
             received_at, report = self._reports[peer]
-            if now - received_at < limits.SILENT_ROUNDS * self.interval:
+            if now - received_at < report.valid_for:
                 reachable[peer] = report
             else:
                 unreachable.append(peer)
             if report.degraded or peer not in reachable:
                 verdicts[peer] = report.degraded or "unresponsive"
 
-        own = self._judge_self(unsynced_for, reachable, unreachable)
+        serving = [report for peer, report in reachable.items() if self._serves(peer, report)]
+        own = self._judge_self(serving, unreachable)
         if own is not None:
             verdicts[self._me] = own
         changed = sorted({peer for peer, _ in verdicts.items() ^ self.verdicts.items()})
@@ -105,8 +106,12 @@ class Detector:
         # A node reports the worse of two figures, and judges itself by the better of two. So when
         # all disks change together, none looks slower only because its peers' reports are older.
         sync_time = max(self._syncs[-1], sum(self._syncs) // len(self._syncs))
+        valid_for = round(limits.SILENT_ROUNDS * self.interval)
+        if own is None and self._is_outlier(unsynced_for, serving):
+            # The process may block on its disk before the verdict, which must not delay that.
+            valid_for -= min(unsynced_for, valid_for // 2)
         return Round(
-            HealthReport(sync_time, own, tuple(unreachable), self._blame(reachable)),
+            HealthReport(sync_time, valid_for, own, tuple(unreachable), self._blame(reachable)),
             peers,
             tuple((peer, verdicts.get(peer)) for peer in changed),
         )
@@ -118,9 +123,8 @@ class Detector:
         return view is not None and view.versions.newest >= HealthReport.SINCE
 
     def _judge_self(
-        self, unsynced_for: int, reachable: dict[Peer, HealthReport], unreachable: list[Peer]
+        self, serving: list[HealthReport], unreachable: list[Peer]
     ) -> Degradation | None:
-        serving = [report for peer, report in reachable.items() if self._serves(peer, report)]
         is_blamed = any(self._me in report.blamed for report in serving)
         self._blamed_rounds = self._blamed_rounds + 1 if is_blamed else 0
 
@@ -130,12 +134,13 @@ class Detector:
         if not serving:
             # This may be the last gateway that a load balancer has.
             return None
-        if unsynced_for >= limits.HUNG_SYNC and self._is_outlier(unsynced_for, serving):
+        latest = self._syncs[-1]
+        if latest >= limits.HUNG_SYNC and self._is_outlier(latest, serving):
             return self._held("hung-disk")
         median = sorted(self._syncs)[len(self._syncs) // 2]
-        usual = min(self._syncs[-1], median)
+        usual = min(latest, median)
         if usual >= limits.SLOW_SYNC and self._is_outlier(usual, serving):
-            return self._held("slow-disk" if self._syncs[-1] < limits.HUNG_SYNC else "hung-disk")
+            return self._held("slow-disk")
         if self._blamed_rounds >= limits.BLAMED_ROUNDS:
             return self._held("broken-link")
         return self.verdicts.get(self._me) if self._now < self._held_until else None

@@ -135,11 +135,13 @@ class HealthReport:
 
     A sync of the sender's disk takes ``sync_time`` µs, and ``degraded`` is its verdict on itself.
     The reports of the ``unreachable`` nodes no longer arrive there. The ``blamed`` nodes should
-    step back, because each has a broken link to another node that the sender reaches."""
+    step back, because each has a broken link to another node that the sender reaches. The sender
+    counts as degraded if its next report takes longer than ``valid_for`` µs."""
 
     SINCE: ClassVar[int] = 4
 
     sync_time: int
+    valid_for: int
     degraded: Degradation | None = None
     unreachable: tuple[str, ...] = ()
     blamed: tuple[str, ...] = ()

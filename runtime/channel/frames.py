@@ -79,8 +79,9 @@ class Lease:
 
     protocol: int = OLDEST
     """The active protocol version (P75)."""
+    ready_until: float = float("inf")
     not_ready: str = ""
-    """Why a load balancer should not use this node, or an empty string (P82)."""
+    """Until which monotonic time a load balancer may use this node, and why not later (P82)."""
     degraded: frozenset[str] = frozenset()
     """The nodes that are degraded."""
 

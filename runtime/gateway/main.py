@@ -386,6 +386,7 @@ class Worker:
         match frame:
             case Lease():
                 parts.gates.protocol = frame.protocol
+                parts.gates.ready_until = frame.ready_until
                 parts.gates.not_ready = frame.not_ready
                 parts.router.avoid(frame.degraded)
                 self._channel.send(Alive(parts.gates.worker))

@@ -90,8 +90,9 @@ class Gates:
     _shut: bool = field(default=False, init=False)
     stopping: bool = field(default=False, init=False)
     """This worker is about to stop. Queries still enter, but new ones should go elsewhere."""
+    ready_until: float = field(default=float("inf"), init=False)
     not_ready: str = field(default="", init=False)
-    """Why the node is degraded, or an empty string. Queries still enter."""
+    """These two are from the last ``Lease``. Queries enter even while the node is not ready."""
     lag: Lag = field(init=False)
     leases: Leases = field(init=False)
 

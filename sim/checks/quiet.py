@@ -66,7 +66,8 @@ def check_idle(node: str, output: Effects) -> None:
     ]
     activity += [type(action).__name__ for action in output.actions]
     activity += [write.key for write in output.writes if not write.key.startswith("known/")]
-    activity += [decision.event for decision in output.decisions]
+    # A node may stay degraded for minutes after the last fault (P82).
+    activity += [made.event for made in output.decisions if made.event != "node recovered"]
     if activity:
         raise Violation(
             "quiet", f"{node}: everything sleeps, and there is still {', '.join(activity)}"

@@ -367,8 +367,9 @@ class Gateway:
 
     async def _readyz(self, _call: Call) -> bytes:
         await self._ready()
-        if reason := self._gates.not_ready:
-            raise ApiError("unavailable", f"this node is degraded, as {reason}: use another node")
+        if self._gates.clock() >= self._gates.ready_until:
+            reason = self._gates.not_ready
+            raise ApiError("unavailable", f"this node is degraded ({reason}): use another node")
         return b'{"status":"ready"}'
 
     async def _ready(self) -> None:

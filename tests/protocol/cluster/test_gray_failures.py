@@ -125,6 +125,16 @@ def test_slow_node_is_ready_again_when_the_others_stop() -> None:
     assert not any("a" in cluster.run(1) for _ in range(20))
 
 
+@pytest.mark.parametrize("blocks_after", [0, 1, 2])
+def test_process_that_blocks_on_its_hung_disk_is_found_as_soon(blocks_after: int) -> None:
+    cluster = Cluster("abc")
+    cluster.syncs["c"] = 99 * SECOND
+    cluster.run(blocks_after)
+    cluster.cut = ["ac", "bc"]
+    cluster.run(4 - blocks_after)
+    assert cluster.detectors["a"].verdicts == {"c": "unresponsive"}
+
+
 def test_each_relapse_doubles_the_time_to_recover() -> None:
     cluster = Cluster("abc")
     for seconds in (10, 20, 40):
