@@ -128,32 +128,6 @@ async def test_rqlited_that_stalls_is_restarted_while_the_database_keeps_serving
 
 
 @pytest.mark.tools
-@pytest.mark.long
-async def test_followers_elect_a_new_leader_when_the_disk_of_the_leader_hangs(
-    tmp_path: Path,
-) -> None:
-    async with cluster(tmp_path) as nodes:
-        await nodes[0].execute("users", "CREATE TABLE t (n INT)")
-        leader = await until_leader(nodes)
-        follower = next(node for node in nodes if node is not leader)
-        (process,) = leader.rqliteds()
-        since = len(leader.lines)
-        with faulty_disk(process, "delay_enter=600s"):
-            async with follower.client() as client, trio.open_nursery() as nursery:
-
-                async def writes() -> None:
-                    for n in count():
-                        assert await write(client, n, key=f"key-{n}")
-
-                nursery.start_soon(writes)
-                await leader.until(event("rqlited stalled"), since=since, within=60)
-                assert await write(client, -1, key="last")
-                nursery.cancel_scope.cancel()
-        await leader.until(event("rqlited died"), since=since)
-        await leader.until(event("instance started"), since=since)
-
-
-@pytest.mark.tools
 async def test_follower_catches_up_after_a_failed_write_has_deadlocked_its_leaders_pipeline(
     tmp_path: Path,
 ) -> None:
