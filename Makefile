@@ -41,7 +41,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help install dev rqlited disk-tools test-tools django-tests run test check test-slow newest-python test-newest test-oldest test-real long lint types format pages client docs console-libraries screenshot fuzz fuzz-parsers mutants seeds lives chaos power storm soak bench lock dist clean distclean
+.PHONY: help install dev rqlited disk-tools test-tools django-tests run test check test-slow newest-python test-newest test-oldest test-real long lint types format pages client docs console-libraries screenshot fuzz fuzz-parsers mutants seeds lives chaos power sick storm soak bench lock dist clean distclean
 
 help: ## This list
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1\t/p' $(firstword $(MAKEFILE_LIST)) | expand -t 18
@@ -87,11 +87,12 @@ test-oldest: dev $(VENV)/.oldest ## The examples with the oldest Django and SQLA
 test-real: dev test-tools ## The other tests with real processes: clusters, other projects' clients, the browser
 	$(REAL) --tier real $(ARGS)
 
-long: dev test-tools django-tests ## What is too long for CI: more seeds, crash sweeps, Django's and SQLAlchemy's suites, chaos (at most 75 minutes)
+long: dev test-tools django-tests ## What is too long for CI: more seeds, crash sweeps, Django's and SQLAlchemy's suites, sick nodes, chaos (at most 75 minutes)
 	$(COMPUTE) --tier long-slow --timeout 1200
 	$(MAKE) seeds SEEDS=500
 	$(REAL) --tier long-real --timeout 1200 -m "not alone"
 	$(PY) -m pytest --tier long-real --timeout 1200 -m alone
+	$(MAKE) sick
 	$(MAKE) chaos
 
 lint: $(VENV)/.dev ## Check style, terms, import rules, and that generated pages are up to date
@@ -150,6 +151,9 @@ chaos: dev disk-tools ## Real nodes, 20 ms apart, whose machines fail as a seed 
 
 power: dev disk-tools ## Power cuts during and after each operation that changes files; nothing acknowledged may be lost (ARGS='--cuts 100' SEED=1)
 	$(PY) -m tests.harness.power --seed $(SEED) $(ARGS)
+
+sick: dev test-tools ## A node behind HAProxy has a sick disk or is cut off; requests have to avoid it (ARGS='dead slow-disk': only these)
+	$(PY) -m tests.harness.sick --seconds 15 $(ARGS)
 
 storm: dev ## More databases than the machine can keep awake, then no load; the cluster has to recover (MINUTES=4 SEED=1)
 	$(PY) -m tests.harness.storm --minutes $(MINUTES) --seed $(SEED) $(ARGS)

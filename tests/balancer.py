@@ -16,6 +16,8 @@ from tests.ports import free_port
 from tests.spawned.leftovers import REPOSITORY
 from tests.waits import listening, until
 
+LOG: Final = "haproxy.log"
+"""The file with HAProxy's warnings, which show each node that it has marked down."""
 HOST: Final = "gateway.test"
 """The name that the gateways' certificate must have."""
 
@@ -43,11 +45,16 @@ def haproxy(directory: Path, nodes: Sequence[Target], authority: Authority) -> G
         text = text.replace(shipped, ours)
     (directory / "haproxy.cfg").write_text(text)
     (directory / "torpor-ca.pem").write_text(authority.certificate())
-    # HAProxy's warnings go to standard error, where they show a node that it has marked down.
     command = [program, "-f", "haproxy.cfg", "-db"]
-    with subprocess.Popen(command, cwd=directory, stdin=subprocess.DEVNULL) as process:
+    with (
+        (directory / LOG).open("wb") as log,
+        subprocess.Popen(command, cwd=directory, stdin=subprocess.DEVNULL, stderr=log) as process,
+    ):
         try:
             until(lambda: listening(port))
             yield f"http://127.0.0.1:{port}"
+        except Exception:
+            print((directory / LOG).read_text())
+            raise
         finally:
             process.kill()

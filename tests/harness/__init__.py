@@ -7,5 +7,6 @@ and porcupine checks that what its clients saw is linearizable.
 :mod:`network` give each node a machine of its own, :mod:`faults` breaks those, and :mod:`journal`
 records the run. A seed fixes what the run does, but not the timing, so a failure may take several
 runs to reproduce. :mod:`power` aims power cuts at single operations on the same machines, and
-:mod:`storm` is a separate run, of overload without faults.
+:mod:`sick` checks that requests avoid a sick one. :mod:`storm` is a separate run, of overload without
+faults.
 """

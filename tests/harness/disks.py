@@ -26,6 +26,7 @@ import struct
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 from collections.abc import Generator
 from contextlib import ExitStack, contextmanager, suppress
@@ -56,7 +57,8 @@ class ForeignDevice(Exception):
 
 class Disk:
     """A mounted disk, from :func:`disk`. ``path`` is its root, which also has the control files, so
-    give a program a directory below it. All methods block."""
+    give a program a directory below it. All methods block. Those that inject another fault by
+    writing to the disk :meth:`heal` it first, or they would wait for ever."""
 
     def __init__(self, path: Path, image: Path, delay: int) -> None:
         self.path = path
@@ -65,6 +67,7 @@ class Disk:
         """The number of cuts that lost the unsynced control file and kept the synced one."""
         self._delay = delay
         self._frozen = False
+        self._freezing = threading.Lock()
         self._token = b""
         self._synced = path / "control.synced"
         self._unsynced = path / "control.unsynced"
@@ -125,18 +128,22 @@ class Disk:
 
     def freeze(self) -> None:
         """Sync the disk, and block all writes, even those to the cache, until :meth:`heal`."""
-        _ioctl(self.path, self.image, _FIFREEZE)
-        self._frozen = True
+        self.heal()
+        with self._freezing:
+            _ioctl(self.path, self.image, _FIFREEZE)
+            self._frozen = True
 
     def heal(self) -> None:
-        """Undo :meth:`slow_down`, :meth:`hang` and :meth:`freeze`."""
+        """Undo :meth:`slow_down`, :meth:`hang` and :meth:`freeze`. Any thread may call this."""
         self.slow_down(0)
-        if self._frozen:
-            _ioctl(self.path, self.image, _FITHAW)
-            self._frozen = False
+        with self._freezing:
+            if self._frozen:
+                _ioctl(self.path, self.image, _FITHAW)
+                self._frozen = False
 
     def fill(self, free: int) -> None:
         """Leave at most ``free`` bytes, until :meth:`empty`."""
+        self.heal()
         excess = shutil.disk_usage(self.path).free - free
         if excess <= 0:
             return
@@ -149,6 +156,7 @@ class Disk:
 
     def empty(self) -> None:
         """Undo :meth:`fill`."""
+        self.heal()
         with self._ballast.open("wb") as file:
             os.fsync(file.fileno())  # ext4 reuses blocks only after it has committed their release.
 

@@ -1,7 +1,8 @@
 """The faults that a workload can inject into a machine.
 
-Each one logs and counts itself, and is undone when its function returns or its block ends, even on
-cancellation. Only killed processes are left for the service manager and the node to restart.
+Each one is undone when its function returns or its block ends, even on cancellation. Only killed
+processes are left for the service manager and the node to restart. The functions also log and count
+their faults, which the context managers leave to their callers.
 """
 
 from __future__ import annotations
@@ -10,10 +11,11 @@ import errno
 import os
 import random
 import signal
+import threading
 from collections.abc import Generator, Iterable, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from itertools import product
-from typing import Literal, TypeAlias
+from typing import Final, Literal, TypeAlias
 
 import psutil
 import trio
@@ -22,10 +24,15 @@ from runtime.pages.layout import PAGE, STORED
 from runtime.rqlited import relay_server
 from tests import launcher, syscalls
 from tests.harness import network
+from tests.harness.disks import Disk
 from tests.harness.machines import Machine
 from tests.launcher import APP
 
 Target: TypeAlias = Literal["machine", "node", "worker", "relay", "rqlited"]
+DiskFault: TypeAlias = Literal["frozen-disk", "hung-disk", "slow-disk"]
+
+SLOW_FLUSH: Final = 0.5
+"""The seconds that a flush takes on a slow disk."""
 
 
 def record(machine: Machine, kind: str, description: str) -> None:
@@ -121,14 +128,24 @@ async def lose_packets(machine: Machine, share: float, seconds: float) -> None:
         machine.cable.set_loss(0)
 
 
-async def partition(side: Sequence[Machine], others: Sequence[Machine], seconds: float) -> None:
-    record(side[0], "partition", f"{_numbers(side)} are cut off for {seconds:.1f} s")
-    await _drop_packets([*product(side, others), *product(others, side)], seconds)
+def partitioned(side: Sequence[Machine], others: Sequence[Machine]) -> AbstractContextManager[None]:
+    """Within the block, no packet passes between the two groups. Clients still reach both."""
+    return _packets_dropped([*product(side, others), *product(others, side)])
+
+
+async def partition(
+    side: Sequence[Machine], others: Sequence[Machine], kind: str, seconds: float
+) -> None:
+    """``kind``: the name under which the partition is counted."""
+    record(side[0], kind, f"{_numbers(side)} cannot reach {_numbers(others)} for {seconds:.1f} s")
+    with partitioned(side, others):
+        await trio.sleep(seconds)
 
 
 async def one_way_partition(machine: Machine, senders: Sequence[Machine], seconds: float) -> None:
     record(machine, "one-way", f"receives nothing from {_numbers(senders)} for {seconds:.1f} s")
-    await _drop_packets([(sender, machine) for sender in senders], seconds)
+    with _packets_dropped([(sender, machine) for sender in senders]):
+        await trio.sleep(seconds)
 
 
 async def cut_port(
@@ -145,14 +162,45 @@ def _numbers(machines: Iterable[Machine]) -> str:
     return " and ".join(str(machine.number) for machine in machines)
 
 
-async def _drop_packets(links: list[tuple[Machine, Machine]], seconds: float) -> None:
+@contextmanager
+def _packets_dropped(links: list[tuple[Machine, Machine]]) -> Generator[None]:
     try:
         for sender, receiver in links:
             sender.cable.lose(receiver.cable)
-        await trio.sleep(seconds)
+        yield
     finally:
         for sender, receiver in links:
             sender.cable.reach(receiver.cable)
+
+
+@contextmanager
+def sick_disk(disk: Disk, kind: DiskFault) -> Generator[None]:
+    """The disk has this fault until the block ends, or until it loses power."""
+    try:
+        match kind:
+            case "frozen-disk":
+                disk.freeze()
+            case "hung-disk":
+                disk.hang()
+            case "slow-disk":
+                disk.slow_down(SLOW_FLUSH)
+        yield
+    finally:
+        disk.heal()
+
+
+async def stall_disk(machine: Machine, kind: DiskFault, seconds: float) -> None:
+    """A thread ends this fault. Another task may read a node's file meanwhile, and so block the
+    event loop until the disk is healed."""
+    record(machine, kind, f"has a {kind.replace('-', ' ')} for {seconds:.1f} s")
+    timer = threading.Timer(seconds, machine.disk.heal)
+    with sick_disk(machine.disk, kind):
+        timer.start()
+        try:
+            await trio.sleep(seconds)
+        finally:
+            timer.cancel()
+            timer.join()
 
 
 async def fill_disk(machine: Machine, *steps: tuple[int, float]) -> None:
@@ -197,6 +245,7 @@ async def fail_call(
 
 def flip_bytes(machine: Machine, chance: random.Random) -> None:
     """Flip a byte of a tenant's page in some of the machine's database files and snapshots."""
+    machine.disk.heal()  # A write to a frozen disk would block the whole run.
     files = [*machine.node.data.glob(f"{APP}_*/*/rqlite/db.sqlite")]
     files += machine.node.data.glob(f"{APP}_*/*/rqlite/rsnapshots/*.db")
     for path in chance.sample(sorted(files), min(3, len(files))):

@@ -242,7 +242,7 @@ class Injector:
                 await faults.one_way_partition(machine, self._resolve(fault.others), seconds)
             case "partition":
                 others = [machine for machine in self.machines.values() if machine not in affected]
-                await faults.partition(affected, others, seconds)
+                await faults.partition(affected, others, fault.kind, seconds)
             case "libp2p" | "raft":
                 await faults.cut_port(machine, self._resolve(fault.others), fault.kind, seconds)
             case "disk" if not machine.node.running:
