@@ -36,7 +36,7 @@ import trio
 from runtime.rqlited import relay_server
 from tests.harness.chaos.clients import Gateways
 from tests.harness.chaos.healing import TIMEOUT, extract, fully_replicated, is_backed_up
-from tests.harness.chaos.schedule import Fault, Injector, transient
+from tests.harness.chaos.schedule import Fault, Injector, random_kind, transient
 from tests.harness.disk_limits import DiskLimits
 from tests.harness.journal import Journal, conclude
 from tests.harness.machines import SHORT_LOGS, Machines, enter_namespaces, until
@@ -208,7 +208,8 @@ class Soak:
         at = self._chance.uniform(*FAULT_INTERVAL)
         while at < self._seconds:
             victim = self._chance.choice(numbers)
-            fault = transient(self._chance, at, self._seconds - at, victim, numbers)
+            kind = random_kind(self._chance)
+            fault = transient(self._chance, kind, at, self._seconds - at, victim, numbers)
             if victim != numbers[0] or fault.kind not in _RESTARTS:
                 planned.append(fault)
                 at += self._chance.uniform(*FAULT_INTERVAL)

@@ -10,11 +10,13 @@ import time
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import suppress
 from pathlib import Path
+from typing import get_args
 
 import psutil
 import pytest
 
 from tests.harness.disks import ForeignDevice, disk
+from tests.harness.faults import DiskFault, sick_disk
 from tests.waits import until
 
 pytestmark = [pytest.mark.tools]
@@ -79,6 +81,21 @@ def test_slow_hung_and_frozen_disks_delay_a_write(tmp_path: Path) -> None:
             assert not wait([write], timeout=0.5).done
             own.heal()
             write.result()
+
+
+@pytest.mark.disks
+def test_power_cut_releases_a_killed_process_that_waits_for_a_sick_disk(tmp_path: Path) -> None:
+    with disk(tmp_path / "disk") as own:
+        write = ["dd", "if=/dev/zero", f"of={own.path}/file", "oflag=sync"]
+        for kind in get_args(DiskFault):
+            with sick_disk(own, kind):
+                writer = psutil.Popen(write)
+                until(lambda writer=writer: writer.status() == psutil.STATUS_DISK_SLEEP)
+                writer.kill()
+                own.cut_power()
+                own.remount()
+                writer.communicate()
+                write_synced(own.path / "file")
 
 
 @pytest.mark.disks

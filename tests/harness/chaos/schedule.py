@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import math
 import random
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from itertools import product
 from typing import Final, Literal, TypeAlias
 
@@ -34,9 +34,14 @@ Kind: TypeAlias = Literal[
     "clock",
     "one-way",
     "partition",
+    "isolated",
+    "one-link",
     "libp2p",
     "raft",
     "disk",
+    "frozen-disk",
+    "hung-disk",
+    "slow-disk",
     "syscall",
     "flip",
     "loss",
@@ -53,9 +58,14 @@ WEIGHTS: Final[dict[Kind, int]] = {
     "clock": 2,
     "one-way": 3,
     "partition": 2,
+    "isolated": 2,
+    "one-link": 2,
     "libp2p": 3,
     "raft": 3,
     "disk": 2,
+    "frozen-disk": 2,
+    "hung-disk": 2,
+    "slow-disk": 2,
     "syscall": 4,
     "flip": 3,
 }
@@ -92,7 +102,7 @@ REPAIR_TIMEOUT: Final = 120.0
 class Fault:
     """``at`` is in seconds of the run. ``machines`` are the numbers of those affected, or of one
     side of a partition. ``others`` are the senders that a one-way partition blocks, or the machines
-    from which one service is cut."""
+    from which a link or one service is cut."""
 
     at: float
     kind: Kind
@@ -110,6 +120,7 @@ def schedule(seed: int, seconds: float, size: int) -> list[Fault]:
     planned: list[Fault] = []
     coming = _losses(chance, seconds)
     certain = _certain(seconds)
+    kinds = _transient_kinds(chance)
     at = chance.uniform(1, 4)
     while at < seconds - 2:
         if coming and at >= coming[0][0]:
@@ -133,7 +144,7 @@ def schedule(seed: int, seconds: float, size: int) -> list[Fault]:
             continue
         some = chance.sample(present, 1 if chance.random() < 0.7 else 2)
         room = min(seconds - 1, coming[0][0] if coming else seconds) - at
-        its = [transient(chance, at, room, machine, present) for machine in some]
+        its = [transient(chance, next(kinds), at, room, machine, present) for machine in some]
         planned += its
         at += max(fault.seconds for fault in its) + chance.uniform(0.5, 5)
     return sorted(planned, key=lambda fault: fault.at)
@@ -158,9 +169,25 @@ def _losses(chance: random.Random, seconds: float) -> list[tuple[float, Kind]]:
     return found
 
 
-def transient(chance: random.Random, at: float, room: float, one: int, present: list[int]) -> Fault:
+def _transient_kinds(chance: random.Random) -> Iterator[Kind]:
+    """Yield kinds without end, by :data:`WEIGHTS`. Each that is not :data:`CERTAIN` first comes once,
+    because by chance alone no short run would have them all."""
+    certain = {kind for _, kind, _ in CERTAIN}
+    first: list[Kind] = [kind for kind in WEIGHTS if kind not in certain]
+    chance.shuffle(first)
+    yield from first
+    while True:
+        yield random_kind(chance)
+
+
+def random_kind(chance: random.Random) -> Kind:
+    return chance.choices(list(WEIGHTS), list(WEIGHTS.values()))[0]
+
+
+def transient(
+    chance: random.Random, kind: Kind, at: float, room: float, one: int, present: list[int]
+) -> Fault:
     """A transient fault of the machine ``one`` that is over within ``room`` seconds."""
-    kind = chance.choices(list(WEIGHTS), list(WEIGHTS.values()))[0]
     seconds = min(room, chance.choice(SHORT_OR_LONG) * chance.uniform(0.1, 1))
     target = chance.choices(list(TARGETS), list(TARGETS.values()))[0]
     others = tuple(sorted(chance.sample([machine for machine in present if machine != one], 2)))
@@ -168,6 +195,8 @@ def transient(chance: random.Random, at: float, room: float, one: int, present: 
         return Fault(at, kind, (present[0],), seconds)
     if kind == "partition":
         return Fault(at, kind, (one, others[0]), seconds)
+    if kind == "one-link":
+        return Fault(at, kind, (one,), seconds, others=(chance.choice(others),))
     if kind == "one-way":
         return Fault(at, kind, (one,), seconds, others=others[: chance.randint(1, 2)])
     if kind in ("libp2p", "raft"):
@@ -240,9 +269,11 @@ class Injector:
                 await faults.shift_clock(machine, offset, seconds)
             case "one-way":
                 await faults.one_way_partition(machine, self._resolve(fault.others), seconds)
-            case "partition":
+            case "partition" | "isolated":
                 others = [machine for machine in self.machines.values() if machine not in affected]
                 await faults.partition(affected, others, fault.kind, seconds)
+            case "one-link":
+                await faults.partition(affected, self._resolve(fault.others), fault.kind, seconds)
             case "libp2p" | "raft":
                 await faults.cut_port(machine, self._resolve(fault.others), fault.kind, seconds)
             case "disk" if not machine.node.running:
@@ -250,6 +281,8 @@ class Injector:
                 self.journal.log(f"node {machine.number} is down, so its disk is not filled")
             case "disk":
                 await faults.fill_disk(machine, ALMOST_FULL, (0, seconds))
+            case "frozen-disk" | "hung-disk" | "slow-disk":
+                await faults.stall_disk(machine, fault.kind, seconds)
             case "syscall":
                 await faults.fail_call(machine, fault.target, random.Random(fault.at), seconds)
             case "flip":

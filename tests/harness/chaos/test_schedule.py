@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from contextlib import closing
 from itertools import pairwise
 from pathlib import Path
@@ -29,6 +30,13 @@ def test_schedule_has_every_kind_of_fault_and_each_ends_within_the_run() -> None
         faults = schedule(seed, 1200, 5)
         assert all(0 < fault.at <= fault.at + fault.seconds < 1200 for fault in faults)
         assert {fault.kind for fault in faults} == {*WEIGHTS, "blackout", "loss", "join"}
+
+
+def test_schedule_of_continuous_integration_has_every_kind_of_fault() -> None:
+    script = (Path(__file__).parents[3] / ".ci/run").read_text()
+    ((minutes, seed),) = re.findall(r"make chaos MINUTES=(\d+) SEED=(\d+)", script)
+    faults = schedule(int(seed), 60 * int(minutes), 5)
+    assert {fault.kind for fault in faults} == {*WEIGHTS, "blackout", "loss", "join"}
 
 
 def test_schedule_of_one_minute_includes_a_lost_machine_and_a_join() -> None:
