@@ -14,7 +14,7 @@ import os
 import shutil
 import sys
 import time
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
@@ -43,6 +43,7 @@ HERE: Final = Path(__file__).parents[2]
 """This checkout."""
 WITHIN: Final = 120.0
 NONE_LOST: Final = Objective(most=0, binding=True)
+NEVER: Final = Objective(most=0, binding=True)
 _PORTS: Final = 999
 """The size of the default port ranges."""
 _SHORTENED: Final = (
@@ -94,6 +95,13 @@ class Run:
     def wakes(self) -> int | None:
         """Return how many wakes of replicas have completed, or None if the system has no wakes."""
 
+    async def poll_readiness(self) -> None:
+        """Check the servers as a load balancer does, until cancelled, if the system has such checks."""
+
+    def health(self) -> list[Figure]:
+        """Return the figures that show whether a server has taken itself for sick."""
+        return []
+
     async def checks(self) -> list[Figure]:
         """Return the figures that show whether the system has worked correctly."""
         return []
@@ -130,6 +138,8 @@ class TorporRun(Run):
     """Three nodes of Torpor."""
 
     ours: Measured = field(kw_only=True)
+    _readiness: Counter[int] = field(init=False, factory=Counter[int])
+    """How often ``/readyz`` has answered with each status."""
 
     async def wake(self, tenants: int) -> None:
         """Wake the tenants one after the other, each with a write. Raises :class:`BenchFailed`."""
@@ -150,8 +160,32 @@ class TorporRun(Run):
         await self.ours.nodes[-1].killed()
 
     def wakes(self) -> int:
-        """Count them in the logs, because an overloaded node may not answer a request."""
-        return sum(node.log.read_bytes().count(b'"event": "woken"') for node in self.ours.nodes)
+        return self._logged("woken")
+
+    def _logged(self, event: str) -> int:
+        """Count an event in the logs, because an overloaded node may not answer a request."""
+        text = f'"event": "{event}"'.encode()
+        return sum(node.log.read_bytes().count(text) for node in self.ours.nodes)
+
+    async def poll_readiness(self) -> None:
+        async def poll(node: Node) -> None:
+            async with node.client() as client:
+                while True:
+                    with suppress(httpx.TransportError):
+                        response = await client.get("/readyz")
+                        self._readiness[response.status_code] += 1
+                    await trio.sleep(0.5)
+
+        async with trio.open_nursery() as nursery:
+            for node in self.ours.nodes:
+                nursery.start_soon(poll, node)
+
+    def health(self) -> list[Figure]:
+        note = f"of {self._readiness.total()} responses of /readyz"
+        return [
+            Figure("unhealthy", self._logged("node unhealthy"), "", None, NEVER, "decisions"),
+            Figure("not_ready", self._readiness[503], "", None, NEVER, note),
+        ]
 
     async def checks(self) -> list[Figure]:
         """Count the acknowledged rows that a strong read misses. If a tenant stays unreadable, the

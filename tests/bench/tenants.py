@@ -259,6 +259,16 @@ def phase_figures(
 
 
 async def _overload(run: Run, load: Load) -> list[Figure]:
+    """An overloaded node is not sick, so it has to keep its leaders and stay in the load balancer."""
+    figures: list[Figure] = []
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(run.poll_readiness)
+        figures += await _offer_multiples(run, load)
+        nursery.cancel_scope.cancel()
+    return [*figures, *run.health()]
+
+
+async def _offer_multiples(run: Run, load: Load) -> list[Figure]:
     """Offer each multiple of the capacity without a pause, and then the lowest one again."""
     capacity, sent = await _capacity(run, load)
     phases = [(multiple * capacity, load.seconds) for multiple in (*_MULTIPLES, _MULTIPLES[0])]
