@@ -32,6 +32,8 @@ class Case:
     """A word that the status has to use."""
     unready: bool = False
     """Whether the sick node must stop reporting that it is ready."""
+    starts_may_fail: bool = False
+    """Whether wakes and creations may fail. Their many syncs time out if no disk is fast."""
 
 
 @contextmanager
@@ -74,6 +76,6 @@ CASES: Final = {
         Case("slow-disk", _disk("slow-disk"), cause="disk"),
         Case("isolated", _isolated, unready=True),
         Case("one-link", _one_link, suspects=2),
-        Case("all-slow", _all_slow, suspects=0),
+        Case("all-slow", _all_slow, suspects=0, starts_may_fail=True),
     )
 }

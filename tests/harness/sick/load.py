@@ -39,6 +39,10 @@ class Request:
     error: str = ""
     ended: trio.Event = field(factory=trio.Event)
 
+    @property
+    def starts_database(self) -> bool:
+        return self.verb != "read" and self.role in ("sleeping", "new")
+
     def __str__(self) -> str:
         return (
             f"{self.verb} of {self.role} {self.database}, begun at {self.at:+.1f} s, "

@@ -183,8 +183,11 @@ class _Trial:
         request.seconds = trio.current_time() - began
         request.ended.set()
 
-    def _after_grace(self) -> list[Request]:
-        return [request for request in self._requests if request.at >= self._case.grace]
+    def _must_succeed(self) -> list[Request]:
+        late = [request for request in self._requests if request.at >= self._case.grace]
+        if self._case.starts_may_fail:
+            return [request for request in late if not request.starts_database]
+        return late
 
     # The fault and the return.
 
@@ -196,7 +199,7 @@ class _Trial:
             if self._suspects:
                 nursery.start_soon(self._await_diagnosis)
             await trio.sleep(seconds)
-            checked = self._after_grace()
+            checked = self._must_succeed()
             for request in checked:
                 await request.ended.wait()
         for machine in self._suspects:
@@ -209,9 +212,11 @@ class _Trial:
         return checked
 
     async def _await_diagnosis(self) -> None:
+        """The node has to be the subject of a problem, and not only the one that reports it."""
+
         async def is_named() -> bool:
             return any(
-                name_of(machine) in text and self._case.cause in text
+                text.startswith(f"{name_of(machine)} ") and self._case.cause in text
                 for text in await self._status(self._machines[-1])
                 for machine in self._suspects
             )
@@ -255,7 +260,7 @@ class _Trial:
             self._journal.counts[f"{self._case.name}: requests that failed"] += bool(request.error)
             if request.error or request.seconds > SLOW_REQUEST:
                 self._journal.log(f"  {request}")
-        if failed := [request for request in self._after_grace() if request.error]:
+        if failed := [request for request in self._must_succeed() if request.error]:
             self._fail(f"{len(failed)} requests failed after the grace period, first a {failed[0]}")
 
     def _check_nodes(self) -> None:
