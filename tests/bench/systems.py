@@ -184,6 +184,7 @@ class TorporRun(Run):
         note = f"of {self._readiness.total()} responses of /readyz"
         return [
             Figure("unhealthy", self._logged("node unhealthy"), "", None, NEVER, "decisions"),
+            Figure("degraded", self._logged("node degraded"), "", None, NEVER, "decisions"),
             Figure("not_ready", self._readiness[503], "", None, NEVER, note),
         ]
 

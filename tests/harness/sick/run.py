@@ -22,7 +22,7 @@ from tests.harness.machines import Machine, Machines, until
 from tests.harness.sick.cases import DEAD, Case
 from tests.harness.sick.load import TENANTS, WARM_UP, Client, Request, RequestFailed, Roles
 from tests.harness.sick.readiness import Readiness, name_of
-from tests.launcher import APP, Line, Settings, event
+from tests.launcher import APP, Settings, event
 from tests.waits import until_asleep, until_paused
 from torpor.cli.rpc import Rejected, Unreachable
 
@@ -275,17 +275,13 @@ class _Trial:
             was_killed = self._case is DEAD and machine in self._suspects
             if node.pid != self._pids[machine] and not was_killed:
                 self._fail(f"{name} has exited")
-            if not self._suspects and node.count(event("node unhealthy", peer=node.peer)):
-                self._fail(f"{name} has reported itself unhealthy")
-            if not self._suspects and node.count(_is_transfer_for_health):
-                self._fail(f"{name} has campaigned because of a leader's health")
+            # A leader moves for health only after such a verdict. Comparing the leaders would not
+            # do, because they also move for balance.
+            for verdict in ("node unhealthy", "node degraded"):
+                if not self._suspects and node.count(event(verdict)):
+                    self._fail(f"{name} has logged {verdict!r}")
 
     async def _check_rows(self) -> None:
         for database in self._client.acknowledged:
             if lost := await self._client.send("read", database):
                 self._fail(f"{database} has lost the acknowledged rows {sorted(lost)}")
-
-
-def _is_transfer_for_health(line: Line) -> bool:
-    """A leader may also move for balance, so comparing the leaders would not do."""
-    return line.get("event") == "election started" and "unhealthy" in line["because"]
