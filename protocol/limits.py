@@ -91,6 +91,8 @@ INQUIRIES: Final = 64
 """How many lookups of unknown names may run concurrently for one application (R23)."""
 INQUIRY_AGAIN: Final = 500 * MILLISECOND
 """The interval at which an unanswered lookup is resent."""
+INQUIRY_GRACE: Final = 3 * SECOND
+"""How long a lookup waits for all nodes, before it finishes a creation that some have stored."""
 REVOCATIONS: Final = 64
 """How many revocations of tokens may run concurrently for one application (P24)."""
 REVOCATION_REPEAT: Final = 250 * MILLISECOND

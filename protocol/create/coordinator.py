@@ -73,13 +73,31 @@ def on_order(turn: Turn, order: CreateFrom) -> None:
         )
         turn.answer(order.request, "quota-reached", detail)
     else:
-        held = state.names.get(internal)
-        attempt = Attempt(held.attempt.n + 1 if held else 1, turn.me)
+        attempt = _own_attempt(turn, internal)
         replicas = order.replicas or state.config.replication_factor
         work = CreationRound(order.app, order.name, internal, attempt, replicas, turn.now)
         work.order = order
         _begin(turn, work)
         turn.broadcast(_request(work))
+
+
+def resume(turn: Turn, app: str, name: str) -> None:
+    """Finish the creation of this name that an earlier attempt has stored, unless this node takes
+    part in another attempt. The round never proposes a creation of its own (R23)."""
+    state, internal = turn.state, DatabaseName.internal_of(app, name)
+    if state.syncing or internal in state.creations or internal in state.leases:
+        return
+    attempt = _own_attempt(turn, internal)
+    replicas = state.config.replication_factor
+    work = CreationRound(app, name, internal, attempt, replicas, turn.now, may_mint=False)
+    _begin(turn, work)
+    turn.broadcast(_request(work))
+
+
+def _own_attempt(turn: Turn, internal: str) -> Attempt:
+    """Return an attempt of this node that outbids the one to which it has promised the name."""
+    held = turn.state.names.get(internal)
+    return Attempt(held.attempt.n + 1 if held else 1, turn.me)
 
 
 def on_request(turn: Turn, sender: Peer, message: CreateRequest) -> None:
@@ -316,6 +334,10 @@ def _close(turn: Turn, work: CreationRound) -> None:
             "P11",
             database=work.internal,
         )
+    elif not _may_mint(work):
+        # The requester of a write that has joined this round retries after this error.
+        _fail(turn, work, "busy", "no earlier creation was left to finish: retry")
+        return
     elif len(members := _with_absent(turn, work, members)) < work.replication_factor:
         errors = {
             answer.error: peer for peer, answer in sorted(work.answers.items()) if answer.error
@@ -343,6 +365,10 @@ def _close(turn: Turn, work: CreationRound) -> None:
             on_fetch_timer(turn, work.internal)
             return
     _store(turn, work)
+
+
+def _may_mint(work: CreationRound) -> bool:
+    return work.may_mint
 
 
 def on_fetch_timer(turn: Turn, internal: str) -> None:
@@ -436,6 +462,7 @@ def _next_attempt(turn: Turn, work: CreationRound, above: int = 0) -> None:
         attempt,
         work.replication_factor,
         turn.now if work.fetched else work.begun,
+        may_mint=work.may_mint,
     )
     again.order, again.minted = order, work.minted
     again.tries, again.requesters, again.short = work.tries, work.requesters, work.short

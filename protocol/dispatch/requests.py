@@ -12,7 +12,7 @@ from typing import Literal
 
 from protocol import limits
 from protocol.cluster import directory, health, quotas
-from protocol.create import offers, requester
+from protocol.create import lookup, offers, requester
 from protocol.hibernate import stopping, voting, wake
 from protocol.ids import DatabaseName, InvalidName, label_of
 from protocol.inputs import DatabaseRequest, GateAck, Used
@@ -20,7 +20,7 @@ from protocol.local import overload
 from protocol.membership import join, unhealthy
 from protocol.reconfigure import fence
 from protocol.replica import admission, orphans
-from protocol.serve import lookup, room, routing
+from protocol.serve import room, routing
 from protocol.state.node import RoomWait
 from protocol.state.replica import Replica
 from protocol.turn import Turn

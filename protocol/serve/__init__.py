@@ -3,7 +3,6 @@
 :mod:`protocol.dispatch.requests` receives a worker's request for a database, and calls these files.
 
 - ``routing`` sends clients to the members if this node has no usable replica.
-- ``lookup`` confirms with a majority that a name does not exist.
 - ``room`` queues the requests that wait for a slot of ``max_databases``.
 - ``sealed`` permits reads of a hibernating database.
 

@@ -93,7 +93,7 @@ class Inquiry:
     app: str
     name: str
     internal: str
-    deadline: int
+    begun: int
     describes: bool = False
     """Whether the client only wants the database to be described, and not opened."""
     answers: dict[str, bool] = Factory(dict[str, bool])

@@ -340,3 +340,5 @@ class CreationRound:
     """For each member that has tried to fetch the origin, its error, or an empty string."""
     short: tuple[Problem, str] | None = None
     """The shortage of the last try, which is repeated because some nodes were still syncing."""
+    may_mint: bool = True
+    """Whether the round may propose a new creation. That of a lookup only finishes a stored one."""

@@ -154,6 +154,15 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         "creation_survives_power_loss",
     ),
     Ablation(
+        "R23",
+        "the round of a lookup proposes a new creation",
+        off.replaced(coordinator, "_may_mint", off.always),
+        UnitTest(
+            "create/test_lookups",
+            "test_R23_lookup_creates_nothing_if_its_round_finds_no_stored_creation",
+        ),
+    ),
+    Ablation(
         "P11",
         "a coordinator ignores the nodes that responses name",
         off.replaced(known_nodes, "add_known", count_nobody),

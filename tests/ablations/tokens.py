@@ -7,8 +7,8 @@ from typing import Final
 from attrs import evolve
 
 from protocol.cluster import directory, tokens
+from protocol.create import lookup
 from protocol.ids import Peer
-from protocol.serve import lookup
 from protocol.turn import Turn
 from protocol.wire.messages import TokenGenerationResponse
 from protocol.wire.records import Record, join

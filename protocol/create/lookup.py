@@ -2,13 +2,18 @@
 
 This node may have missed a creation, and would deny a database that others have written to.
 A majority stores each creation before it begins (P11), so the name is unknown if a majority says
-so. A node that knows the database responds with its record, and the client is served."""
+so. A node that knows the database responds with its record, and the client is served.
+
+An interrupted creation may be stored on some nodes. While another node is down, nobody can tell
+whether it was final. The lookup then finishes it, as a reader does in Paxos. No write would do so,
+because a gateway creates a database only after a lookup has found none."""
 
 from __future__ import annotations
 
 from protocol import limits
 from protocol.cluster import directory, epochs
 from protocol.cluster.known_nodes import majority
+from protocol.create import coordinator
 from protocol.effects import Described
 from protocol.ids import DatabaseName, Peer, label_of
 from protocol.inputs import DatabaseRequest, DescribeDatabase
@@ -64,10 +69,9 @@ def begin(turn: Turn, query: DatabaseRequest | DescribeDatabase, internal: str) 
         return
     # The token is unique, so that no response to an earlier lookup matches it.
     token = f"{state.process}/{query.request}"
-    deadline = turn.now + limits.REQUEST_DEADLINE
     describes = isinstance(query, DescribeDatabase)
     state.inquiries[token] = Inquiry(
-        query.request, query.app, query.name, internal, deadline, describes
+        query.request, query.app, query.name, internal, turn.now, describes
     )
     on_timer(turn, token)
 
@@ -77,7 +81,8 @@ def on_timer(turn: Turn, token: str) -> None:
     yet how many nodes exist (P61)."""
     state, inquiry = turn.state, turn.state.inquiries[token]
     few = len(epochs.live(turn, state.known)) < majority(len(state.known))
-    if turn.now >= inquiry.deadline or (few and not state.syncing):
+    waited = turn.now - inquiry.begun
+    if waited >= limits.REQUEST_DEADLINE or (few and not state.syncing):
         detail = (
             f"this node knows no database {inquiry.name!r}, but reaches too few nodes to be sure: "
             "retry"
@@ -88,6 +93,9 @@ def on_timer(turn: Turn, token: str) -> None:
     for peer in () if state.syncing else state.known:
         if not inquiry.answers.get(peer):
             turn.send(peer, LookupRequest(token, inquiry.internal))
+    # A majority has responded without ending the lookup, so one of them has stored a creation.
+    if waited >= limits.INQUIRY_GRACE and len(inquiry.answers) >= majority(len(state.known)):
+        coordinator.resume(turn, inquiry.app, inquiry.name)
 
 
 def on_request(turn: Turn, sender: Peer, message: LookupRequest) -> None:

@@ -4,7 +4,13 @@ from __future__ import annotations
 
 from protocol.inputs import DatabaseRequest, Received
 from protocol.limits import INQUIRIES, SECOND
-from protocol.wire.messages import LookupMiss, LookupRequest, StoreCreation
+from protocol.wire.messages import (
+    CreateRequest,
+    CreationStored,
+    LookupMiss,
+    LookupRequest,
+    StoreCreation,
+)
 from protocol.wire.records import Attempt, Creation
 from tests.protocol.several import Several, only
 
@@ -71,6 +77,37 @@ def test_lookup_waits_for_all_nodes_if_one_has_stored_a_creation() -> None:
     world.lose = lambda *_: False
     world.run(SECOND)
     assert world.problem(REQUEST) == "no-such-database"
+
+
+def test_lookup_finishes_an_interrupted_creation_while_a_node_is_down() -> None:
+    world = Several(3)
+    world.run(5 * SECOND)
+    world.crash("p3")
+    world.lose = only(CreationStored)
+    write = world.query("p1")
+    world.run(30 * SECOND)
+    assert world.problem(write) == "create-timeout"
+    stored = world.state("p2").names["myapp_users"].creation
+    assert stored is not None
+
+    world.lose = lambda *_: False
+    look_up(world)
+    world.run(11 * SECOND)
+    assert world.problem(REQUEST) is None
+    assert [*world.state("p2").records] == [stored.incarnation]
+
+
+def test_R23_lookup_creates_nothing_if_its_round_finds_no_stored_creation() -> None:
+    """Only p3 has stored a creation. The lookup reaches p3, but its round reaches p1 instead."""
+    world = formed()
+    creation = Creation(f"{'0' * 16}-1-{'0' * 8}", "myapp", "users", 1, (), Attempt(1, "p1"))
+    world.step("p3", Received, sender="p1", message=StoreCreation(creation, creation.attempt))
+    lost = {("p1", LookupRequest), ("p3", CreateRequest)}
+    world.lose = lambda _from, to, message: (to, type(message)) in lost
+    look_up(world)
+    world.run(20 * SECOND)
+    assert world.state("p1").names["myapp_users"].attempt.coordinator == "p2"
+    assert not world.incarnations()
 
 
 def test_majority_suffices_to_report_a_name_as_unknown() -> None:
