@@ -30,7 +30,7 @@ import ssl
 import struct
 import sys
 import time
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from typing import Final, NamedTuple
 
 from runtime.machine import landlock, memory_files, seccomp
@@ -187,15 +187,18 @@ class Server:
     def _read_routes(self) -> bool:
         """Apply the route changes that have arrived on the channel. Returns False if the channel is
         closed."""
-        with suppress(BlockingIOError):
+        try:
             while message := self._channel.recv(_RECORD):
                 name, route = json.loads(message)
                 if (earlier := self._backends.pop(name, None)) is not None:
                     self._in_use.pop(earlier, None)
                 if route is not None:
                     self._backends[name] = _Backend(name, Route(*route))
-            return False
-        return True
+        except BlockingIOError:
+            return True
+        except ConnectionResetError:
+            pass  # The node has ended before it has read all reports.
+        return False
 
     # Reports of use.
 

@@ -7,6 +7,8 @@ from __future__ import annotations
 import os
 import socket
 import ssl
+import subprocess
+import sys
 from collections.abc import AsyncGenerator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
@@ -213,6 +215,20 @@ async def test_idle_connections_of_an_attacker_do_not_displace_a_member(tmp_path
         async with trio.SSLStream(plain, context, server_hostname=name) as stream:
             await stream.send_all(b"hello")
             assert await stream.receive_some() == b"hello"
+
+
+@pytest.mark.slow
+def test_relay_exits_quietly_if_its_node_ends_with_a_report_unread() -> None:
+    of_node, channel = socket.socketpair(type=socket.SOCK_SEQPACKET)
+    with channel, socket.create_server((LOOPBACK, 0)) as listener:
+        channel.send(relay_server.IN_USE)
+        of_node.close()
+        descriptor = listener.fileno()
+        command = [sys.executable, "-m", relay_server.__name__, str(descriptor), "1", "1"]
+        ended = subprocess.run(
+            command, stdin=channel.fileno(), pass_fds=[descriptor], capture_output=True, check=False
+        )
+    assert (ended.returncode, ended.stderr) == (0, b"")
 
 
 @pytest.mark.slow
