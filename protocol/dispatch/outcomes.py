@@ -46,6 +46,7 @@ def on_ready(turn: Turn, ready: ProcessReady) -> None:
     process.fire(turn, replica, "started")
     replica.process.ready_at, replica.process.http = turn.now, ready.http
     replica.process.voters, replica.process.leader = ready.voters, ready.leader
+    replica.process.voters_current = True
     replica.process.hung = replica.process.overdue = 0
     because = "a strong read passed for the first time"
     raft = turn.state.config.raft
@@ -72,6 +73,7 @@ def on_probed(turn: Turn, probed: Probed) -> None:
     applied_before = replica.process.applied
     if probed.ok:
         replica.process.voters, replica.process.leader = probed.voters, probed.leader
+        replica.process.voters_current = True
         replica.process.size, replica.process.applied = probed.file_bytes, probed.applied
         observe.note_probe(replica, probed)
     else:
@@ -121,6 +123,8 @@ def on_contents(turn: Turn, read: ContentsRead) -> None:
 def on_removed(turn: Turn, removed: VotersRemoved) -> None:
     replica = _current(turn, removed)
     if replica is not None:
+        # Even a removal that has failed may have taken effect.
+        replica.process.voters_current = False
         change.on_removed(turn, replica, removed)
 
 

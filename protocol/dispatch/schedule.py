@@ -101,13 +101,16 @@ def _changes(replica: Replica, *, admits: bool) -> bool:
 def _find_leaders(turn: Turn) -> None:
     """Probe the databases whose members must change, to find out whether this node leads them. A
     dead member may have been the leader, or a new member may have got its vote. A node otherwise
-    learns that only from idle probes, and without hibernation there are none."""
+    learns that only from idle probes, and without hibernation there are none.
+
+    A leader is probed until all members are known to vote, because an interrupted change may have
+    removed a voter whose node is healthy by now."""
     for replica in _awake(turn):
         known = replica.process.leader and _all_vote(replica)
         if known or _changes(replica, admits=True) or not replica.steady:
             continue
         lacking = not replica.membership.absent.isdisjoint(replica.record.peers)
-        if lacking or not observe.settled(turn, replica.record):
+        if replica.leads or lacking or not observe.settled(turn, replica.record):
             process.probe(turn, replica, "idle")
 
 
@@ -124,4 +127,4 @@ def _poll_absent(turn: Turn) -> None:
 
 def _all_vote(replica: Replica) -> bool:
     named = {replica.record.node_id(member) for member in replica.record.members}
-    return named == {*replica.process.voters}
+    return replica.process.voters_current and named == {*replica.process.voters}

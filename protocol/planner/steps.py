@@ -10,6 +10,10 @@ A node that joins is first a *candidate* for membership (not for an election): t
 but it has no vote and promises nothing. A dead member stays listed until the candidate is ready to
 join, so nothing has changed if the machine returns before that. It also means that each majority of
 the new list overlaps each majority of the old one, so an epoch never has two writers (P5).
+
+A change can be interrupted after Raft has removed a voter, and before the record omits that member.
+Only a running leader can see that. So the record keeps a candidate for as long as a member has no
+vote, and thus shows every node that the change is unfinished, even after a restart or a sleep.
 """
 
 from __future__ import annotations
@@ -74,8 +78,14 @@ def next_step(group: Group, epoch: int = 0) -> Step | None:
     # The list never gets shorter than it should be: a dead candidate may still return.
     kept = (*record.joined, *candidates)
     others = [member for member in record.members if member not in kept]
-    members = (*kept, *others[: max(0, record.wanted - len(kept))])
+    length = max(record.wanted, len(record.joined) + 1) if _unfinished(group) else record.wanted
+    members = (*kept, *others[: max(0, length - len(kept))])
     return Step("nominate", members) if members != record.members else None
+
+
+def _unfinished(group: Group) -> bool:
+    """Return whether a member has no vote, so that the record has to keep its candidate."""
+    return bool(group.voteless)
 
 
 def stray_voters(record: Record, voters: tuple[str, ...]) -> tuple[str, ...]:
@@ -127,6 +137,8 @@ def _admit(group: Group, request: Member, epoch: int) -> Step | None:
     if not own.raft and _too_early(group, quorum_of):
         return None
     if joiner not in after.members:
+        if _unfinished(group):
+            return None
         return Step("nominate", after.members, quorum_of=quorum_of, leaver=own.peer)
     if not begun and _copies_first(record):
         return Step("admit", record.members, (record.node_id(own),), quorum_of, joiner)
@@ -168,9 +180,20 @@ def _with_joiner(group: Group, joiner: Member) -> Members:
     if dead and not member:
         return tuple(joiner if listed.peer == dead else listed for listed in others)
     if not member and staying(group, ()) >= record.wanted:
-        return others
+        # No slot is free, so the candidate leaves, unless it can finish an interrupted replacement.
+        removed = _half_replaced(group)
+        return tuple(joiner if listed.peer == removed else listed for listed in others)
     members = [joiner if listed.peer == joiner.peer else listed for listed in record.members]
     # A member has died while the new one was joining beside it, so the dead member leaves the list.
     if dead and len(record.joined) > record.wanted:
         return tuple(listed for listed in members if listed.peer != dead)
     return tuple(members)
+
+
+def _half_replaced(group: Group) -> Peer:
+    """Return a member whose vote was removed for a replacement, or "". Its node may have recovered
+    since, but it would need a new copy just as the candidate does. A member without data is left
+    out, because it may be about to join, and a surplus member needs no successor."""
+    if len(group.record.joined) > group.record.wanted:
+        return ""
+    return first_to_leave(group, (peer for peer in group.voteless if peer not in group.dataless))

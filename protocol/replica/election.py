@@ -121,6 +121,7 @@ def on_leader(turn: Turn, changed: LeaderChanged) -> None:
         return
     started = election.state == "starting"
     early_round = election.round
+    replica.process.voters_current = False
     lease.revoke(turn, replica)
     if started:
         # Raft begins to run as soon as the snapshot is restored.

@@ -10,7 +10,7 @@ A paused leader replicates nothing, and a leader without timers never notices th
 its node *checks the followers* through their Raft ports: with each pause, when a query is slow, and
 with each heartbeat while the leader is in use. The result decides between three things:
 
-- The leader steps down if no majority responds, or if a follower has a later term. That ends the
+- The leader steps down if no majority responds, or if a voter has a later term. That ends the
   writes that wait in it. This is etcd's ``CheckQuorum``.
 - The leader runs while a follower that responds lacks entries.
 - Otherwise it may be paused. A follower that has not responded, or was degraded, is checked again
@@ -22,6 +22,7 @@ See ``specs/design/hibernation.md#pausing``.
 from __future__ import annotations
 
 from protocol import limits
+from protocol.cluster import epochs
 from protocol.effects import CheckFollowers, Pause, Resume, StepDown
 from protocol.ids import Peer
 from protocol.inputs import FollowersChecked, FollowerState, UsageChanged
@@ -147,15 +148,22 @@ def on_followers_checked(turn: Turn, checked: FollowersChecked) -> None:
 
 
 def _is_behind(turn: Turn, followers: dict[Peer, FollowerState]) -> bool:
-    """Return whether the leader has to run for a follower. A degraded one may never catch up, and
-    would keep all the leaders of the other nodes running (P82)."""
-    degraded = turn.state.degraded
-    return any(state == "behind" and peer not in degraded for peer, state in followers.items())
+    """Return whether the leader has to run. If a member with a later term is a voter after all, a
+    leader that runs learns of that term through Raft. A degraded follower does not count, because
+    it may never catch up, and would keep all the leaders of the other nodes running (P82)."""
+    states = [state for peer, state in followers.items() if peer not in turn.state.degraded]
+    return "behind" in states or "later term" in states
+
+
+def _is_voter(replica: Replica, peer: Peer) -> bool:
+    """Return whether this member is known to have a vote. One whose vote was removed raises its
+    term with each campaign, and would depose the only leader that can repair it."""
+    return replica.process.voters_current and peer not in epochs.voteless(replica)
 
 
 def _why_deposed(replica: Replica, followers: dict[Peer, FollowerState]) -> str:
     """Return why this member cannot go on leading, or an empty string."""
-    if "later term" in followers.values():
+    if any(state == "later term" and _is_voter(replica, peer) for peer, state in followers.items()):
         return "another member has begun a later term"
     # A member that has joined during the check counts as reachable.
     reachable = [peer for peer in replica.record.peers if followers.get(peer) != "unreachable"]
@@ -171,7 +179,7 @@ def on_heartbeat(turn: Turn, sender: Peer) -> None:
     for incarnation in sorted(turn.state.awake):
         replica = turn.state.replicas[incarnation]
         leadership = _leadership(replica)
-        if leadership is not None and leadership.followers.get(sender) in ("unreachable", "behind"):
+        if leadership is not None and leadership.followers.get(sender, "current") != "current":
             if not turn.state.timers.is_set("followers", incarnation):
                 turn.after("followers", incarnation, delay)
             delay += limits.RECHECK_INTERVAL

@@ -435,7 +435,7 @@ def local(state: NodeState, now: int) -> list[Finding]:
     replicas = sorted((state.replicas[key] for key in keys), key=lambda replica: replica.internal)
     found = [*_incomplete(turn), *_lost_promises(turn), *_capacity(turn, replicas)]
     # One example of each kind is enough to show the remedy.
-    for check in (_outnumbered, _damaged):
+    for check in (_outnumbered, _short_of_voters, _damaged):
         found += [finding for replica in replicas if (finding := check(turn, replica))][:1]
     found += [_diverged(replica) for replica in replicas if replica.sleep.conflict]
     return [*found, *_errors(replicas), *_orphaned(state)]
@@ -563,6 +563,20 @@ def _outnumbered(turn: Turn, replica: Replica) -> Finding | None:
     return Finding(
         "critical", "outnumbered", summary, f"{then} {record.creation.label}", databases=1
     )
+
+
+def _short_of_voters(_turn: Turn, replica: Replica) -> Finding | None:
+    """As the leader's node, report a database that has fewer voters than its record suggests. A
+    member without data is left out, because its own node reports it."""
+    record, process = replica.record, replica.process
+    if not process.leader or not process.voters_current or len(process.voters) >= record.wanted:
+        return None
+    voteless = [peer for peer in epochs.voteless(replica) if peer not in replica.membership.absent]
+    if not voteless:
+        return None
+    summary = f"The replica of {record.creation.label} on {voteless[0]} has no vote"
+    then = "Stop no further node until it is replaced."
+    return Finding("warning", "under-replicated", summary, then, databases=1)
 
 
 def _damaged(turn: Turn, replica: Replica) -> Finding | None:

@@ -76,6 +76,9 @@ class ProcessState:
     size: int = 0
     """The last probe reported these three fields: the node ids of Raft's voters, whether this
     member leads, and the bytes of the database file and its WAL."""
+    voters_current: bool = False
+    """Whether ``voters`` was reported after the last election, and after this node's last removal
+    of a voter."""
     unstarted: Unstarted | None = None
     """The member's permission to bootstrap its Raft group (P12). It is durable."""
     fetch: int = 0

@@ -190,10 +190,27 @@ class Checks:
                 )
         self.quorums.name(machine.peer, row)
 
+    def _check_end_of_change(self, machine: Site, row: Record) -> None:
+        """Check that a record gives up its last candidate only if all its members vote. It would
+        otherwise claim a redundancy that the Raft group does not have."""
+        before = self.quorums.newest(row)
+        if row.stamp <= before.stamp or row.generation != before.generation:
+            return
+        if row.members != before.joined or before.members == before.joined:
+            return
+        # The leader's node is the first to store such a record.
+        directory = machine.disk.directory(row.incarnation)
+        if directory is None or (group := machine.world.groups.of(directory)) is None:
+            return
+        if voteless := [it.peer for it in row.joined if row.node_id(it) not in group.voters]:
+            what = f"{row.creation.internal} loses its last candidate"
+            raise Violation("redundancy", f"{what}, although {voteless} have no vote")
+
     def _record(self, machine: Site, row: Record) -> None:
         """Check a record that has become durable. Each epoch must have one writer, because two
         would produce versions that cannot be ordered. Records of the same version must be equal,
         apart from their separate registers (P5)."""
+        self._check_end_of_change(machine, row)
         self.quorums.record(machine.peer, row)
         self.generations.record(machine, row)
         if row.generation.evicted:

@@ -151,6 +151,11 @@ class Quorums:
             for member in row.joined:
                 self._listed[row.incarnation, row.node_id(member)].add(peer)
 
+    def newest(self, row: Record) -> Record:
+        """Return the stored record of this database with the newest list of members, or ``row`` if
+        none is stored yet."""
+        return self._newest.get(row.incarnation, row)
+
     def wiped(self, peer: str) -> None:
         """Forget the sleeps of a lost or rolled-back store. Its promises and reports stay, because
         others have counted them."""

@@ -15,7 +15,7 @@ from protocol.limits import SECOND
 from sim.generators import creations
 from sim.generators.basic import MS
 from sim.generators.durability import CREATED, DATABASE, FIRST_QUERY
-from sim.scenario.scenario import Fault, Machines, Moment, Scenario, Traffic
+from sim.scenario.scenario import ALL, Fault, Machines, Moment, Scenario, Traffic
 
 ENDS: Final = 24 * SECOND
 REPLICAS: Final = 3
@@ -53,6 +53,7 @@ def scenario(seed: int) -> Scenario:
         faults += [evolve(make(rng, names), at=_step(rng)) for _ in range(rng.choice(counts))]
     faults += [_order(rng, names, _step(rng)) for _ in range(rng.choice((0, 0, 4)))]
     faults += [_cut(rng, names) for _ in range(rng.choice((0, 0, 2)))]
+    faults += _interruption(Random(f"torpor/members/interruption/{seed}"))
     times = [FIRST_QUERY, *(rng.choice((_step, _some_time))(rng) for _ in range(6))]
     clients = [
         Traffic(DATABASE, at, rng.choice(names[:-1]), queries=3, writes=0.7, strong=True)
@@ -66,6 +67,14 @@ def scenario(seed: int) -> Scenario:
         workload=(*clients, *_cold_readers(Random(f"torpor/members/cold/{seed}"), names[:-1])),
         faults=tuple(faults),
     )
+
+
+def _interruption(rng: Random) -> list[Fault]:
+    """Perhaps cut the power of whichever leader removes a voter, before the record says so. A fault
+    on a random node at a random step seldom does that."""
+    back = rng.choice((500, 3000)) * MS
+    cut = Fault("crash", "machine", Moment("VotersRemoved", 1, 0), ALL, back=back)
+    return [cut] if rng.random() < 0.25 else []
 
 
 def _cold_readers(rng: Random, names: tuple[str, ...]) -> list[Traffic]:

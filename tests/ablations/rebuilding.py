@@ -14,7 +14,7 @@ from protocol.inputs import VotersRemoved
 from protocol.membership import change, join, startup, unhealthy
 from protocol.planner import observe, plan, steps
 from protocol.reconfigure import sleepers
-from protocol.replica import orphans
+from protocol.replica import orphans, pause
 from protocol.state.replica import Replica
 from protocol.state.rounds import PromiseRound
 from protocol.turn import Turn
@@ -251,6 +251,24 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
         "a sleep that is under way goes on when a member loses its vote",
         replaced(seal, "_check_voters", nothing),
         "vote_lost_while_idle",
+    ),
+    Ablation(
+        "unfinished-change",
+        "a record loses its last candidate while a member has no vote",
+        replaced(steps, "_unfinished", never),
+        "asleep_without_a_vote",
+    ),
+    Ablation(
+        "unfinished-change",
+        "a candidate does not finish a replacement whose member has recovered",
+        replaced(steps, "_half_replaced", nothing),
+        "power_cut_during_replacement",
+    ),
+    Ablation(
+        "unfinished-change",
+        "the term of a member without a vote deposes the leader",
+        replaced(pause, "_is_voter", always),
+        "voteless_member_campaigns",
     ),
     Ablation(
         "lost-caught-up",

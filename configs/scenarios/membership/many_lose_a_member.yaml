@@ -12,5 +12,14 @@ faults:
   - {crash: machine, node: n3, at: 20s, back: never}
 expect:
   - {between: member replaced, and: copy complete, database: myapp/users0, within: 300ms}
+  - {between: member replaced, and: copy complete, database: myapp/users1, within: 300ms}
   - {between: member replaced, and: copy complete, database: myapp/users2, within: 300ms}
+  - {between: member replaced, and: copy complete, database: myapp/users4, within: 300ms}
+  - {between: member replaced, and: copy complete, database: myapp/users6, within: 300ms}
+  - {between: member replaced, and: copy complete, database: myapp/users7, within: 300ms}
+  - {between: member replaced, and: copy complete, database: myapp/users8, within: 300ms}
+  - {between: member replaced, and: copy complete, database: myapp/users9, within: 300ms}
   - {between: member replaced, and: copy complete, database: myapp/users10, within: 300ms}
+  - {between: member replaced, and: copy complete, database: myapp/users11, within: 300ms}
+  - {between: member replaced, and: copy complete, database: myapp/users12, within: 300ms}
+  - {between: member replaced, and: copy complete, database: myapp/users15, within: 300ms}

@@ -1,6 +1,6 @@
 title: A member returns without a vote, just after no replacement was found
 story: |
-  n3 is down, and n4 is to replace it. n3's voter is removed, but then n4 is decommissioned. No
+  n3 is down, and n4 is to replace it. n3's voter is removed, but then n4 runs short of disk. No
   other node has room, so the next search is due in a minute. n3 returns a few seconds later. As
   always, it rejoins after half a minute without a vote, and then serves its clients.
 lasts: 75s
@@ -9,7 +9,7 @@ workload:
   - {database: shop/orders, at: 4s, until: 70s, every: 500ms, node: n2}
 faults:
   - {crash: machine, at: 7540ms, node: n3, back: 23s}
-  - {decommission: node, at: {event: "new member", after: 50ms}, node: n4, source: n4}
+  - {fill: reserve, at: {event: "new member", after: 50ms}, node: n4, for: 60s}
   - {partition: both, at: {event: RemoveVoters, after: 2ms}, node: n1, for: 7500ms, source: n2}
 expect:
   - {seen: member not admitted, at: 20s}

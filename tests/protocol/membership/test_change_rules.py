@@ -8,6 +8,7 @@ from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
 from protocol.planner import observe
+from protocol.report import advice
 from protocol.turn import Turn
 from protocol.wire import messages as ms
 from protocol.wire.records import Member
@@ -109,6 +110,15 @@ def test_P50_only_voting_members_count_as_witnesses_of_a_lost_node() -> None:
     assert lost(FIVE) == ("p3",)
     assert not lost(FIVE, down("p5"))
     assert not lost(candidate("p4"), voteless("p4", HOUR))
+
+
+def test_leader_reports_a_member_without_a_vote() -> None:
+    def kinds(*changes: Change) -> list[str]:
+        trial = leading(*changes)
+        return [finding.kind for finding in advice.local(trial.state, trial.now)]
+
+    assert kinds() == []
+    assert kinds(voteless("p3", 0)) == ["under-replicated"]
 
 
 def test_R44_database_is_settled_only_with_exactly_the_wanted_number_of_staying_members() -> None:

@@ -130,6 +130,7 @@ def test_P69_next_generation_loses_one_member_at_most_and_no_copy_that_is_needed
         ("12346+5", {"dead": "2", "wanted": 5}, "123465"),
         ("123+4", {"dead": "2", "wanted": 4}, "143"),
         ("123+4", {}, "123"),
+        ("123+4", {"voteless": "2"}, "143"),
         ("123+4", {"wanted": 2}, "123"),
         ("1234", {"dead": "2", "voteless": "2", "wanted": 4}, "1234"),
         ("12+45", {"wanted": 4}, "1245"),
@@ -141,6 +142,11 @@ def test_R44_joiner_gets_the_place_of_a_dead_member_or_a_free_one(
     step = next_step(group(members, **facts, request=Member("p4", "hp4", 7044)), EPOCH)
     assert step is not None
     assert (step.kind, digits(step)) == ("admit" if "4" in expected else "nominate", expected)
+
+
+@pytest.mark.parametrize("join_request", [None, Member("p4", "hp4", 7044)])
+def test_R44_candidate_stays_listed_while_a_member_has_no_vote(join_request: Member | None) -> None:
+    assert next_step(group("123+4", voteless="2", dataless=("p2",), request=join_request)) is None
 
 
 @pytest.mark.parametrize(("wanted", "expected"), [(3, "123"), (4, "1234")])
