@@ -27,7 +27,7 @@ database:
   create: write                 # write: the first write creates a database; explicit: only `torpor create` and imports
   wake_on: query                # a sleeping database answers reads at once; query: frequent ones wake it if half the slots are free, write: never
   replace_after: 10m            # a node that is down or unhealthy for this long is replaced; 0 = only after `torpor node retire`
-  rebalance_after: 10m          # hibernating replicas move to emptier nodes once all were up for this long; 0 = never
+  rebalance_after: 10m          # replicas and leaders move to emptier nodes once all were up for this long; 0 = never
   max_databases: 100            # awake on this node at one time; asleep they count for nothing but disk
   max_size: 10GiB               # of one database; then it takes only writes that need no more pages; 0B = no limit
   max_size_per_app: 0B          # of all databases of one application together, on this node; 0B = no limit

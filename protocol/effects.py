@@ -374,6 +374,8 @@ class Gate:
     generation: int
     open: bool
     http: int
+    handover: bool = False
+    """The gate is closed for a change of leader. Queries wait for it, and try no other member."""
 
 
 @frozen

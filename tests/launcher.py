@@ -460,6 +460,18 @@ async def _form(nodes: list[Node], founded: bool) -> None:
     await formed(nodes)
 
 
+async def join(nodes: list[Node], count: int) -> None:
+    """Add this many nodes to the list of a :func:`cluster`, and wait until they have joined. They
+    get the first node's settings for databases."""
+    first = nodes[0]
+    shared = {"discovery": dict(_SCHEDULES), "database": first.settings["database"]}
+    for _ in range(count):
+        directory = first.directory.with_name(f"node{len(nodes)}")
+        nodes.append(Node.of(directory, _new_keys(), shared, joining(first)))
+        await nodes[-1].start()
+    await formed(nodes)
+
+
 async def _stop(nodes: list[Node]) -> None:
     with trio.CancelScope(shield=True):
         async with trio.open_nursery() as nursery:

@@ -15,7 +15,7 @@ from protocol.effects import TrustGateways
 from protocol.ids import Peer
 from protocol.state.node import PeerView
 from protocol.turn import Turn
-from protocol.wire.messages import AwayNode, Heartbeat
+from protocol.wire.messages import AwayNode, Heartbeat, Load
 
 
 def is_live(turn: Turn, peer: Peer) -> bool:
@@ -81,7 +81,19 @@ def heartbeat(turn: Turn) -> Heartbeat:
         blocked=tuple([at for at, peer in enumerate(known) if peer in state.blocked]),
         spare=state.spare(),
         raft=state.config.raft,
+        load=load(turn, turn.me),
     )
+
+
+def load(turn: Turn, peer: Peer) -> Load | None:
+    """Return what runs on a node, or None if it is down or does not announce that."""
+    state = turn.state
+    if peer != turn.me:
+        return state.peers[peer].load if is_live(turn, peer) else None
+    led = {incarnation for incarnation in state.awake if state.replicas[incarnation].leads}
+    long_running = state.balance.long_running
+    count = None if long_running is None else len(led.intersection(long_running))
+    return Load(len(state.awake), len(led), count)
 
 
 def _awaited(turn: Turn) -> tuple[AwayNode, ...]:
@@ -168,6 +180,7 @@ def on_heartbeat(turn: Turn, sender: Peer, beat: Heartbeat) -> bool:
         raft=beat.raft,
         blocked=frozenset([peer for at, peer in enumerate(beat.known) if at in beat.blocked]),
         spare=beat.spare,
+        load=beat.load,
     )
     if before is not None and (
         turn.state.retired & (before.reachable - set(beat.reachable))

@@ -68,6 +68,14 @@ def zone_count(state: NodeState, peers: Iterable[Peer]) -> int:
     return len({zone(state, peer) or peer for peer in peers})
 
 
+def may_move(state: NodeState, members: tuple[Peer, ...], source: Peer, target: Peer) -> bool:
+    """Return whether ``target`` could replace the member ``source``, in no fewer zones."""
+    if source not in members or target in members:
+        return False
+    after = [target if peer == source else peer for peer in members]
+    return zone_count(state, after) >= zone_count(state, members)
+
+
 def _stored(state: NodeState, peer: Peer) -> int:
     if peer == state.config.peer:
         return state.disk_stored

@@ -68,7 +68,8 @@ def on_record(turn: Turn, sender: Peer, message: RecordUpdate) -> None:
         _follow(turn, replica, before or record)
         join.follow(turn, replica)
         schedule.update_state(turn, replica)
-        if replica.gate.open and before is not None and before.preference != record.preference:
+        serves = replica.gate.open or replica.gate.handover
+        if serves and before is not None and before.preference != record.preference:
             gates.schedule_idle_check(turn, replica)
         if before is None or (before.phase, before.wanted) != (record.phase, record.wanted):
             schedule.on_awake(turn, replica)

@@ -22,6 +22,7 @@ def _notify(turn: Turn, replica: Replica, worker: int | None = None) -> None:
             replica.gate.generation,
             replica.gate.open,
             replica.process.http,
+            replica.gate.handover,
         )
     )
 
@@ -32,6 +33,11 @@ def open(turn: Turn, replica: Replica) -> None:  # noqa: A001
 
 def close(turn: Turn, replica: Replica) -> None:
     _set(turn, replica, False)
+
+
+def close_for_handover(turn: Turn, replica: Replica) -> None:
+    """Close the gate, and have queries wait at it. Any later change of the gate ends that."""
+    _set(turn, replica, False, handover=True)
 
 
 def refresh(turn: Turn, replica: Replica) -> None:
@@ -45,11 +51,12 @@ def acknowledged(turn: Turn, replica: Replica) -> bool:
     return replica.gate.acks.keys() >= turn.state.workers
 
 
-def _set(turn: Turn, replica: Replica, opened: bool) -> None:
+def _set(turn: Turn, replica: Replica, opened: bool, *, handover: bool = False) -> None:
     """Open or close the gate. Each change begins a new generation, so that earlier acknowledgements
     no longer count."""
     replica.gate.generation += 1
     replica.gate.open = opened
+    replica.gate.handover = handover
     replica.gate.acks.clear()
     _notify(turn, replica)
 
@@ -57,6 +64,7 @@ def _set(turn: Turn, replica: Replica, opened: bool) -> None:
 def forget(turn: Turn, replica: Replica) -> None:
     """Notify the workers that they can forget the database, because it is asleep or dropped."""
     replica.gate.open = False
+    replica.gate.handover = False
     replica.gate.acks.clear()
     replica.gate.in_flight.clear()
     turn.act(Forget(replica.incarnation))
@@ -97,7 +105,7 @@ def busy(replica: Replica) -> bool:
 def on_worker_joined(turn: Turn, worker: int) -> None:
     turn.state.workers.add(worker)
     for replica in turn.state.replicas.values():
-        if replica.gate.open or replica.closing or replica.following:
+        if replica.gate.open or replica.gate.handover or replica.closing or replica.following:
             _notify(turn, replica, worker)
 
 

@@ -20,7 +20,7 @@ from protocol.inputs import Probed
 from protocol.planner import plan
 from protocol.planner.plan import Group, Rank
 from protocol.state.replica import Replica
-from protocol.state.rounds import Backoff
+from protocol.state.rounds import Backoff, RequestedMove
 from protocol.turn import Turn
 from protocol.wire.records import Member, Record, enough
 
@@ -48,14 +48,31 @@ def awake(turn: Turn, replica: Replica) -> Group:
         may_recruit=change is not None or not _roomless(turn, replica),
         may_step_down=step_begun or not backs_off(turn, own.lead),
     )
+    if (moving := move(turn, replica)) is not None:
+        group = evolve(group, decommissioning=(moving.source.peer,))
     group = evolve(group, ranks=_ranks(turn, group))
     if change is None or change.offers is None:
         return group
     offers = {peer: offer for peer, offer in change.offers.items() if not record.member(peer)}
     rooms = {peer: offer.room for peer, offer in offers.items() if offer.room}
+    if moving is not None:
+        rooms = {peer: room for peer, room in rooms.items() if peer == moving.target}
     # A candidate has no Raft port yet, and names one in its join request.
     best = (Member(peer, offers[peer].host, 0) for peer in _best(turn, group, rooms))
     return evolve(group, offers=tuple(best))
+
+
+def move(turn: Turn, replica: Replica) -> RequestedMove | None:
+    """Return the move for balance that this leader is making, if any. A move gives way to every
+    repair: it applies only while all nodes concerned are healthy and stay."""
+    record, requested = replica.record, replica.membership.move
+    if requested is None or requested.source not in record.members:
+        return None
+    nodes = {*record.peers, requested.target}
+    expired = turn.now >= requested.at + limits.MOVE_WINDOW and not record.member(requested.target)
+    if expired or len(nodes) != record.wanted + 1 or lost(turn, replica):
+        return None
+    return requested if nodes <= {*hosts(turn)} else None
 
 
 def asleep(

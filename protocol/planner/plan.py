@@ -34,6 +34,8 @@ class Group:
     """The members that are to be replaced: their machines are dead or unhealthy, or they have been
     unable to get a vote or a copy."""
     decommissioning: Collection[Peer] = ()
+    """The members that leave once a successor has joined: their nodes are being decommissioned, or
+    give up this one replica for balance."""
     dataless: Collection[Peer] = ()
     """Members whose replica is lost or incomplete."""
     ranks: Mapping[Peer, Rank] = Factory(dict[Peer, Rank])

@@ -8,4 +8,5 @@ or the repair of a database that hibernates.
 - ``orders`` takes an operator's restore or recovery to a coordinator, and answers it.
 - ``sleepers`` changes the members of a hibernating database, and stores their new addresses.
 - ``rebalance`` uses ``sleepers`` to even out the nodes' replica counts.
+- ``rebalance_awake`` evens out their awake replicas and leaders, without a reconfiguration.
 """

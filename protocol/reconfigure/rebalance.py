@@ -3,17 +3,18 @@
 Every node has every record, so all compute the same next move, and the node that would give up the
 replica makes it. So one replica moves at a time in the whole cluster, about one a second. A move
 narrows the difference between two nodes' replica counts and never reverses it, so the moves end.
-Nothing moves until the same nodes have been healthy for ``rebalance_after``."""
+Nothing moves until the same nodes have been healthy for ``rebalance_after``. That also holds for
+:mod:`protocol.reconfigure.rebalance_awake`."""
 
 from __future__ import annotations
 
 from typing import NamedTuple
 
 from protocol import limits
-from protocol.cluster import liveness, placement
+from protocol.cluster import liveness, maintenance, placement
 from protocol.ids import Peer
 from protocol.planner import observe
-from protocol.reconfigure import sleepers
+from protocol.reconfigure import rebalance_awake, sleepers
 from protocol.state.catalog import Group
 from protocol.state.rounds import Backoff
 from protocol.turn import Turn
@@ -34,22 +35,31 @@ def poll(turn: Turn) -> bool:
         return False
     if _degraded(turn) or state.rebalancing.live != state.known:
         state.rebalancing = Backoff(turn.now + state.config.rebalance_after, state.known)
-    if turn.now < state.rebalancing.until:
+    calm = turn.now >= state.rebalancing.until
+    rebalance_awake.observe_databases(turn, calm=calm)
+    if not calm:
         return False
+    awake_moves = rebalance_awake.poll(turn)
     move = _next_move(turn)
     if move is not None and move.source == turn.me and not state.repairs:
         _begin(turn, move)
-    return move is not None
+    return awake_moves or move is not None
 
 
 def _degraded(turn: Turn) -> bool:
-    """Return whether a node is down, syncing, unhealthy or being decommissioned, or a repair is
-    due."""
+    """Return whether a node is down, stopping, syncing, unhealthy, degraded or being
+    decommissioned, or a repair is due."""
     state, asleep = turn.state, turn.state.catalog.groups("hibernating")
+    # The copy that a move makes is incomplete too, but its database lacks no replica.
+    incomplete = (state.replicas[incarnation].record for incarnation in state.incomplete)
     return (
         observe.hosts(turn) != state.known
         or not liveness.eligible(turn, turn.me)
-        or bool(state.unreplicated or state.incomplete)
+        or not state.degraded.keys().isdisjoint(state.known)
+        or state.stopping
+        or any(maintenance.expected(turn, peer) for peer in state.known)
+        or bool(state.unreplicated)
+        or any(len(record.members) <= record.wanted for record in incomplete)
         or any(sleepers.needs_change(turn, group.example) for group in asleep)
     )
 
@@ -65,7 +75,9 @@ def _next_move(turn: Turn) -> Move | None:
             if not _uneven(turn, source, target):
                 continue
             fit = [
-                group for group in groups if _may_move(turn, group.example.peers, source, target)
+                group
+                for group in groups
+                if placement.may_move(state, group.example.peers, source, target)
             ]
             if fit:
                 return Move(source, target, max(fit, key=lambda group: len(group.records)))
@@ -79,13 +91,6 @@ def _uneven(turn: Turn, source: Peer, target: Peer) -> bool:
     loads = {peer: placement.rank(turn.state, peer, ()).load for peer in (source, target)}
     gap = min(counts[source] - counts[target], loads[source] - loads[target])
     return gap > max(limits.REBALANCE_GAP, counts[source] * limits.REBALANCE_PERCENT // 100)
-
-
-def _may_move(turn: Turn, members: tuple[Peer, ...], source: Peer, target: Peer) -> bool:
-    if source not in members or target in members:
-        return False
-    after = [target if peer == source else peer for peer in members]
-    return placement.zone_count(turn.state, after) >= placement.zone_count(turn.state, members)
 
 
 def _begin(turn: Turn, move: Move) -> None:

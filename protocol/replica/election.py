@@ -33,6 +33,8 @@ campaigns.
 One live leader is replaced on purpose: that on an unhealthy node, if the healthy members are a
 majority (P78). Below its disk reserve it would reject every write. For this *leadership transfer*
 the healthy followers hold pre-votes one after the other, in which the leader is not checked.
+A healthy leader can request such a pre-vote, and then responds to it
+(:mod:`protocol.replica.handover`).
 
 See ``specs/design/hibernation.md#elections``."""
 
@@ -49,12 +51,12 @@ from protocol.effects import Campaign, CheckLeader, Depose
 from protocol.ids import Peer, derived
 from protocol.inputs import CampaignEnded, Deposed, LeaderChanged, LeaderChecked, LeaderSuspected
 from protocol.local import overload
-from protocol.replica import admission, lease, pause
+from protocol.replica import admission, handover, lease, pause
 from protocol.state.node import PeerView
 from protocol.state.replica import Replica
 from protocol.state.rounds import Election, ElectionBackoff, ElectionRound, Leadership
 from protocol.turn import Turn
-from protocol.wire.messages import Following, PreVoteRequest, PreVoteResponse
+from protocol.wire.messages import Following, PreVoteRequest, PreVoteResponse, TransferRequest
 from protocol.wire.records import enough
 
 
@@ -137,6 +139,10 @@ def on_leader(turn: Turn, changed: LeaderChanged) -> None:
         election.since = turn.now
         election.leaders_seen += 1
         _accept_leader(turn, replica, election)
+        if election.invited_until:
+            election.invited_until = 0
+            # With an old count of its leaders, the other nodes would hand this one too many.
+            turn.broadcasts.append(liveness.heartbeat(turn))
         turn.cancel("transfer", replica.incarnation)
         _schedule_transfer(turn, replica)
     elif started:
@@ -407,6 +413,8 @@ def _reason(turn: Turn, replica: Replica, election: Election) -> tuple[str, str]
         return f"its leader on {election.leader} is degraded", "P82"
     if _successors(turn, replica):
         return f"its leader on {election.leader} is unhealthy", "P78"
+    if turn.now < election.invited_until:
+        return f"its leader on {election.leader} hands over", ""
     if election.leader:
         return f"the leader on {election.leader} has ended, or a majority cannot reach it", ""
     return "a majority knows no leader", ""
@@ -490,6 +498,7 @@ def on_request(turn: Turn, sender: Peer, request: PreVoteRequest) -> None:
     elif election is None:
         _on_early_request(turn, replica, sender, request)
     elif election.state == "leading":
+        handover.on_pre_vote(turn, replica, sender, request)
         if not request.leader:
             pause.resume(turn, replica)
     elif _is_just_elected(turn, election) and election.leader not in (sender, request.leader):
@@ -534,6 +543,9 @@ def _take_part(turn: Turn, replica: Replica, election: Election, work: ElectionR
         # Renew no promise to the unhealthy leader, even if the response still has to name it.
         lease.note_support(turn, replica, work.candidate)
         _respond(turn, replica, work, "")
+    elif work.candidate == turn.me and turn.now < election.invited_until:
+        # The leader is going to respond itself. A check would find it alive, and end the round.
+        _respond(turn, replica, work, leader.peer)
     elif leader.peer == work.candidate:
         # The candidate no longer leads. If it cannot win, this member has to be the next one.
         election.suspects = election.suspects or not _is_just_elected(turn, election)
@@ -641,3 +653,15 @@ def on_transfer(turn: Turn, replica: Replica) -> None:
     turn.after("transfer", replica.incarnation, len(successors) * limits.RANK_DELAY)
     if replica.steady and election.round is None and _has_slot(turn, election):
         _request_votes(turn, replica, election)
+
+
+def on_transfer_request(turn: Turn, sender: Peer, request: TransferRequest) -> None:
+    """Hold a pre-vote, because the leader wants to hand over to this member."""
+    replica = turn.state.replicas.get(request.incarnation)
+    if replica is None or (election := _running(replica)) is None or election.leader != sender:
+        return
+    may_lead = health.takes_copies(turn, turn.me) and not turn.state.stopping
+    if may_lead and replica.steady:
+        election.invited_until = turn.now + limits.PRE_VOTE_WINDOW
+        if election.state == "following":
+            _request_votes(turn, replica, election)

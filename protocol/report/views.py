@@ -12,7 +12,7 @@ from attrs import frozen
 from protocol import limits
 from protocol.cluster import digest, epochs, health, maintenance, placement, upgrade
 from protocol.cluster.gray_failures import REASONS
-from protocol.cluster.liveness import eligible, is_live
+from protocol.cluster.liveness import eligible, is_live, load
 from protocol.ids import DatabaseName, Peer
 from protocol.report import advice
 from protocol.report.advice import Finding
@@ -29,7 +29,8 @@ class PeerStatus:
     member. ``maintenance`` is the time left of its planned stop (µs). ``version`` is its release,
     and ``protocols`` the oldest and the newest protocol version that it speaks; both are empty if
     unknown. ``unhealthy`` is the kind of condition that keeps it from hosting replicas or from
-    leading, or empty."""
+    leading, or empty. ``awake`` and ``leaders`` count its replicas that run and that lead, or are
+    None if unknown."""
 
     peer: Peer
     me: bool
@@ -45,6 +46,8 @@ class PeerStatus:
     zone: str
     unhealthy: str
     unhealthy_reason: str
+    awake: int | None
+    leaders: int | None
 
 
 @frozen
@@ -168,6 +171,7 @@ def _peer(turn: Turn, peer: Peer, databases: int) -> PeerStatus:
     view = turn.state.peers.get(peer)
     me, versions = peer == turn.me, upgrade.announced(turn.state, peer)
     kind, reason = _condition(turn, peer)
+    running = load(turn, peer)
     return PeerStatus(
         peer=peer,
         me=me,
@@ -183,6 +187,8 @@ def _peer(turn: Turn, peer: Peer, databases: int) -> PeerStatus:
         zone=placement.zone(turn.state, peer),
         unhealthy=kind,
         unhealthy_reason=reason,
+        awake=running.awake if running else None,
+        leaders=running.leaders if running else None,
     )
 
 

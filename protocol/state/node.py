@@ -19,8 +19,10 @@ from protocol.state.clocks import Context
 from protocol.state.replica import Replica
 from protocol.state.rounds import (
     Backoff,
+    Balance,
     CreationRound,
     Dropping,
+    Handover,
     Lease,
     ReconfigurationRound,
     Restoring,
@@ -28,7 +30,7 @@ from protocol.state.rounds import (
     UploadRound,
 )
 from protocol.timers import Timers
-from protocol.wire.messages import SYNC_START, Condition, Degradation, Shortage, SyncCursor
+from protocol.wire.messages import SYNC_START, Condition, Degradation, Load, Shortage, SyncCursor
 from protocol.wire.records import ApiKey, AppLimit, Attempt, Membership, Record, Stamp
 from protocol.wire.rows import Identity, Known, NamePromise, ProcessMark, UploadReceipt
 from protocol.wire.versions import UNKNOWN, Versions
@@ -187,6 +189,7 @@ class PeerView:
     """The nodes to whose Raft port the sender cannot connect."""
     spare: int = 1
     """The bytes that the node has free for further replicas."""
+    load: Load | None = None
 
 
 @define
@@ -290,6 +293,8 @@ class NodeState:
     next."""
     rebalancing: Backoff = Factory(Backoff)
     """Rebalancing may begin at ``until``, if the nodes are still the same then."""
+    balance: Balance = Factory(Balance)
+    handover: Handover | None = None
     unreplicated: dict[str, Backoff] = Factory(dict[str, Backoff])
     """For each sleeping database of which this node is a member without data, when the node next
     reports that."""

@@ -178,6 +178,8 @@ class GateState:
     :mod:`protocol.serve` write this part."""
 
     open: bool = False
+    handover: bool = False
+    """Whether the gate is closed only until the leadership has passed to another member."""
     generation: int = 0
     acks: dict[int, int] = Factory(dict[int, int])
     """For each worker, the number of its queries in flight when it acknowledged this generation
@@ -267,6 +269,9 @@ class MembershipState:
     """A state of :mod:`protocol.charts.membership`."""
     change: rounds.Change | None = None
     """The change that this node is running. It is None exactly while ``stage`` is ``stable``."""
+    move: rounds.RequestedMove | None = None
+    """The last request to move a replica. :func:`protocol.planner.observe.move` says whether it
+    still applies."""
     absent: set[Peer] = Factory(set[Peer])
     """Members that have reported that they have no usable data."""
     requested_at: dict[Peer, int] = Factory(dict[Peer, int])

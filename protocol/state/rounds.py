@@ -73,6 +73,20 @@ class Leadership:
 
 
 @define
+class Handover:
+    """A leader's attempt to pass its leadership on (:mod:`protocol.replica.handover`)."""
+
+    incarnation: str
+    successor: Peer
+    began: int
+    until: int
+    """When the gate opens again, if no leader has been elected by then."""
+    drained: bool = False
+    requested: bool = False
+    """Whether the last query has ended, and whether the successor's pre-vote has been requested."""
+
+
+@define
 class Election:
     """One run's part in Raft's elections (:mod:`protocol.replica.election`)."""
 
@@ -88,6 +102,8 @@ class Election:
     """When rqlited has last reported a leader, and how often it has done so."""
     suspects: bool = False
     """Whether this member believes that ``leader`` has gone, and so repeats its pre-votes."""
+    invited_until: int = 0
+    """Until this time, ``leader`` wants this member to succeed it. It is 0 if it never has."""
     backoff: ElectionBackoff = Factory(ElectionBackoff)
     round: ElectionRound | None = None
     leadership: Leadership | None = None
@@ -210,6 +226,38 @@ class Backoff:
     until: int = 0
     live: tuple[Peer, ...] = ()
     pause: int = 0
+
+
+@frozen
+class RequestedMove:
+    """A follower's request that a new replica on ``target`` replaces it."""
+
+    source: Member
+    target: Peer
+    at: int
+
+
+@define
+class AwakePeriod:
+    """Since when this node has seen a database awake, and the backoffs of its balancing."""
+
+    since: int
+    move: Backoff = Factory(Backoff)
+    handover: Backoff = Factory(Backoff)
+
+
+@define
+class Balance:
+    """The state of :mod:`protocol.reconfigure.rebalance_awake`."""
+
+    periods: dict[str, AwakePeriod] = Factory(dict[str, AwakePeriod])
+    """All awake databases of the cluster, by incarnation."""
+    long_running: list[str] | None = None
+    """Those that have been awake for ``rebalance_after``, or None while nothing may move."""
+    paused_until: int = 0
+    requested: str = ""
+    requested_until: int = 0
+    """The database whose move this node has last requested, and when that request expires."""
 
 
 @define

@@ -117,6 +117,8 @@ TAGS: Final[dict[int, type]] = {
     235: messages.LeaseResponse,
     236: messages.Following,
     237: messages.HealthReport,
+    240: messages.TransferRequest,
+    241: messages.MoveRequest,
     # Durable rows are never on the wire. They have the same encoding, so that tools that read
     # messages can read a store too.
     65: rows.NamePromise,

@@ -8,7 +8,7 @@ same step.
 
 from __future__ import annotations
 
-from typing import ClassVar, Final, Literal, NamedTuple
+from typing import Annotated, ClassVar, Final, Literal, NamedTuple
 
 from attrs import frozen
 
@@ -26,7 +26,7 @@ from protocol.wire.records import (
     Stamp,
 )
 from protocol.wire.rows import Accepted, NamePromise, ProcessMark
-from protocol.wire.versions import UNKNOWN, Versions
+from protocol.wire.versions import UNKNOWN, Since, Versions
 
 Stance = Literal["known", "denied", "unsure", "superseded"]
 Shortage = Literal["busy", "max-databases"]
@@ -51,6 +51,16 @@ class AwayNode(NamedTuple):
 
     peer: str
     left: int
+
+
+class Load(NamedTuple):
+    """How many replicas are ``awake`` on a node, and how many of those are ``leaders``.
+    ``long_running`` counts the leaders whose databases have been awake for ``rebalance_after``. It
+    is None until the node has seen all nodes healthy for as long."""
+
+    awake: int
+    leaders: int
+    long_running: int | None
 
 
 ConditionKind = Literal["rqlited", "disk", "raft-ports"]
@@ -92,6 +102,7 @@ class Heartbeat:
     - ``host`` and ``raft`` are the sender's Raft address (P79). ``unhealthy`` is its own verdict on
       its health (P78). ``blocked`` lists the nodes to whose Raft port it cannot connect, as indexes
       into ``known``.
+    - ``load`` counts the sender's awake replicas and leaders.
     """
 
     cluster: str
@@ -124,6 +135,7 @@ class Heartbeat:
     blocked: tuple[int, ...] = ()
     spare: int = 1
     raft: int = 0
+    load: Annotated[Load | None, Since(4)] = None
 
 
 Degradation = Literal["hung-disk", "slow-disk", "cut-off", "broken-link", "unresponsive"]
@@ -702,6 +714,16 @@ class WakeProgress:
 
 
 @frozen
+class MoveRequest:
+    """A follower's node sends this to its leader's, to have its replica moved to ``target``."""
+
+    SINCE: ClassVar[int] = 4
+
+    incarnation: str
+    target: str
+
+
+@frozen
 class ReplacementNeeded:
     """The Raft leader's node broadcasts this to request offers for a new replica (R44). That
     replica needs ``size`` bytes of disk."""
@@ -721,6 +743,16 @@ class ReplacementOffer:
 
 
 @frozen
+class TransferRequest:
+    """A leader's node sends this to the member that should succeed it, which then holds a
+    pre-vote. The leader supports that only while it admits no query."""
+
+    SINCE: ClassVar[int] = 4
+
+    incarnation: str
+
+
+@frozen
 class PreVoteRequest:
     """A member sends this to all members before it starts a Raft election. ``token`` identifies the
     round. ``leader`` is the member that the sender follows and suspects, or empty if it knows
@@ -735,8 +767,8 @@ class PreVoteRequest:
 
 @frozen
 class PreVoteResponse:
-    """A member that does not lead responds to a `PreVoteRequest` with this. ``votes`` means that
-    its rqlited is running. ``leader`` is the member that it follows, or to which it has
+    """A member responds to a `PreVoteRequest` with this, unless it goes on leading. ``votes`` means
+    that its rqlited is running. ``leader`` is the member that it follows, or to which it has
     made a promise. It is empty if there is none, or if a check of that leader has failed.
 
     If ``token`` is 0, the message responds to no request, and says that the sender
@@ -1088,6 +1120,7 @@ Message = (
     | LeaseResponse
     | Following
     | HealthReport
+    | MoveRequest
     | ReplacementNeeded
     | ReplacementOffer
     | JoinOrder
@@ -1113,6 +1146,7 @@ Message = (
     | AcceptResponse
     | Reconfiguring
     | WakeProgress
+    | TransferRequest
     | PreVoteRequest
     | PreVoteResponse
     | Heartbeat

@@ -151,6 +151,8 @@ class Gate:
     """How many batches the database had when this rqlited became ready. A follower is ready before
     it has applied its log, and until then its files show its last snapshot, however old that is."""
     raft: RaftPort = field(factory=RaftPort)
+    handover: bool = False
+    """The gate is closed for a change of leader. Queries wait for it, and try no other member."""
 
 
 @frozen

@@ -107,6 +107,7 @@ export function Nodes({ cluster }) {
           ["Version", (node) => node.version || "–", "mono"],
           ["Replicas", (node) => count(node.databases), "number wide"],
           ["Awake", ({ uses }) => uses && html`<${Meter} part=${uses.awake} whole=${uses.most_awake}>${count(uses.awake)} of ${count(uses.most_awake)}<//>`, "stacked wide"],
+          ["Leaders", (node) => (Number.isInteger(node.leaders) ? count(node.leaders) : "unknown"), "number wide"],
           ["Disk", ({ uses }) => uses && html`<${Meter} part=${uses.disk_size_bytes - uses.disk_free_bytes} whole=${uses.disk_size_bytes}>${bytes(uses.disk_free_bytes)} free<//>`, "stacked wide"],
           ["Replicas' memory", ({ uses }) => uses && (uses.awake ? bytes(uses.rqlited_resident_memory_bytes) : "none awake"), "number wide"],
           ["", action, "number"],

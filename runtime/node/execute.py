@@ -588,12 +588,12 @@ class Executor:
     # The gateway.
 
     def _gate(self, action: effects.Gate) -> None:
-        self._supervisor.keep_quiet(action.incarnation, quiet=not action.open)
+        self._supervisor.keep_quiet(action.incarnation, quiet=not (action.open or action.handover))
         # A gate opens only after its rqlited is ready, so the empty default is used only for a
         # closed gate.
         where = self._served.get(action.incarnation, _Served())
         whose = (action.incarnation, action.app, action.name)
-        gate = frames.Gate(*whose, action.generation, action.open, *where)
+        gate = frames.Gate(*whose, action.generation, action.open, *where, handover=action.handover)
         if action.open and (size := self._max_size_of(action.incarnation)):
             self._gateway.send(action.worker, frames.MaxSize(action.incarnation, size))
         self._gateway.send(action.worker, gate)

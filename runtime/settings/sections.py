@@ -140,8 +140,9 @@ class DatabaseSettings:
     rebalance_after: float = setting(
         duration(1.0, 30 * 86400.0, zero="never"),
         600.0,
-        "Once all nodes have been up for this long, replicas of hibernating databases move from "
-        "nodes with many to nodes with few, about one a second. Set it alike on all nodes.",
+        "Once all nodes have been up for this long, replicas and leaders move from nodes with "
+        "many to nodes with few. An awake database moves once it has been awake for as long. Set "
+        "it alike on all nodes.",
     )
     max_databases: int = setting(
         integer(1, 10_000),

@@ -201,6 +201,12 @@ class Gates:
         incarnation = self._named.get((app, name))
         return incarnation is not None and self._routes[incarnation].url in self.stalled
 
+    def hands_over(self, app: str, name: str) -> bool:
+        """Whether the gate is closed until another member leads. A query that went elsewhere would
+        find no leader and turn to a stand-in, whose takeover ends the open transaction here."""
+        incarnation = self._named.get((app, name))
+        return incarnation is not None and self._routes[incarnation].handover
+
     def is_open(self, app: str, name: str) -> bool:
         """Whether a query would get a permit now."""
         incarnation = self._named.get((app, name))

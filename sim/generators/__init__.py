@@ -8,6 +8,7 @@ choice that is added to a generator draws from a random stream of its own.
   during an operation.
 - ``histories``: forks, uploads and evictions.
 - ``pauses``: faults during pauses, leases and elections.
+- ``balancing``: faults while awake replicas and leaders spread over new nodes.
 - ``durability``: the known ways to lose an acknowledged write.
 - ``rollbacks``: a data directory is put back to a backup.
 - ``upgrades``: rolling upgrades, and nodes that go back to their release.

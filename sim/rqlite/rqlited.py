@@ -175,8 +175,8 @@ class Rqlited(Member):
 
     def timeout_now(self, *, transfer: bool = False) -> None:
         """Handle Raft's ``TimeoutNow``. A member that is already a candidate ignores it.
-        ``transfer`` is true if the leader's node has declared itself unhealthy, so that even a
-        stable leader may be deposed."""
+        ``transfer`` is true if the leader's node has declared itself unhealthy, or hands over, so
+        that even a stable leader may be deposed."""
         if self.group is None or not self.listening or self.candidate:
             return
         if self.replicated:

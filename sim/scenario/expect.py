@@ -52,6 +52,7 @@ class Expectations:
             if expect.at is not None and expect.kind in (
                 "state",
                 "processes",
+                "spread",
                 "paused",
                 "requests",
                 "files",
@@ -284,6 +285,15 @@ class Expectations:
             "" if held else f"found: {count}",
         )
 
+    def spread(self, expect: Expect) -> Finding:
+        running = [machine.processes.values() for machine in self._machines(expect)]
+        awake = [len(processes) for processes in running]
+        leaders = [sum(process.leader for process in processes) for processes in running]
+        widest = max(max(counts) - min(counts) for counts in (awake, leaders))
+        text = f"the nodes' awake replicas and leaders differed by at most {expect.times}"
+        found = f"awake: {awake}, leaders: {leaders}"
+        return Finding(text + self._at(expect), widest <= (expect.times or 0), found)
+
     def requests(self, expect: Expect) -> Finding:
         count = self.world.bucket.requests
         text = f"the bucket got {expect.times} requests{self._when(expect)}"
@@ -384,6 +394,7 @@ KINDS: Final[dict[str, Callable[[Expectations, Expect], Finding]]] = {
     "slowest": Expectations.slowest,
     "max_wait": Expectations.max_wait,
     "processes": Expectations.processes,
+    "spread": Expectations.spread,
     "paused": Expectations.paused,
     "starts": Expectations.starts,
     "between": Expectations.between,

@@ -353,6 +353,7 @@ _EXPECT: Final[dict[str, tuple[str, Parse]]] = {
     "slowest": ("within", _duration),
     "max_wait": ("within", _duration),
     "processes": ("times", _number),
+    "spread": ("times", _number),
     "paused": ("times", _number),
     "starts": ("times", _number),
     "between": ("text", _text),

@@ -219,6 +219,7 @@ Kind = Literal[
     "slowest",
     "max_wait",
     "processes",
+    "spread",
     "paused",
     "starts",
     "between",

@@ -120,6 +120,7 @@ _FIELD = {
     "slowest": "within",
     "max_wait": "within",
     "processes": "times",
+    "spread": "times",
     "paused": "times",
 } | {"starts": "times", "cold": "times", "requests": "times", "files": "times"}
 

@@ -17,6 +17,7 @@ from attrs import Factory, define, evolve
 
 from sim.generators import (
     apart,
+    balancing,
     basic,
     calm,
     cluster,
@@ -68,6 +69,7 @@ GENERATORS: Final[dict[str, Callable[[int], Scenario]]] = {
     "upgrades": upgrades.scenario,
     "unhealthy": unhealthy.scenario,
     "pauses": pauses.scenario,
+    "balancing": balancing.scenario,
 }
 """The profiles that choose their own number of nodes."""
 SIZED: Final = ("mixed", "cluster", "creations")

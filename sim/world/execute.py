@@ -140,8 +140,18 @@ class Executor:
             peer = leader.start.node_id.partition(".")[0] if leader is not None else ""
             state = self._node.engine.state
             transfer = has_twin or peer in state.unhealthy or peer in state.degraded
+            transfer = transfer or self._is_handed_over(action.incarnation, peer)
             rqlited.use()
             self._pauses.campaign(action, rqlited, deadline, transfer=transfer)
+
+    def _is_handed_over(self, incarnation: str, leader: str) -> bool:
+        """Return whether the leader has requested this campaign, and runs and admits no query."""
+        replica = self._node.engine.state.replicas.get(incarnation)
+        election = replica.process.election if replica is not None else None
+        site = self.machine.sites.get(leader)
+        if site is None or election is None or not election.invited_until:
+            return False
+        return all(worker.is_drained(incarnation) for worker in site.accepting)
 
     def check_leader(self, action: effects.CheckLeader) -> None:
         self._pauses.check_leader(action)

@@ -89,6 +89,10 @@ class Gateway(ABC):
     def request_members(self, database: tuple[str, str]) -> None:
         """Request the gateways of the other members of a database that has a replica here."""
 
+    @abstractmethod
+    def is_drained(self, incarnation: str) -> bool:
+        """Return whether the database's gate is closed for a handover, with no query behind it."""
+
     def retry(self, query: Query, deadline: int) -> bool:
         """Submit a query again after a backoff. Returns False, and submits nothing, if the backoff
         would last until ``deadline`` or the query's own timeout."""

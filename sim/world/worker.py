@@ -38,6 +38,8 @@ _LOST_NODE = "stopping: this gateway has lost its node"
 Key = tuple[Database, bool]
 """The database that queries wait for, and whether they came from another node's gateway. Forwarded
 queries wait separately, because they get no route."""
+_HANDOVER_BACKOFF: Final = 100_000
+"""The time between two requests for a database whose gate is closed for a handover, in µs."""
 
 # These bounds are precomputed because every query uses them, and can so draw its random times
 # without a call of ``between``.
@@ -53,6 +55,7 @@ class WorkerGate:
     __slots__ = (
         "database",
         "generation",
+        "handover",
         "http",
         "in_flight",
         "incarnation",
@@ -68,6 +71,7 @@ class WorkerGate:
         self.database = database
         self.generation = -1
         self.open = False
+        self.handover = False
         self.http = 0
         self.suspected_at = -timings.SUSPECT_EVERY
         self.in_flight = 0
@@ -128,6 +132,7 @@ class Worker(Gateway):
         if order.generation < gate.generation:
             return
         gate.generation, gate.open, gate.http = order.generation, order.open, order.http
+        gate.handover = order.handover
         self.leases.end(gate.incarnation)
         if (sessions := self.machine.sessions.get(gate.http)) is not None:
             sessions.require_barrier()
@@ -135,6 +140,10 @@ class Worker(Gateway):
         if gate.open:
             self._named[gate.database] = gate
             self._let_in(gate.database)
+
+    def is_drained(self, incarnation: str) -> bool:
+        gate = self._gates.get(incarnation)
+        return gate is not None and gate.handover and not gate.in_flight
 
     def on_forget(self, incarnation: str) -> None:
         gate = self._gates.get(incarnation)
@@ -205,6 +214,8 @@ class Worker(Gateway):
             self.reject(query, "problem", _LOST_NODE)
         elif gate is not None and gate.open:
             self._enter(gate, query)
+        elif gate is not None and gate.handover:
+            self._wait(query)
         elif not query.current:
             self.sealed.take(query)
         elif not self._may_wait(query):
@@ -232,7 +243,13 @@ class Worker(Gateway):
         request = self._next_request()
         self._requests[request] = key
         self._requested.add(key)
-        self.notify_node(DatabaseRequest, request, *key[0], key[1])
+        notice = DatabaseRequest, request, *key[0], key[1]
+        gate = self._named.get(key[0])
+        if gate is not None and gate.handover:
+            # The node responds at once that the database serves, so the real worker backs off.
+            self.later(_HANDOVER_BACKOFF, self.notify_node, *notice)
+        else:
+            self.notify_node(*notice)
 
     def request_members(self, database: Database) -> None:
         request = self._next_request()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from protocol.cluster import epochs
+from protocol.cluster import epochs, placement
 from protocol.ids import Peer
 from protocol.reconfigure import coordinator, rebalance, sleepers
 from protocol.turn import Turn
@@ -25,7 +25,7 @@ def has_more(turn: Turn, source: Peer, target: Peer) -> bool:
     return turn.state.catalog.per_node[source] > turn.state.catalog.per_node[target]
 
 
-def any_zone(_turn: Turn, members: tuple[Peer, ...], source: Peer, target: Peer) -> bool:
+def any_zone(_state: object, members: tuple[Peer, ...], source: Peer, target: Peer) -> bool:
     return source in members and target not in members
 
 
@@ -57,7 +57,7 @@ SLEEPERS: Final[tuple[Ablation, ...]] = (
     Ablation(
         "rebalancing",
         "a move puts two replicas into one zone",
-        replaced(rebalance, "_may_move", any_zone),
+        replaced(placement, "may_move", any_zone),
         "rebalancing_keeps_zones",
     ),
     Ablation(

@@ -45,6 +45,7 @@ from protocol.wire.messages import (
 from sim.world.execute import Executor
 from tests.ablations import switches as off
 from tests.ablations.ablation import Ablation, Search, UnitTest
+from tests.ablations.balance import BALANCE
 from tests.ablations.beneath import BENEATH
 from tests.ablations.creation import count_nobody, named_as_member
 from tests.ablations.dropping import DROPPING
@@ -341,6 +342,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
     *DROPPING,
     *RECONFIGURATION,
     *SLEEPERS,
+    *BALANCE,
     *UNHEALTHY,
     *TOKENS,
     *UPGRADES,

@@ -140,6 +140,8 @@ class Queues:
         permit = self._gates.enter(key.app, key.name, passive=key.passive)
         if permit is not None or key.forwarded or not self._gates.serving:
             return permit
+        if self._gates.hands_over(key.app, key.name):
+            return None
         return self._routes.get(key.app, key.name)
 
     async def _pause(self, seconds: float, deadline: float) -> None:

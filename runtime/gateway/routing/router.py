@@ -26,7 +26,7 @@ from contextlib import suppress
 from typing import Any, Final, Literal, TypeVar
 
 import msgspec
-from attrs import evolve, frozen
+from attrs import define, evolve, frozen
 
 from protocol.workers import Hop, LeaderSuspected
 from runtime.channel.frames import Gate, ReplicaDamaged
@@ -66,7 +66,7 @@ Role = Literal["leader", "relay", "stand-in"]
 _CACHED_S: Final[dict[Role, float]] = {"leader": math.inf, "relay": RELAY_S, "stand-in": STAND_IN_S}
 
 
-@frozen
+@define
 class Local:
     """A database that is awake on this node."""
 
@@ -74,6 +74,8 @@ class Local:
     writer: Writer
     claim: str
     """The socket name that the worker with this database's writer listens on (see ``siblings``)."""
+    leader_changed_at: float = -math.inf
+    """The loop time at which rqlited has last found or lost a leader."""
 
 
 W = TypeVar("W", bound=Work)
@@ -182,6 +184,7 @@ class Router:
     def new_leader(self, incarnation: str) -> None:
         """Handle the news that the local rqlited has a new leader, or has lost its leader."""
         if local := self._locals.get(incarnation):
+            local.leader_changed_at = self._clock()
             self._forwarding.abandon(incarnation)
             local.replica.distrust()
             gate = local.replica.gate
@@ -347,9 +350,16 @@ class Router:
                     return await self._send_to(call, attempt, relays, "relay")
             members = {hop.peer: (hop,) for hop in self._reachable(hops)}
             own = {self._config.peer: None} if permit is not None else {}
-            if (tries or relays) and (candidates := members | own):
+            candidates = members | own
+            if (tries or relays) and candidates and not self._is_electing(permit):
                 return await self._send_to(call, attempt, candidates[min(candidates)], "stand-in")
         raise Retry(most_useful(failures))
+
+    def _is_electing(self, permit: Permit | None) -> bool:
+        """Return whether the leader has only just changed. A call that has waited for the old one
+        needs no stand-in then, which would end the new leader's transactions."""
+        local = None if permit is None else self._locals.get(permit.incarnation)
+        return local is not None and self._clock() < local.leader_changed_at + DETOUR_AFTER_S
 
     async def _send_to(
         self,
@@ -440,11 +450,12 @@ class Router:
             return self._if_reached(call, permit)
         wanted = call.creates and not call.caller.incarnation
         room = not storage.is_full(call.caller.app)
+        briefly = call.awake and not self._gates.hands_over(call.caller.app, name)
         try:
             way = await self._queues.way(
                 call.caller.app,
                 name,
-                min(call.deadline, self._clock() + _OPENS_S) if call.awake else call.deadline,
+                min(call.deadline, self._clock() + _OPENS_S) if briefly else call.deadline,
                 forwarded=call.caller.forwarded,
                 # Creation needs the write scope and free quota, because a database permanently
                 # takes space on several nodes.

@@ -71,7 +71,7 @@ def _cluster_status(admin: Admin) -> Answered:
 @click.command()
 @pass_admin
 def nodes(admin: Admin) -> None:
-    """Show the known nodes, which of them are up, and their versions."""
+    """Show the known nodes, which of them are up, their versions, and what they run and lead."""
     answer = admin.request("nodes")
     table = new_table(
         "node",
@@ -79,6 +79,8 @@ def nodes(admin: Admin) -> None:
         "version",
         "last heartbeat",
         "databases",
+        "awake",
+        "leaders",
         "gateway for other nodes",
     )
     for peer in answer:
@@ -89,12 +91,15 @@ def nodes(admin: Admin) -> None:
             if peer["last_seen_s"] is None
             else f"{peer['last_seen_s']:.1f} s"
         )
+        # A node of the previous release does not have these fields.
+        counts = peer.get("awake"), peer.get("leaders")
         table.add_row(
             peer["name"] + (f" (zone {peer['zone']})" if peer["zone"] else ""),
             f"unhealthy: {peer['unhealthy']}" if peer["unhealthy"] else _yes(peer["live"]),
             peer["version"] or "unknown",
             last_seen,
             f"{peer['databases']}{', decommissioning' if peer['decommissioning'] else ''}",
+            *("unknown" if count is None else str(count) for count in counts),
             peer["gateway"],
         )
     admin.show(answer, table)

@@ -1,0 +1,194 @@
+"""Evens out the awake replicas and the leaders, which take a node's CPU time and memory.
+
+Only *long-running* databases count and move: those that have been awake for ``rebalance_after``. If
+the others counted, each burst of wakes would move replicas back and forth.
+
+- Every node computes the same next move from the directory. The node that would give up the replica
+  requests it from the leader, whose planner then replaces it as if it were being decommissioned. No
+  move begins while any record lists a surplus member.
+- A leader's node hands a database over to a member that leads at least two fewer
+  (:mod:`protocol.replica.handover`). Heartbeats carry these counts.
+
+Both narrow a difference and never reverse it, so they come to an end. A node begins one of them at
+a time, and pauses longer the more it lags. See ``specs/design/membership.md#balancing``."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from protocol import limits
+from protocol.cluster import health, liveness, placement
+from protocol.ids import Peer
+from protocol.local import overload
+from protocol.membership import change
+from protocol.planner import observe
+from protocol.replica import handover
+from protocol.state.replica import Replica
+from protocol.state.rounds import AwakePeriod, Backoff
+from protocol.turn import Turn
+from protocol.wire.messages import MoveRequest
+from protocol.wire.records import Record
+
+
+def observe_databases(turn: Turn, *, calm: bool) -> None:
+    """Note since when each database has been awake, and which ones are long-running. ``calm`` means
+    that the same nodes have been healthy for ``rebalance_after``."""
+    balance = turn.state.balance
+    balance.periods = {
+        incarnation: balance.periods.get(incarnation) or AwakePeriod(turn.now)
+        for group in turn.state.catalog.groups("active")
+        for incarnation in group.records
+    }
+    long_running = [key for key, period in balance.periods.items() if _has_lasted(turn, period)]
+    balance.long_running = sorted(long_running) if calm else None
+
+
+def _has_lasted(turn: Turn, period: AwakePeriod) -> bool:
+    return turn.now >= period.since + turn.state.config.rebalance_after
+
+
+def poll(turn: Turn) -> bool:
+    """Begin this node's next move or handover. Returns whether the cluster may have one to make."""
+    state, balance = turn.state, turn.state.balance
+    leaders = _leaders(turn)
+    if not leaders or not balance.long_running:
+        return False
+    if state.handover is not None or turn.now < balance.paused_until:
+        return True
+    records = [state.records[incarnation] for incarnation in balance.long_running]
+    replicas = [state.replicas[key] for key in balance.long_running if key in state.replicas]
+    replicas = [replica for replica in replicas if _is_settled(replica)]
+    if _spread_leaders(turn, replicas, leaders):
+        return True
+    if _is_moving(turn):
+        return True
+    source, target = _next_move(turn, records)
+    if source == turn.me:
+        _give_up_replica(turn, replicas, target, leaders)
+    return bool(source)
+
+
+def _leaders(turn: Turn) -> dict[Peer, int]:
+    """Return how many long-running databases each node leads. The result is empty unless every node
+    is ready for balancing, and reaches the Raft ports of all others."""
+    leaders: dict[Peer, int] = {}
+    for peer in turn.state.known:
+        load = liveness.load(turn, peer)
+        if load is None or load.long_running is None or health.blocked(turn, peer):
+            return {}
+        leaders[peer] = load.long_running
+    return leaders
+
+
+def _is_settled(replica: Replica) -> bool:
+    record = replica.record
+    return change.at_rest(replica) and len(record.members) == len(record.joined) == record.wanted
+
+
+def _note_attempt(turn: Turn, backoff: Backoff) -> Backoff:
+    """Pause this node's balancing, and return the database's next backoff. That grows whatever the
+    outcome is, so no database is disturbed again and again."""
+    turn.state.balance.paused_until = turn.now + overload.stretched(turn.state, limits.REPAIR_POLL)
+    return observe.next_backoff(turn, backoff, limits.REPAIR_REPEAT)
+
+
+# --- leaders --------------------------------------------------------------------------------------
+
+
+def _spread_leaders(turn: Turn, replicas: list[Replica], leaders: dict[Peer, int]) -> bool:
+    """Begin a handover to a node that leads fewer databases. Returns whether there is one."""
+    successors = {
+        peer: count for peer, count in leaders.items() if _leads_fewer(turn, leaders, peer)
+    }
+    return _hand_over(turn, replicas, successors, "this node leads more databases")
+
+
+def _leads_fewer(turn: Turn, leaders: dict[Peer, int], peer: Peer) -> bool:
+    return leaders[peer] + 1 < leaders[turn.me]
+
+
+def _hand_over(
+    turn: Turn, replicas: list[Replica], successors: dict[Peer, int], because: str
+) -> bool:
+    """Hand one of these replicas' databases over to the successor that leads the fewest. Returns
+    whether a handover has begun."""
+    choices = [
+        (successors[peer], replica.incarnation, peer)
+        for replica in replicas
+        if _may_hand_over(turn, replica)
+        for peer in replica.record.peers
+        if peer != turn.me and peer in successors
+    ]
+    if not choices:
+        return False
+    _, incarnation, successor = min(choices)
+    period = turn.state.balance.periods[incarnation]
+    period.handover = _note_attempt(turn, period.handover)
+    handover.begin(turn, turn.state.replicas[incarnation], successor, because)
+    return True
+
+
+def _may_hand_over(turn: Turn, replica: Replica) -> bool:
+    """Return whether this member leads, and may give that up. A new leader waits, because its
+    predecessor may be about to request a move from it."""
+    election = replica.process.election
+    if election is None or not replica.leads or observe.move(turn, replica) is not None:
+        return False
+    backoff = turn.state.balance.periods[replica.incarnation].handover
+    return turn.now >= max(backoff.until, election.since + limits.MOVE_WINDOW)
+
+
+# --- replicas -------------------------------------------------------------------------------------
+
+
+def _is_moving(turn: Turn) -> bool:
+    """Return whether any database gets a new member, or this node has just requested that."""
+    state, balance = turn.state, turn.state.balance
+    if balance.requested in state.replicas and turn.now < balance.requested_until:
+        return True
+    examples = (group.example for group in state.catalog.groups("active"))
+    return any(len(record.members) > record.wanted for record in examples)
+
+
+def _next_move(turn: Turn, records: list[Record]) -> tuple[Peer, Peer]:
+    """Return the source and the target of the next move, or two empty strings. The only replica of
+    a database stays, because it always leads."""
+    state = turn.state
+    counts = Counter(peer for record in records for peer in record.peers)
+    groups = {record.peers for record in records if record.wanted > 1}
+    nodes = sorted(state.known, key=lambda peer: (counts[peer], peer))
+    for target in [peer for peer in nodes if placement.spare(state, peer)]:
+        for source in reversed(nodes):
+            fits = (placement.may_move(state, members, source, target) for members in groups)
+            if _uneven(counts[source], counts[target]) and any(fits):
+                return source, target
+    return "", ""
+
+
+def _uneven(more: int, fewer: int) -> bool:
+    return more - fewer > limits.REBALANCE_GAP
+
+
+def _give_up_replica(
+    turn: Turn, replicas: list[Replica], target: Peer, leaders: dict[Peer, int]
+) -> None:
+    """Request the move of the smallest replica that fits. Only a follower moves, since the planner
+    would restart a leader, and with it end the open transactions."""
+    state, balance = turn.state, turn.state.balance
+    movable = [
+        replica
+        for replica in replicas
+        if placement.may_move(state, replica.record.peers, turn.me, target)
+    ]
+    if all(replica.leads for replica in movable):
+        _hand_over(turn, movable, leaders, "this replica is going to move")
+        return
+    for replica in sorted(movable, key=lambda replica: replica.process.size):
+        election, period = replica.process.election, balance.periods[replica.incarnation]
+        if election is not None and election.state == "following" and turn.now >= period.move.until:
+            period.move = _note_attempt(turn, period.move)
+            balance.requested = replica.incarnation
+            balance.requested_until = turn.now + limits.MOVE_WINDOW
+            turn.decide("move requested", replica, "this node runs more replicas", peer=target)
+            turn.send(election.leader, MoveRequest(replica.incarnation, target))
+            return

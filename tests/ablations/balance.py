@@ -1,0 +1,72 @@
+"""Ablations of the balancing of awake replicas and leaders."""
+
+from __future__ import annotations
+
+import operator
+from typing import Final
+
+from protocol.cluster import placement
+from protocol.ids import Peer
+from protocol.local import gates
+from protocol.reconfigure import rebalance, rebalance_awake
+from protocol.replica import handover
+from protocol.turn import Turn
+from tests.ablations.ablation import Ablation
+from tests.ablations.sleepers import any_zone
+from tests.ablations.switches import always, drained, never, nothing, replaced
+
+
+def leads_one_fewer(turn: Turn, leaders: dict[Peer, int], peer: Peer) -> bool:
+    return leaders[peer] < leaders[turn.me]
+
+
+BALANCE: Final[tuple[Ablation, ...]] = (
+    Ablation(
+        "handover",
+        "the leader changes during a transaction",
+        replaced(gates, "drained", drained),
+        "handover_waits_for_a_long_write",
+    ),
+    Ablation(
+        "handover",
+        "transactions begin while the successor may still campaign",
+        replaced(handover, "_stay_closed", nothing),
+        "handover_loses_its_successor",
+    ),
+    Ablation(
+        "rebalancing",
+        "leaders move back and forth",
+        replaced(rebalance_awake, "_leads_fewer", leads_one_fewer),
+        "restarted_node_leads_again",
+    ),
+    Ablation(
+        "rebalancing",
+        "awake replicas move back and forth",
+        replaced(rebalance_awake, "_uneven", operator.gt),
+        "busy_cluster_grows",
+    ),
+    Ablation(
+        "rebalancing",
+        "a move puts two awake replicas into one zone",
+        replaced(placement, "may_move", any_zone),
+        "awake_moves_keep_zones",
+    ),
+    Ablation(
+        "rebalancing",
+        "a move begins before the previous one has ended",
+        replaced(rebalance_awake, "_is_moving", never),
+        "awake_moves_keep_zones",
+    ),
+    Ablation(
+        "rebalancing-delay",
+        "databases move that are awake only briefly",
+        replaced(rebalance_awake, "_has_lasted", always),
+        "brief_wakes_move_nothing",
+    ),
+    Ablation(
+        "rebalancing-delay",
+        "a node on probation is offered leaders",
+        replaced(rebalance, "_degraded", never),
+        "no_handover_during_probation",
+    ),
+)
