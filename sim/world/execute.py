@@ -128,6 +128,8 @@ class Executor:
 
     def _leader_changed(self, member: Member) -> None:
         start = member.start
+        for worker in self.workers.values():
+            worker.leases.forget_failure(start.incarnation)
         self._feed(inputs.LeaderChanged, start.incarnation, start.run, member.known_leader)
 
     def campaign(self, action: effects.Campaign) -> None:

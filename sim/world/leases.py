@@ -49,6 +49,11 @@ class Leases:
         if (lease := self._leases.pop(incarnation, None)) is not None:
             self._release(lease)
 
+    def forget_failure(self, incarnation: str) -> None:
+        """Wait for leases again. A real worker forgets a failure with each change of leader."""
+        if (lease := self._leases.get(incarnation)) is not None:
+            lease.has_failed = False
+
     def _release(self, lease: Lease) -> None:
         waiting, lease.waiting = lease.waiting, {}
         for then in waiting:
