@@ -77,8 +77,8 @@ higher count, before replicas are moved."""
 MOVE_WINDOW: Final = 5 * SECOND
 """A request to move an awake replica expires unless its target is a candidate by then."""
 HANDOVER_WINDOW: Final = 2 * SECOND
-"""How long a leader waits for its open transactions and its successor's pre-vote. New requests wait
-meanwhile, so this time does not grow with the lag."""
+"""How long a leader waits for its open transactions, and then again for its successor's pre-vote.
+New requests wait meanwhile, so this time does not grow with the lag."""
 HANDOVER_POLL: Final = 25 * MILLISECOND
 """The time between two steps of a handover."""
 REPAIR_PACE: Final = 200 * MILLISECOND

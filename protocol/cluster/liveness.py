@@ -91,8 +91,9 @@ def load(turn: Turn, peer: Peer) -> Load | None:
     if peer != turn.me:
         return state.peers[peer].load if is_live(turn, peer) else None
     led = {incarnation for incarnation in state.awake if state.replicas[incarnation].leads}
+    wanted = {key for key in led if state.replicas[key].is_wanted(state.config, turn.now)}
     long_running = state.balance.long_running
-    count = None if long_running is None else len(led.intersection(long_running))
+    count = None if long_running is None else len(wanted.intersection(long_running))
     return Load(len(state.awake), len(led), count)
 
 

@@ -115,7 +115,7 @@ def _hand_over(
     choices = [
         (successors[peer], replica.incarnation, peer)
         for replica in replicas
-        if _may_hand_over(turn, replica)
+        if _may_hand_over(turn, replica) and replica.is_wanted(turn.state.config, turn.now)
         for peer in replica.record.peers
         if peer != turn.me and peer in successors
     ]
@@ -183,7 +183,10 @@ def _give_up_replica(
     if all(replica.leads for replica in movable):
         _hand_over(turn, movable, leaders, "this replica is going to move")
         return
-    for replica in sorted(movable, key=lambda replica: replica.process.size):
+    # A leader may ignore the request, so the databases take turns.
+    movable.sort(key=lambda replica: replica.process.size)
+    movable.sort(key=lambda replica: balance.periods[replica.incarnation].move.until)
+    for replica in movable:
         election, period = replica.process.election, balance.periods[replica.incarnation]
         if election is not None and election.state == "following" and turn.now >= period.move.until:
             period.move = _note_attempt(turn, period.move)

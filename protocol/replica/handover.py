@@ -50,7 +50,7 @@ def on_timer(turn: Turn, _key: str) -> None:
     elif election.since > work.began:
         _end(turn, replica, "handover complete", f"{election.leader} leads")
     elif turn.now >= work.until:
-        because = "its successor has not won" if work.drained else "a request has not ended"
+        because = "its successor has not won" if work.drained_at else "a request has not ended"
         _end(turn, replica, "handover cancelled", because)
     else:
         turn.after("handover", "", limits.HANDOVER_POLL)
@@ -67,15 +67,16 @@ def _end(turn: Turn, replica: Replica, event: str, because: str) -> None:
 def _may_yield(turn: Turn, replica: Replica, work: Handover) -> bool:
     """Return whether the successor may campaign. Behind a drained gate no transaction is open, and
     no worker has a lease (P80)."""
-    in_time = turn.now < work.began + limits.HANDOVER_WINDOW
+    in_time = turn.now < (work.drained_at or work.began) + limits.HANDOVER_WINDOW
     return in_time and replica.gate.handover and gates.drained(turn, replica)
 
 
 def _request_transfer(turn: Turn, replica: Replica, work: Handover, leadership: Leadership) -> None:
     """Request the successor's pre-vote once it has caught up. The request is repeated, because a
     member ignores it during another round."""
-    if not work.drained:
-        work.drained = True
+    if not work.drained_at:
+        work.drained_at = turn.now
+        work.until = turn.now + limits.HANDOVER_WINDOW
         # The log may have grown since any earlier check began.
         leadership.follower_check = None
         leadership.followers.pop(work.successor, None)

@@ -472,6 +472,12 @@ class Replica:
         hibernates."""
         return config.sleeps_after(self.record)
 
+    def is_wanted(self, config: Config, now: int) -> bool:
+        """Return whether clients or its settings keep this replica awake. An unused one may stay
+        awake too, because its node lags or its wake would be slow."""
+        timeout = self.sleeps_after(config)
+        return not timeout or now < self.sleep.last_used + timeout
+
     def clear_error(self) -> None:
         self.error = ""
         self.error_cause = None

@@ -81,9 +81,10 @@ class Handover:
     began: int
     until: int
     """When the gate opens again, if no leader has been elected by then."""
-    drained: bool = False
+    drained_at: int = 0
+    """When the last query has ended, or 0."""
     requested: bool = False
-    """Whether the last query has ended, and whether the successor's pre-vote has been requested."""
+    """Whether the successor's pre-vote has been requested."""
 
 
 @define

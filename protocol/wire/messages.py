@@ -55,8 +55,8 @@ class AwayNode(NamedTuple):
 
 class Load(NamedTuple):
     """How many replicas are ``awake`` on a node, and how many of those are ``leaders``.
-    ``long_running`` counts the leaders whose databases have been awake for ``rebalance_after``. It
-    is None until the node has seen all nodes healthy for as long."""
+    ``long_running`` counts the leaders whose databases are in use, and have been awake for
+    ``rebalance_after``. It is None until the node has seen all nodes healthy for as long."""
 
     awake: int
     leaders: int

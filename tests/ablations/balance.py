@@ -10,6 +10,7 @@ from protocol.ids import Peer
 from protocol.local import gates
 from protocol.reconfigure import rebalance, rebalance_awake
 from protocol.replica import handover
+from protocol.state.replica import Replica
 from protocol.turn import Turn
 from tests.ablations.ablation import Ablation
 from tests.ablations.sleepers import any_zone
@@ -68,5 +69,11 @@ BALANCE: Final[tuple[Ablation, ...]] = (
         "a node on probation is offered leaders",
         replaced(rebalance, "_degraded", never),
         "no_handover_during_probation",
+    ),
+    Ablation(
+        "rebalancing",
+        "databases move that nobody uses",
+        replaced(Replica, "is_wanted", always),
+        "unused_databases_stay",
     ),
 )

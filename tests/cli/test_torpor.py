@@ -72,6 +72,7 @@ async def test_R60_R61_status_nodes_databases_and_inspect_report_the_state_and_i
         for command, word in (
             ("status", "serving"),
             ("nodes", "this node"),
+            ("nodes", "leaders"),
             ("databases", "hibernating"),
         ):
             code, text = await torpor(w, command)

@@ -614,6 +614,7 @@ def test_console_reads_through_any_node_without_a_wake_and_lists_a_dead_node_fir
             rows = page.get_by_role("table", name="Nodes").locator("tbody tr")
             expect(rows.locator("b")).to_have_text(["node2", "node0", "node1"])
             expect(rows.first).to_contain_text("Down")
+            expect(rows.locator("td:nth-child(6)")).to_have_text(["unknown", "0", "0"])
             expect(rows.last).to_contain_text(__version__)
             blocking(shared[0].stop)
             expect(page.locator(".health")).to_have_text("No status")

@@ -16,6 +16,7 @@ import trio
 from attrs import evolve
 
 from protocol.workers import DatabaseRequest, TrustGateways, Used, WorkerLeft
+from runtime.channel.frames import Gate
 from runtime.gateway import tls
 from runtime.gateway.edge.member_port import MemberConnection, MemberPort
 from runtime.gateway.routing.messages import Work
@@ -554,3 +555,26 @@ async def test_forwarded_queries_count_towards_the_in_flight_limit(
             await in_flight(two.member)
             assert kind_of(await post(client, "query", sql="SELECT 1")) == "busy"
         assert (await post(client, "query", sql="SELECT 1 AS x")).status_code == 200
+
+
+async def test_query_waits_for_a_handover_although_a_route_to_another_member_is_cached(
+    rqlited: Rqlited, certificates: list[Certificate]
+) -> None:
+    async with pair(certificates, rqlited.url) as two, two.outside.client() as client:
+        await post(client, "exec", sql="CREATE TABLE t (v)")
+        engine = two.outside.engine
+        engine.urls[USERS] = rqlited.url
+        engine.silent = True
+        engine.generation = engine.gate(*USERS, is_open=True) + 1
+        closed = Gate("one-users", *USERS, engine.generation, False, "", handover=True)
+        two.outside.host.send(None, closed)
+        await engine.acknowledged(closed.generation)
+
+        async def write() -> None:
+            assert (await post(client, "exec", sql="INSERT INTO t VALUES (1)")).is_success
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(write)
+            await engine.until(lambda: len(engine.ways()) == 2)
+            engine.gate(*USERS, is_open=True)
+        await engine.until(lambda: engine.of(Used))
