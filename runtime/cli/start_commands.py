@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import shlex
 import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -195,6 +196,7 @@ def _set_up(
 ) -> None:
     """Call ``do`` with the file and the changes. Then run the node, with these ``arguments``."""
     from runtime.node.command import WILL_NOT_START, refuse
+    from runtime.node.store import user_name
 
     options: list[str] = []
     if address:
@@ -212,7 +214,21 @@ def _set_up(
         sys.exit(refuse(error))
     if config is None and not no_start:
         _become_node(None, changes, *arguments)
-    echo(f"\nNow run `torpor start{f' --config {config}' if config else ''}`.")
+    echo(
+        f"\nNow start the node's service, or run `{_start_command(config, changes)}` in this "
+        f"directory as the user {user_name(os.geteuid())}."
+    )
+
+
+def _start_command(config: Path | None, changes: Sequence[str]) -> str:
+    """Return the command that starts the node which was set up with this file and these changes."""
+    command = ["torpor", "start"]
+    if config:
+        command += ["--config", str(config)]
+    else:
+        # The other changes have been saved in the data directory.
+        changes = [change for change in changes if change.startswith("node.data_dir=")]
+    return shlex.join([*command, *(f"--set={change}" for change in changes)])
 
 
 @click.command()

@@ -79,7 +79,7 @@ def run(directory: Path | None, options: Options, say: Callable[[str], None]) ->
             await _serve(place, options, say, stays=directory is not None)
         except NodeDidNotStart as error:
             failed.append(error)
-        except (OSError, SettingsError, Rejected, Unreachable) as error:
+        except (OSError, SettingsError, store.StoreUnusable, Rejected, Unreachable) as error:
             failed.append(NodeDidNotStart(str(error)))
 
     try:
@@ -89,6 +89,14 @@ def run(directory: Path | None, options: Options, say: Callable[[str], None]) ->
             shutil.rmtree(place, ignore_errors=True)
     if failed:
         raise failed[0]
+
+
+def _check_owner(directory: Path) -> None:
+    """Check each directory that gets a key, settings or a log before its node starts."""
+    store.check_owner(directory)
+    for place in directory.glob("node[1-9]"):
+        store.check_owner(place)
+        store.check_owner(place / "data")
 
 
 def _count(directory: Path, wanted: int | None) -> int:
@@ -101,6 +109,7 @@ def _count(directory: Path, wanted: int | None) -> int:
 async def _serve(
     directory: Path, options: Options, say: Callable[[str], None], *, stays: bool
 ) -> None:
+    _check_owner(directory)
     count = _count(directory, options.nodes)
     # The last node comes first, so that an interrupted start leaves the right count.
     for number in range(count, 0, -1):

@@ -234,7 +234,7 @@ class Directories:
         probe = self.data_dir / f".writable-{os.getpid()}"
         try:
             make_directory(self.data_dir)
-            # If the directory belongs to another user, that user decides its mode.
+            # If the directory is a volume that belongs to root, root decides its mode.
             with contextlib.suppress(PermissionError):
                 self.data_dir.chmod(0o700)
             probe.write_bytes(b"torpor")

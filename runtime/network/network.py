@@ -188,4 +188,13 @@ def _listen_taken(error: BaseException) -> CannotListen | None:
 
 def _load_session() -> Any:
     with uncollected():
+        # libp2p builds resolvers of dnspython, the first one when it is imported, and they fail if
+        # /etc/resolv.conf names no server. They are never used, because libp2p only gets addresses
+        # that the system's resolver has returned. So they need not read that file.
+        resolver: Any = importlib.import_module("dns.asyncresolver").Resolver
+        resolver.read_resolv_conf = _ignore_file
         return importlib.import_module("runtime.network.session")
+
+
+def _ignore_file(_resolver: object, _file: object) -> None:
+    """Stand in for dnspython's ``read_resolv_conf``."""

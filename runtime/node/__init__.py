@@ -3,7 +3,7 @@
 ``python -m runtime.node`` starts it. Read ``assembly`` first, then ``driver`` and ``execute``.
 
 - ``command`` parses the arguments, and ``life`` orders the start and the end of the process.
-  ``setup`` makes the data directory of a new node.
+  ``setup`` makes the data directory of a new node, and ``systemd`` reports that it has started.
 - ``store`` keeps what must survive a restart, and ``version_file`` says which releases may use it.
 - ``recorder`` and ``checkpoints`` are the flight recorder.
 - ``housekeeping`` finds data that no database uses.

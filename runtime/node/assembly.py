@@ -141,6 +141,8 @@ class Prerequisites:
     """None without a bucket."""
     invites: bool = False
     """Whether to print a join token as soon as the node is ready."""
+    notify_socket: str = ""
+    """Where systemd waits for the node to start, if it does."""
     platform: Platform = Platform()
 
 

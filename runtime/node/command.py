@@ -32,10 +32,10 @@ from runtime.network import identity
 from runtime.network.addresses import CannotListen, advertised_host, check_listen, check_own
 from runtime.network.identity import IdentityUnusable
 from runtime.network.join.client import NotJoined
-from runtime.node import life, rolled_back, version_file
+from runtime.node import life, rolled_back, systemd, version_file
 from runtime.node.assembly import Prerequisites
 from runtime.node.execute import Halted, RolledBack
-from runtime.node.store import FILE, DirectoryLock, Store, StoreUnusable
+from runtime.node.store import FILE, DirectoryLock, Store, StoreUnusable, check_owner
 from runtime.observability import logs
 from runtime.rqlited import confinement as rqlited_confined
 from runtime.rqlited.binary import Binary, RqlitedMissing, find_binary
@@ -80,6 +80,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     given = _parser().parse_args(arguments)
     try:
         settings = load(given.config, given.set, files=True, saved=True)
+        check_owner(settings.node.data_dir)
         version_file.check(settings.node.data_dir)
         for notice in ignored(settings.node.data_dir):
             sys.stderr.write(f"torpor: {notice}\n")
@@ -185,6 +186,7 @@ def _parser() -> argparse.ArgumentParser:
 
 def _run(settings: Settings, config: Path | None, *, founds: bool, invites: bool) -> int:
     use_one_arena()
+    notify_socket = systemd.take_socket()
     binary, history_secret = _rqlited(settings), _history_secret(settings)
     walls = rqlited_confined.choose(settings.rqlite.confine, binary)
     directories = Directories(settings.node.data_dir)
@@ -239,7 +241,7 @@ def _run(settings: Settings, config: Path | None, *, founds: bool, invites: bool
                 walls,
                 history_secret,
             )
-            trio.run(life.live, evolve(means, invites=invites))
+            trio.run(life.live, evolve(means, invites=invites, notify_socket=notify_socket))
         except RolledBack as halted:
             text = rolled_back.message(settings, config, cluster, who.peer, str(halted))
             return refuse(StoreUnusable(text), 1)

@@ -29,7 +29,7 @@ from protocol.inputs import Stopping
 from runtime.gateway.node_side.workers import NotRestarted
 from runtime.machine.directories import write_atomic
 from runtime.network.join.server import instructions
-from runtime.node import rolled_back
+from runtime.node import rolled_back, systemd
 from runtime.node.assembly import Parts, Prerequisites, assemble
 from runtime.node.collector import short_pauses
 from runtime.node.execute import Halted, RolledBack
@@ -226,6 +226,9 @@ async def _open_network(
     await serving.wait()
     if parts.joins is not None:
         control.start_soon(parts.joins.run)
+    # All ports are open now. systemd must not wait for the sync with other nodes, because their
+    # machines may be started only after this one.
+    systemd.notify_started(means.notify_socket)
     log.info("listening for other nodes", addresses=parts.node.state.config.addresses)
     _print(
         "other nodes reach this one by discovery.bootstrap_peers: "

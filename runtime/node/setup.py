@@ -43,7 +43,7 @@ from runtime.network.keyring import Keyring
 from runtime.node import command
 from runtime.node.command import NotFounded
 from runtime.node.life import STATUS
-from runtime.node.store import FILE, InUse
+from runtime.node.store import FILE, InUse, check_owner
 from runtime.requests.operations import Rejected
 from runtime.settings import saved
 from runtime.settings.kinds import Address, InvalidValue, bucket_url
@@ -98,6 +98,7 @@ def init(
     """
     settings = _settings(config, changes)
     host, data_dir = _host(settings), settings.node.data_dir
+    check_owner(data_dir)
     token = Token.parse(preshared)
     if (preshared or peers) and not (token and token.is_preshared):
         raise NotFounded(f"init needs a --token that you have chosen: {tokens.PRESHARED_FORM}")
@@ -286,6 +287,7 @@ def join(config: Path | None, changes: Sequence[str], url: str, text: str) -> st
     before, the token may be empty or expired. Otherwise as :func:`init`."""
     settings, token = _settings(config, changes), Token.parse(text)
     data_dir = settings.node.data_dir
+    check_owner(data_dir)
     if (token or not text) and _has_cluster(data_dir):
         if token and not token.is_preshared and _ca(identity.load(data_dir)).hash != token.ca_hash:
             raise _of_another_cluster(data_dir)

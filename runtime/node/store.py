@@ -15,6 +15,7 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import os
+import pwd
 import sqlite3
 from collections.abc import Iterable, Mapping
 from pathlib import Path
@@ -49,6 +50,36 @@ class StoreUnusable(Exception):
 
 class InUse(StoreUnusable):
     """Another process holds the lock of the data directory."""
+
+
+def check_owner(directory: Path) -> None:
+    """Raise :class:`StoreUnusable` if a data directory belongs to another user, whose node could
+    not use the files that this process would create there and in the bucket."""
+    directory = directory.absolute()
+    for path in (directory, directory / FILE):
+        try:
+            owner = path.stat().st_uid
+        except OSError:
+            return  # The path is new, or its first use reports the error.
+        # A container's volume often belongs to root, and is writable for the container's user.
+        # Then only the store shows whose node it is.
+        is_volume = path == directory and owner == 0 and os.access(path, os.W_OK)
+        if owner != os.geteuid() and not is_volume:
+            theirs = user_name(owner)
+            ours = user_name(os.geteuid())
+            raise StoreUnusable(
+                f"{path} belongs to the user {theirs}; run this command as that user, or start the "
+                f"node's service. If the node is meant to run as {ours}, run `chown -R {ours}` on "
+                f"{directory}, and on its bucket if that is a directory"
+            )
+
+
+def user_name(uid: int) -> str:
+    """Return a user's name, or the number if it has none, as is common in a container."""
+    try:
+        return pwd.getpwuid(uid).pw_name
+    except KeyError:
+        return str(uid)
 
 
 class DirectoryLock:

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import io
 import os
+import select
 import socket
 import sqlite3
 import subprocess
@@ -18,6 +19,7 @@ from typing import Any
 from unittest.mock import patch
 
 import pytest
+from click.testing import CliRunner
 
 from protocol.cluster import upgrade
 from protocol.effects import Write
@@ -27,13 +29,16 @@ from runtime.network import certificates
 from runtime.network.identity import DIRECTORY, KEY, SECRET
 from runtime.node import version_file
 from runtime.node.command import main
-from runtime.node.store import FILE, Store
+from runtime.node.store import FILE, Store, check_owner, user_name
 from runtime.rqlited.binary import VARIABLE, find_binary
-from runtime.spawned.node import sections, spawned, write_settings
+from runtime.spawned.cluster import formed, node_rpc
+from runtime.spawned.node import command, sections, spawned, write_settings
 from tests import formats
 from tests.formats import directory
-from tests.launcher import single_node
+from tests.harness.network import unshare
+from tests.launcher import WAIT_TIMEOUT, cluster, single_node
 from tests.node.command import node
+from torpor.cli.main import main as torpor
 
 
 @pytest.fixture
@@ -211,6 +216,84 @@ def test_address_that_the_machine_lacks_gives_a_one_line_error_and_creates_nothi
     assert not (config.parent / "data").exists()
 
 
+def give_away(monkeypatch: pytest.MonkeyPatch, *paths: Path) -> None:
+    """Make these paths another user's. Only root can do that, so any other user pretends to be
+    somebody else instead."""
+    if os.getuid() == 0:
+        for path in paths:
+            os.chown(path, 54321, -1)
+    else:
+        monkeypatch.setattr(os, "geteuid", lambda: 54321)
+
+
+@pytest.mark.parametrize("foreign", ["empty directory", "directory", "store"])
+def test_data_directory_of_another_user_is_rejected_before_anything_is_written(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, foreign: str
+) -> None:
+    data = tmp_path / "node1" / "data"
+    data.mkdir(parents=True)
+    config = write_settings(data.parent / "node.yaml", sections(data.parent, {}))
+    if foreign != "empty directory":
+        assert in_process(config, "--init").returncode == 0
+    give_away(monkeypatch, data / FILE if foreign == "store" else data)
+    before = modified(tmp_path)
+
+    for arguments in (("--check",), ("--init",), ("--found",), ()):
+        refused(in_process(config, *arguments), "run this command as that user", "chown -R")
+    backup = [f"--bucket={tmp_path}/bucket", f"--secret-file={tmp_path}/secret"]
+    for words in (
+        [f"--config={config}", "init", *backup],
+        [f"--config={config}", "join", "https://127.0.0.1:1"],
+        ["up", f"--dir={tmp_path}"],
+    ):
+        result = CliRunner().invoke(torpor, words)
+        assert result.exit_code != 0
+        assert "run this command as that user" in result.output
+    assert modified(tmp_path) == before
+
+
+def test_a_writable_volume_of_root_is_accepted(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(os, "geteuid", lambda: 54321)
+    check_owner(Path("/dev/shm"))
+
+
+def test_init_advises_a_start_with_its_data_directory_and_its_user(config: Path) -> None:
+    elsewhere = f"--set=node.data_dir={config.parent}/elsewhere"
+    result = CliRunner().invoke(torpor, [f"--config={config}", "init", "--no-start", elsewhere])
+    assert f"`torpor start --config {config} {elsewhere}`" in result.output
+    assert f"as the user {user_name(os.geteuid())}" in result.output
+
+
+@pytest.fixture
+def systemd(monkeypatch: pytest.MonkeyPatch) -> Iterator[socket.socket]:
+    """The socket on which systemd would wait for the nodes of this test."""
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as receiver:
+        receiver.bind("")  # The kernel chooses an abstract address.
+        receiver.settimeout(WAIT_TIMEOUT)
+        monkeypatch.setenv("NOTIFY_SOCKET", "@" + receiver.getsockname()[1:].decode())
+        yield receiver
+
+
+@pytest.mark.real
+@pytest.mark.tools
+async def test_a_node_starts_and_notifies_systemd_without_its_peer_or_a_name_server(
+    tmp_path: Path, systemd: socket.socket
+) -> None:
+    private = unshare("--mount")
+    assert private, "this test needs a mount namespace"
+    inside = [*private, "sh", "-c", 'mount --bind /dev/null /etc/resolv.conf && exec "$@"', "sh"]
+    async with cluster(tmp_path, 2) as (first, second):
+        for member in (first, second):
+            assert systemd.recv(100) == b"READY=1"
+            await member.killed()
+        await second.start(start=partial(command, inside=inside))
+        assert systemd.recv(100) == b"READY=1"
+        assert not (await node_rpc(second, "node check"))["safe"]
+        assert {worker.environ().get("NOTIFY_SOCKET") for worker in second.workers()} == {None}
+        await first.start()
+        await formed([first, second])
+
+
 def test_R61_an_unwritable_data_directory_is_reported(config: Path) -> None:
     (config.parent / "data").write_text("a file is in the way")
     refused(in_process(config, "--found"), str(config.parent / "data"), "node.data_dir")
@@ -286,7 +369,7 @@ async def test_P60_interrupted_founding_can_be_repeated(tmp_path: Path) -> None:
     [("uvloop", "worker ended before it served"), ("sqlite_vec", "cannot run SQL")],
 )
 def test_node_that_cannot_serve_ends_with_the_cause_and_never_says_that_it_serves(
-    config: Path, tmp_path: Path, module: str, cause: str
+    config: Path, tmp_path: Path, systemd: socket.socket, module: str, cause: str
 ) -> None:
     """Only a worker needs the first module, and only a sandbox the second."""
     broken = tmp_path / "broken"
@@ -304,5 +387,6 @@ def test_node_that_cannot_serve_ends_with_the_cause_and_never_says_that_it_serve
         check=False,
     )
     assert (done.returncode, done.stdout) == (2, "")
+    assert select.select([systemd], [], [], 0)[0] == []
     assert "Traceback" in done.stderr, "the error of the process that has failed is in the log"
     assert cause in done.stderr.splitlines()[-1]
