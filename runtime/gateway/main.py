@@ -198,6 +198,8 @@ class Components:
 
 
 _CANCELLED: Final = "an operator has cancelled the statements and sessions of this database"
+_BALANCER_S: Final = 2.5
+"""The time within which a load balancer notices that this node is not ready."""
 _UNPIN_TRIES: Final = 200
 _ORPHANED_S = 0.3
 """How long requests in flight may take after the node has died. The next node needs the port."""
@@ -266,6 +268,7 @@ class Worker:
         self._submitted: set[asyncio.Task[Submitted]] = set()
         self._log = platform.log("info", 0)
         self._ends_at = math.inf
+        self._redirect_at = math.inf
 
     async def run(self) -> None:
         """Serve until the node ends, or ends this worker."""
@@ -339,9 +342,19 @@ class Worker:
             else:
                 parts.queues.shut()
             parts.stalls.poll()
+            self._redirect_if_degraded(parts.gates)
             if is_serving != was_serving and self._ends_at == math.inf:
                 self._log.info("worker lease renewed" if is_serving else "worker lease expired")
             was_serving = is_serving
+
+    def _redirect_if_degraded(self, gates: Gates) -> None:
+        """Close the WebSockets once a load balancer would send their clients to another node. That
+        happens only once for each failure, because a client without a load balancer comes back."""
+        if gates.is_ready:
+            self._redirect_at = gates.clock() + _BALANCER_S
+        elif self._server is not None and gates.clock() >= self._redirect_at:
+            self._redirect_at = math.inf
+            self._server.redirect()
 
     def on_frame(self, frame: object) -> None:
         """Apply one frame from the node."""

@@ -119,6 +119,11 @@ class Gates:
         """Whether any query may enter at all."""
         return not self._shut and self.clock() < self._leased_until
 
+    @property
+    def is_ready(self) -> bool:
+        """Whether the node has recently found that it is not degraded (P82)."""
+        return self.clock() < self.ready_until
+
     def update(self, gate: Gate) -> bool:
         """Apply the node's message about a gate, and acknowledge it. Returns True when the gate is
         now open."""

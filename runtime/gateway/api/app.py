@@ -367,7 +367,7 @@ class Gateway:
 
     async def _readyz(self, _call: Call) -> bytes:
         await self._ready()
-        if self._gates.clock() >= self._gates.ready_until:
+        if not self._gates.is_ready:
             reason = self._gates.not_ready
             raise ApiError("unavailable", f"this node is degraded ({reason}): use another node")
         return b'{"status":"ready"}'

@@ -91,6 +91,9 @@ class Accepted(asyncio.Protocol):
     def leave(self) -> None:
         """End the connection after the requests that have begun, because the worker is stopping."""
 
+    def redirect(self) -> None:
+        """End the connection if it keeps a load balancer from sending its client elsewhere."""
+
     def make_room(self) -> None:
         """End the connection as soon as that loses no request, because the listener is full."""
 

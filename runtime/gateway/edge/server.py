@@ -40,6 +40,12 @@ class Server:
         for listener in self._listeners:
             listener.leave()
 
+    def redirect(self) -> None:
+        """Make the clients reconnect whose connections tie them to this node."""
+        for listener in self._listeners:
+            for connection in list(listener.connections):
+                connection.redirect()
+
     async def stopped(self) -> None:
         """Wait for :meth:`leave`, and then for the end of all connections and requests."""
         await self._leaving.wait()

@@ -178,6 +178,10 @@ class WebSocket(Accepted):
 
     make_room = leave
 
+    def redirect(self) -> None:
+        # Do not wait for the requests in progress, because on a degraded node they may never end.
+        self.close(CloseReason.GOING_AWAY, "this node is degraded: use another node")
+
     def check_timeouts(self, now: float) -> None:
         if self._is_stuck(now - self._timeout) or now - self._closed_at > self._timeout:
             self.transport.abort()
