@@ -15,7 +15,7 @@ from tests.gateway.gateway_world import gateway
 from tests.sql.hrana import Socket
 from tests.waits import until
 
-pytestmark = pytest.mark.real
+pytestmark = pytest.mark.slow
 
 
 async def test_gateway_that_is_not_ready_closes_its_WebSockets_and_serves_those_that_return() -> (
