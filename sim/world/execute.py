@@ -142,6 +142,8 @@ class Executor:
             peer = leader.start.node_id.partition(".")[0] if leader is not None else ""
             state = self._node.engine.state
             transfer = has_twin or peer in state.unhealthy or peer in state.degraded
+            # The pre-vote may have begun just before the leader's node recovered.
+            transfer = transfer or self._schedule.now < self.machine.suspected_until.get(peer, 0)
             transfer = transfer or self._is_handed_over(action.incarnation, peer)
             rqlited.use()
             self._pauses.campaign(action, rqlited, deadline, transfer=transfer)

@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 from protocol.cluster.gray_failures import Detector
 from protocol.inputs import DegradationChanged
+from protocol.limits import SUPPORT_USABLE
 from sim.streams import between
 from sim.world.network import Network
 from sim.world.site import NodeHandle, Site
@@ -54,3 +55,4 @@ class GrayFailures:
             self._network.send(self._machine, peer, result.report)
         for peer, verdict in result.changes:
             self._node.feed(DegradationChanged, peer, verdict)
+            self._machine.suspected_until[peer] = self._machine.schedule.now + SUPPORT_USABLE

@@ -160,6 +160,8 @@ class Site(ABC):
         self.duplicated = False
         """Whether a second machine has the same peer id, so that either store may fall behind the
         other (P63)."""
+        self.suspected_until: dict[str, int] = {}
+        """For each peer, until when a campaign here may rest on an earlier verdict (P82)."""
         self.processes: dict[int, Rqlited] = {}
         """Pid → every rqlited that runs on this machine, whichever node process started it."""
         self.sessions: dict[int, Sessions] = {}
