@@ -74,7 +74,8 @@ class Detector:
         return max(limits.HEALTH_ROUND, len(self._state.known) * limits.HEALTH_ROUND_PER_NODE)
 
     def on_report(self, sender: Peer, report: HealthReport) -> None:
-        if sender in self._state.known:
+        # Before the first round there is no time by which to date a report.
+        if self._now and sender in self._state.known:
             self._reports[sender] = self._now, report
 
     def round(self, now: int, last_sync: int, unsynced_for: int) -> Round:

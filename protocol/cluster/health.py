@@ -60,11 +60,16 @@ def fit_to_lead(turn: Turn, peers: Iterable[Peer]) -> list[Peer]:
 
 
 def degradation(turn: Turn, peer: Peer) -> Degradation | None:
-    """Return the gray failure to report for this node. That a node does not respond is no news
-    once it is down, or has announced its stop."""
+    """Return the gray failure that the status shows for this node, unless heartbeats say more."""
     verdict = turn.state.degraded.get(peer)
-    is_absent = peer in turn.state.away or not liveness.is_live(turn, peer)
-    return None if is_absent and verdict == "unresponsive" else verdict
+    if peer in turn.state.away or not liveness.is_live(turn, peer):
+        # A disk that hangs also stops the heartbeats, and so explains why the node is down.
+        return verdict if verdict == "hung-disk" else None
+    if verdict == "unresponsive":
+        # The first heartbeat of a node that returns comes some rounds before the new verdict.
+        silent_for = turn.now - turn.state.peers[peer].last_seen
+        return verdict if silent_for > limits.SILENT_ROUNDS * limits.HEALTH_ROUND else None
+    return verdict
 
 
 def blocked(turn: Turn, peer: Peer) -> Set[Peer]:

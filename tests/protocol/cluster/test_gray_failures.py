@@ -135,6 +135,13 @@ def test_process_that_blocks_on_its_hung_disk_is_found_as_soon(blocks_after: int
     assert cluster.detectors["a"].verdicts == {"c": "unresponsive"}
 
 
+def test_restarted_node_is_not_cut_off_by_reports_that_precede_its_first_round() -> None:
+    cluster = Cluster("abc")
+    cluster.run(60)
+    cluster.detectors["c"] = Detector(cluster.states["c"])
+    assert not any(cluster.run(1) for _ in range(5))
+
+
 def test_each_relapse_doubles_the_time_to_recover() -> None:
     cluster = Cluster("abc")
     for seconds in (10, 20, 40):
