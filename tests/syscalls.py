@@ -24,8 +24,10 @@ WAL: Final = r"^pwrite64 .*/db\.sqlite-wal$"
 
 def below(directory: Path) -> str:
     """Return the pattern of all calls on files in a directory. It leaves out that rqlited syncs its
-    database whenever its status is read, because those calls come at any time and serve nothing."""
-    return rf"^(?!fsync .*/rqlite/db\.sqlite(-wal)?$)\w+ {re.escape(str(directory))}/"
+    database whenever its status is read, because those calls come at any time and serve nothing.
+    So do those of the node's disk probe, whose file has no name."""
+    probe = rf"\w+ {re.escape(str(directory))}/#"
+    return rf"^(?!{probe}|fsync .*/rqlite/db\.sqlite(-wal)?$)\w+ {re.escape(str(directory))}/"
 
 
 class NotAttached(Exception):

@@ -104,6 +104,8 @@ class Run:
     """Serializes probes, so that ``applied`` never goes back."""
     snapshot_lock: trio.Lock = field(factory=trio.Lock)
     """Held during a snapshot, and by whoever needs the files to stay as they are."""
+    sync_failure: verification.SyncFailed | None = None
+    """A sync that has failed. Each later one fails alike, so that none removes the mark."""
     unsynced: bool = False
     """Whether this run has set the mark ``unsynced``, which :meth:`sync_snapshot` has to remove."""
     applied: int | None = None
@@ -329,10 +331,12 @@ class Run:
             await threads.run(sync_directory, self.files.rqlite)
 
     async def _sync(self) -> Anchor | None:
+        if self.sync_failure is not None:
+            raise self.sync_failure
         try:
             return await threads.run(verification.sync, self.files)
         except verification.SyncFailed as error:
-            self.unsynced = False  # The mark has to stay, so that the snapshot is replaced.
+            self.sync_failure = error
             self.end_damaged("crashed", str(error))
             raise
 

@@ -5,8 +5,11 @@ See ``specs/design/rqlite.md#damaged-replicas``.
 
 from __future__ import annotations
 
+import errno
 import json
+import os
 import shutil
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -94,3 +97,29 @@ async def test_comparison_that_finds_damage_marks_the_snapshot(tmp_path: Path) -
         assert not run.files.suspect.exists()
         contents.digest(run.files)
         assert run.files.suspect.exists()
+
+
+async def test_second_snapshot_does_not_hide_that_the_sync_of_the_first_has_failed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Linux reports a lost page only to one sync, and lets the next succeed."""
+    fsync = os.fsync
+
+    def fail_once(descriptor: int) -> None:
+        if Path(f"/proc/self/fd/{descriptor}").readlink().match("rsnapshots/*.db"):
+            monkeypatch.setattr(os, "fsync", fsync)
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+        fsync(descriptor)
+
+    async with world(tmp_path / "data") as w:
+        run = await w.start("bootstrap")
+        await run.insert(1)
+        (running,) = w.supervisor.running()
+        monkeypatch.setattr(os, "fsync", fail_once)
+        assert "cannot be synced" in (await running.snapshot(10)).error
+        # A hibernation's snapshot may have waited for this one. The process's end syncs after it.
+        assert not (await running.snapshot(10)).ok
+        with suppress(OSError):
+            await running.sync_snapshot()
+        await run.until_ended()
+        assert verification.may_be_torn(run.files)
