@@ -165,7 +165,7 @@ BLAMED_ROUNDS: Final = 4
 """A link counts as broken after so many further rounds, because a node that returns does not
 connect to all its peers at once."""
 HUNG_SYNC: Final = 2500 * MILLISECOND
-SYNCS_KEPT: Final = 9
+SYNCS_KEPT: Final = 17
 SLOW_SYNC: Final = 100 * MILLISECOND
 SLOW_RATIO: Final = 5
 """A disk hangs if one sync takes ``HUNG_SYNC``, and is slow if most of the last ``SYNCS_KEPT``

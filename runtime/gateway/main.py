@@ -268,7 +268,7 @@ class Worker:
         self._submitted: set[asyncio.Task[Submitted]] = set()
         self._log = platform.log("info", 0)
         self._ends_at = math.inf
-        self._redirect_at = math.inf
+        self._redirect_in_s = math.inf
 
     async def run(self) -> None:
         """Serve until the node ends, or ends this worker."""
@@ -331,9 +331,10 @@ class Worker:
 
     async def _monitor(self, parts: Components, lease_s: float) -> None:
         """Check the lease, report usage, and poll for stalled rqlited processes."""
+        interval_s = min(REPORT_S, lease_s) / 4
         was_serving = True
         while True:
-            await asyncio.sleep(min(REPORT_S, lease_s) / 4)
+            await asyncio.sleep(interval_s)
             is_serving = parts.gates.serving
             if is_serving:
                 # Without a lease, reports would pile up in a channel that nobody reads.
@@ -342,18 +343,21 @@ class Worker:
             else:
                 parts.queues.shut()
             parts.stalls.poll()
-            self._redirect_if_degraded(parts.gates)
+            self._redirect_if_degraded(parts.gates, interval_s)
             if is_serving != was_serving and self._ends_at == math.inf:
                 self._log.info("worker lease renewed" if is_serving else "worker lease expired")
             was_serving = is_serving
 
-    def _redirect_if_degraded(self, gates: Gates) -> None:
+    def _redirect_if_degraded(self, gates: Gates, passed_s: float) -> None:
         """Close the WebSockets once a load balancer would send their clients to another node. That
         happens only once for each failure, because a client without a load balancer comes back."""
         if gates.is_ready:
-            self._redirect_at = gates.clock() + _BALANCER_S
-        elif self._server is not None and gates.clock() >= self._redirect_at:
-            self._redirect_at = math.inf
+            self._redirect_in_s = _BALANCER_S
+            return
+        # Count only the time in which this worker has run, since the whole machine may have paused.
+        self._redirect_in_s -= passed_s
+        if self._server is not None and self._redirect_in_s <= 0:
+            self._redirect_in_s = math.inf
             self._server.redirect()
 
     def on_frame(self, frame: object) -> None:

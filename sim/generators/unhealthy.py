@@ -36,9 +36,15 @@ def scenario(seed: int) -> Scenario:
     faults = [
         fault for _ in range(rng.choice((1, 2, 4))) for fault in _episode(rng, machines.names)
     ]
+    # The end of a scenario heals all other faults, but cannot shorten a flush that has begun.
+    faults = [fault for fault in faults if not _hangs_beyond(fault, base.lasts)]
     kept = rng.choice((0.0, 0.3, 1.0))
     faults += [fault for fault in base.faults if fault.verb == "start" or rng.random() < kept]
     return evolve(base, title=f"{base.title}; unhealthy", machines=machines, faults=tuple(faults))
+
+
+def _hangs_beyond(fault: Fault, end: int) -> bool:
+    return fault.verb == "hang" and isinstance(fault.at, int) and fault.at + fault.lasts > end
 
 
 def _episode(rng: Random, names: tuple[str, ...]) -> list[Fault]:

@@ -14,8 +14,8 @@ faults:
   - {slow: disk, node: n1, at: 10s, for: 15s, factor: 500}
   - {slow: disk, node: n1, at: 28s, for: 12s, factor: 500}
 expect:
-  - {seen: election started, database: myapp/quiet, after: 10s, at: 20s}
-  - {never: election started, node: n1, after: 20s, at: 40s}
-  - {answered: all, database: myapp/busy, after: 20s, within: 100ms}
+  - {seen: election started, database: myapp/quiet, after: 10s, at: 24s}
+  - {never: election started, node: n1, after: 24s, at: 40s}
+  - {answered: all, database: myapp/busy, after: 24s, within: 100ms}
   - {seen: node degraded, node: n2, times: 1}
   - {seen: node recovered, node: n2, after: 40s, at: 55s, times: 1}

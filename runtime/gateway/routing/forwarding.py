@@ -15,7 +15,7 @@ from __future__ import annotations
 import asyncio
 import socket
 import ssl
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -40,6 +40,8 @@ UNREACHED_S: Final = 1.3
 acknowledges however busy its gateway is, and the local kernel measures the time however busy this
 worker is. It checks the timeout only when it retransmits: after 0.2, 0.6, 1.4 and 3 s, or later on
 a slow network."""
+NO_REPLICA: Final = "?"
+"""Stands for the incarnation of a database whose elections this node does not see."""
 _NOT_ENTERED: Final = ("not-a-member", "not-leading", "stopping")
 """A member's gateway fails with these types only when the call may be sent to another one."""
 _MEMBER_IS_HEALTHY: Final = ("may-have-committed", "not-leading", "query-timeout", "busy")
@@ -103,6 +105,12 @@ class Forwarding:
         leader, and the old one may never respond."""
         for link in self._links.values():
             link.abandon(incarnation)
+
+    def abandon_at(self, peers: Container[str]) -> None:
+        """Stop waiting for the calls that were sent to these nodes with :data:`NO_REPLICA`."""
+        for hop, link in self._links.items():
+            if hop.peer in peers:
+                link.abandon(NO_REPLICA)
 
     def link(self, hop: Hop) -> Link:
         """Return the link to this gateway, and open one if necessary. It may still be

@@ -32,7 +32,7 @@ from protocol.workers import Hop, LeaderSuspected
 from runtime.channel.frames import Gate, ReplicaDamaged
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.callers.tokens import DROPPED, unauthorized
-from runtime.gateway.routing.forwarding import Forwarding, most_useful
+from runtime.gateway.routing.forwarding import NO_REPLICA, Forwarding, most_useful
 from runtime.gateway.routing.limiter import WRITES_PER_CORE, Limiter
 from runtime.gateway.routing.messages import Work
 from runtime.gateway.routing.queues import Queues
@@ -195,9 +195,10 @@ class Router:
                 self._forwarding.avoid(server.hop)
 
     def avoid(self, degraded: frozenset[str]) -> None:
-        """Forget the routes to nodes that have become degraded. Such a node may never learn that
-        it has lost its leaders, and a node without a replica does not see the election either."""
+        """Stop relying on nodes that have become degraded. Such a node may never learn that it
+        has lost its leaders, and a node without a replica does not see the election either."""
         if degraded != self._degraded:
+            self._forwarding.abandon_at(degraded - self._degraded)
             self._degraded = degraded
             self._routes.clear()
             self._servers = {
@@ -376,7 +377,9 @@ class Router:
             hop, result = None, await self._here(call, attempt)
         else:
             # A call that may be repeated stops waiting when a new leader is elected.
-            incarnation = permit.incarnation if permit is not None and call.repeatable else ""
+            incarnation = ""
+            if call.repeatable:
+                incarnation = NO_REPLICA if permit is None else permit.incarnation
             hop, result = await self._forwarding.send(members, call, attempt.work, incarnation)
         if remember:
             if len(self._servers) >= ROUTES:

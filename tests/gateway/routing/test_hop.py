@@ -16,7 +16,7 @@ import trio
 from attrs import evolve
 
 from protocol.workers import DatabaseRequest, TrustGateways, Used, WorkerLeft
-from runtime.channel.frames import Gate
+from runtime.channel.frames import Gate, Lease
 from runtime.gateway import tls
 from runtime.gateway.edge.member_port import MemberConnection, MemberPort
 from runtime.gateway.routing.messages import Work
@@ -578,3 +578,24 @@ async def test_query_waits_for_a_handover_although_a_route_to_another_member_is_
             await engine.until(lambda: len(engine.ways()) == 2)
             engine.gate(*USERS, is_open=True)
         await engine.until(lambda: engine.of(Used))
+
+
+async def test_query_that_waits_at_a_degraded_member_goes_to_another_one(
+    rqlited: Rqlited, certificates: list[Certificate]
+) -> None:
+    async with (
+        pair(certificates, rqlited.url) as two,
+        gateway({USERS: rqlited.url}, certificate=certificates[2]) as third,
+        two.outside.client() as client,
+        trio.open_nursery() as nursery,
+    ):
+        third.host.send(None, TrustGateways(None, (certificates[0].fingerprint,)))
+        two.member.engine.silent = True  # Its engine waits for the disk, while its gateway runs.
+
+        async def read() -> None:
+            assert (await post(client, "query", sql="SELECT 1 AS x")).is_success
+
+        nursery.start_soon(read)
+        await two.member.engine.until(lambda: two.member.engine.of(DatabaseRequest))
+        two.outside.engine.hops[USERS] = [(third.hop,)]
+        two.outside.host.send(None, Lease(degraded=frozenset({two.member.hop.peer})))

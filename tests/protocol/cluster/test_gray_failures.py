@@ -70,7 +70,7 @@ def test_disk_degrades_its_node_only_if_a_majority_is_faster(
 ) -> None:
     cluster = Cluster(names)
     cluster.syncs.update(dict.fromkeys(slow, sync))
-    assert cluster.run(6) == dict.fromkeys(degraded, verdict)
+    assert cluster.run(10) == dict.fromkeys(degraded, verdict)
     cluster.syncs.update(dict.fromkeys(slow, FAST))
     assert cluster.run(12) == {}
 
@@ -119,7 +119,7 @@ def test_majority_stays_ready_whatever_the_disks_do(changes: list[tuple[str, int
 def test_slow_node_is_ready_again_when_the_others_stop() -> None:
     cluster = Cluster("abc")
     cluster.syncs["a"] = SLOW
-    assert "a" in cluster.run(6)
+    assert "a" in cluster.run(10)
     cluster.states["a"].away = dict.fromkeys("bc", 600 * SECOND)
     cluster.cut = ["ab", "ac"]
     assert not any("a" in cluster.run(1) for _ in range(20))
@@ -146,7 +146,7 @@ def test_each_relapse_doubles_the_time_to_recover() -> None:
     cluster = Cluster("abc")
     for seconds in (10, 20, 40):
         cluster.syncs["a"] = SLOW
-        cluster.run(6)
+        cluster.run(10)
         cluster.syncs["a"] = FAST
         assert cluster.run(seconds - 1)
         assert not cluster.run(1)
