@@ -144,7 +144,9 @@ class Detector:
             return self._held("slow-disk")
         if self._blamed_rounds >= limits.BLAMED_ROUNDS:
             return self._held("broken-link")
-        return self.verdicts.get(self._me) if self._now < self._held_until else None
+        # One slow sync degrades no node, but it keeps a degraded one from returning just now.
+        is_slow = latest >= limits.SLOW_SYNC and self._is_outlier(latest, serving)
+        return self.verdicts.get(self._me) if is_slow or self._now < self._held_until else None
 
     def _serves(self, peer: Peer, report: HealthReport) -> bool:
         """Return whether a load balancer can use this peer."""

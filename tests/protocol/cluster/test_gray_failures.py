@@ -142,6 +142,16 @@ def test_restarted_node_is_not_cut_off_by_reports_that_precede_its_first_round()
     assert not any(cluster.run(1) for _ in range(5))
 
 
+def test_node_does_not_recover_while_its_disk_begins_to_hang_again() -> None:
+    cluster = Cluster("abc")
+    cluster.syncs["a"] = 3 * SECOND
+    cluster.run(3)
+    cluster.syncs["a"] = FAST
+    cluster.run(9)
+    cluster.syncs["a"] = 99 * SECOND
+    assert all(cluster.run(1) for _ in range(5))
+
+
 def test_each_relapse_doubles_the_time_to_recover() -> None:
     cluster = Cluster("abc")
     for seconds in (10, 20, 40):
