@@ -23,7 +23,7 @@ from tests.harness.network import Service, cable, cut, switch
 from tests.history.bucket.backups import eventually
 from tests.launcher import WAIT_TIMEOUT, Node, cluster, event
 from tests.syscalls import frozen
-from tests.waits import log_end, until_leader, until_paused, until_rows
+from tests.waits import inspected, log_end, members, until_leader, until_paused, until_rows
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
@@ -188,7 +188,11 @@ async def follower_catches_up_without_a_query(nodes: list[Node]) -> None:
 
 
 async def leader_without_its_raft_port_releases_a_write(nodes: list[Node]) -> None:
-    leader, followers = await roles(nodes)
+    """The leader's node still reaches half of the others. Otherwise its periodic check of the Raft
+    ports could find it unhealthy first, and restart the replica before that has stepped down."""
+    replicas, others = members(nodes, await inspected(nodes[0]))
+    assert len(others) == len(replicas) - 1
+    leader, followers = await roles(replicas)
     leader.forget_log()
     with cut_off("raft", leader, followers):
         await leader.execute("users", INSERT, [1])
@@ -214,19 +218,20 @@ async def survivors_elect_without_messages_between_their_nodes(nodes: list[Node]
 
 @pytest.mark.private_network
 @pytest.mark.parametrize(
-    "story",
+    ("story", "size"),
     [
-        follower_catches_up_without_a_query,
-        leader_without_its_raft_port_releases_a_write,
-        survivors_elect_without_messages_between_their_nodes,
+        (follower_catches_up_without_a_query, 3),
+        (leader_without_its_raft_port_releases_a_write, 5),
+        (survivors_elect_without_messages_between_their_nodes, 3),
     ],
 )
 async def test_P81_database_recovers_when_only_raft_or_only_libp2p_is_cut(
-    tmp_path: Path, story: Callable[[list[Node]], Awaitable[None]]
+    tmp_path: Path, story: Callable[[list[Node]], Awaitable[None]], size: int
 ) -> None:
     switch()
     with ExitStack() as stack:
-        cables = [stack.enter_context(cable(number)) for number in (1, 2, 3)]
-        async with cluster(tmp_path, cables=cables, hibernation_timeout="0") as nodes:
+        cables = [stack.enter_context(cable(number)) for number in range(1, size + 1)]
+        options = {"hibernation_timeout": "0", "database": {"replication_factor": 3}}
+        async with cluster(tmp_path, size, cables=cables, **options) as nodes:
             await nodes[0].execute("users", CREATE)
             await story(nodes)
