@@ -6,9 +6,11 @@ import builtins
 import os
 import random
 import socket
+import threading
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from types import ModuleType
 
 import pytest
 
@@ -19,13 +21,19 @@ class Touched(AssertionError):
 
 @contextmanager
 def tripwires() -> Iterator[None]:
-    """Make any request for the time, entropy, a file or a socket fail within a block."""
+    """Make any such request of this thread fail. Other threads, such as those that libp2p has left
+    from earlier tests, are not affected."""
+    thread = threading.get_ident()
 
-    def wire(name: str) -> object:
-        def touched(*_args: object, **_more: object) -> None:
-            raise Touched(name)
+    def wire(module: ModuleType, name: str) -> None:
+        original = getattr(module, name)
 
-        return touched
+        def touched(*arguments: object, **options: object) -> object:
+            if threading.get_ident() == thread:
+                raise Touched(f"{module.__name__}.{name}")
+            return original(*arguments, **options)
+
+        patch.setattr(module, name, touched)
 
     clocks = (
         "time",
@@ -38,9 +46,9 @@ def tripwires() -> Iterator[None]:
     )
     with pytest.MonkeyPatch.context() as patch:
         for name in clocks:
-            patch.setattr(time, name, wire(f"time.{name}"))
+            wire(time, name)
         for name in ("urandom", "getpid", "open", "stat", "listdir", "getenv"):
-            patch.setattr(os, name, wire(f"os.{name}"))
+            wire(os, name)
         for name in (
             "random",
             "getrandbits",
@@ -50,7 +58,7 @@ def tripwires() -> Iterator[None]:
             "Random",
             "SystemRandom",
         ):
-            patch.setattr(random, name, wire(f"random.{name}"))
-        patch.setattr(builtins, "open", wire("open"))
-        patch.setattr(socket, "socket", wire("socket.socket"))
+            wire(random, name)
+        wire(builtins, "open")
+        wire(socket, "socket")
         yield

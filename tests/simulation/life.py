@@ -503,6 +503,7 @@ class Life:
         for weeks in itertools.count(1):
             if restarts:
                 await self._restart_all()
+                await self._resolve_doubts()
             for seconds in (8 * DAY, 5, 61, 3601):
                 await self._pass(seconds)
             left = [it.name for it in self.tenants if not checks.is_evicted(self.cluster, it)]
@@ -517,6 +518,16 @@ class Life:
             left = checks.traces(self.cluster, tenant)
             assert not left, f"a drop has left {left}"
         self.dropped.clear()
+
+    async def _resolve_doubts(self) -> None:
+        """Let the members agree that the databases hibernate which were awake before a restart.
+        They take turns a second apart. After a jump all their timers would expire together, and
+        they would reject each other's epochs each time."""
+        for _ in range(60):
+            timers = (machine.parts.node.state.timers for machine in self.cluster.machines)
+            if all(kind != "doubt" for own in timers for kind, _ in own.names()):
+                return
+            await self._pass(0.3)
 
     async def _restart_all(self, meanwhile: Callable[[], None] = lambda: None) -> None:
         for machine in self.cluster.machines:
