@@ -6,6 +6,6 @@
   ``memory_files`` (files that never reach a disk).
 - Processes: ``processes`` (identify, measure, kill); ``landlock``, ``seccomp`` and
   ``confined_start`` (confinement); ``loading`` (the imports of a new process); ``heap`` (malloc).
-- CPU, network and time: ``cores``, ``priority``, ``saturation``, ``ports``, ``clock``,
-  ``timeouts`` (which do not count the node's own slowness).
+- CPU, network and time: ``cores``, ``priority``, ``saturation``, ``ports``, ``sockets``,
+  ``clock``, ``timeouts`` (which do not count the node's own slowness).
 - What a simulation replaces beside the clock: ``threads``, ``randomness``."""

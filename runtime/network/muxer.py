@@ -21,6 +21,7 @@ from libp2p.stream_muxer.yamux import yamux
 from libp2p.transport.tcp import tcp as libp2p_tcp
 
 from runtime.machine import timeouts
+from runtime.machine.sockets import PromptStream
 from runtime.network import bounds
 
 
@@ -53,6 +54,7 @@ class Socket(TrioTCPStream):
 
     def __init__(self, stream: trio.SocketStream) -> None:
         super().__init__(stream)
+        self.stream: Any = PromptStream(stream)
         self.read_lock: Any = Lock()
         self.write_lock: Any = Lock()
         self._arrived = bytearray()
@@ -85,9 +87,13 @@ class Stream(yamux.YamuxStream):
             self.recv_window += read
             await self.send_window_update(read)
         self._read_since_yield += bytes_read
+
+    async def read(self, n: int | None = -1) -> bytes:
+        # Yield before a read and not after it, so that what has been read is not held back.
         if self._read_since_yield >= bounds.YIELD_BYTES:
             self._read_since_yield = 0
             await trio.lowlevel.checkpoint()
+        return await super().read(n)
 
 
 class Wrapped(net_stream.NetStream):

@@ -19,6 +19,7 @@ from protocol.workers import SealedAck
 from runtime.channel.frames import ChannelBroken, FrameReader, Lease, SealedReplica, pack
 from runtime.machine import timeouts
 from runtime.machine.loading import same_release
+from runtime.machine.sockets import PromptStream
 
 QUEUE: Final = 10_000
 """How many frames may wait for one worker."""
@@ -43,7 +44,7 @@ class WorkerProcess:
 
     number: int
     process: trio.Process
-    stream: trio.SocketStream
+    stream: PromptStream
     outgoing: trio.MemorySendChannel[bytes]
     pending: trio.MemoryReceiveChannel[bytes]
     last_seen: float
@@ -178,7 +179,7 @@ async def start(
         theirs.close()
     ours.setblocking(False)
     outgoing, pending = trio.open_memory_channel[bytes](QUEUE)
-    stream = trio.SocketStream(trio.socket.from_stdlib_socket(ours))
+    stream = PromptStream(trio.SocketStream(trio.socket.from_stdlib_socket(ours)))
     return WorkerProcess(number, process, stream, outgoing, pending, timeouts.now())
 
 
