@@ -29,7 +29,7 @@ from protocol.state.replica import Replica
 from protocol.wire.records import Record, Version
 from runtime.history.archiver import Archiver
 from runtime.history.errors import HistoryError
-from runtime.machine import clock
+from runtime.machine import clock, timeouts
 from runtime.machine.directories import Directories, ReplicaFiles, write_atomic
 from runtime.pages import outer
 from runtime.pages.wal_view import FilesReplaced, ViewLost
@@ -124,7 +124,7 @@ class Remnants(Service):
     ) -> None:
         replicas = self._node.state.replicas
         for incarnation in [*incarnations]:
-            await trio.lowlevel.checkpoint()
+            await timeouts.give_way()
             replica = replicas.get(incarnation)
             if replica is None or replica.membership.lost:
                 continue

@@ -26,7 +26,7 @@ from runtime.history.archiver import Archiver
 from runtime.history.directory import History
 from runtime.history.errors import Damaged, HistoryError
 from runtime.history.segment import HISTORY_ID, Segment
-from runtime.machine import clock
+from runtime.machine import clock, timeouts
 from runtime.machine.directories import Directories
 from runtime.machine.reserve import DiskReserve
 from runtime.services.service import Service
@@ -139,6 +139,7 @@ class Retention(Service):
         """Apply the retention to every history of this node."""
         await self._archiver.archive_running([*self._state.replicas])
         for history in map(self._archiver.history, await self._archiver.thread(self.ids)):
+            await timeouts.give_way()
             if history.id in self._state.replicas:
                 await self._prune(history, self._archiver.cutoff())
             else:

@@ -24,6 +24,11 @@ _LATE_S: Final = 0.025
 """A tick that is n times this late counts for 1 / (n + 1) of its length."""
 MOST_STRETCH: Final = 4
 """The bound on that divisor, so that a node that always lags still notices failures."""
+_BUSY_S: Final = 0.005
+_GIVE_WAY_LAGS: Final = 20
+_GIVE_WAY_S: Final = 1.0
+"""While ticks are at least :data:`_BUSY_S` late, a sweep pauses before each step: for this many
+times their delay, and at most for this long."""
 _IDLE_S: Final = 2.0
 """The ticks end if no timeout is pending, and nobody has read the clock for this long."""
 
@@ -35,6 +40,12 @@ class _Clock:
         self._next_tick = math.inf
         """When the next tick is due on trio's clock, or infinity while there are no ticks."""
         self._last_reading = 0.0
+        self.late_s = 0.0
+        """By how much the last tick was late."""
+
+    @property
+    def stretch(self) -> float:
+        return min(1 + self.late_s // _LATE_S, MOST_STRETCH)
 
     def read(self) -> float:
         if self._next_tick == math.inf:
@@ -47,15 +58,15 @@ class _Clock:
         while self._next_tick < math.inf:
             await trio.sleep_until(self._next_tick)
             woken_at = trio.current_time()
-            late_s = woken_at - self._next_tick
-            counted_s = TICK_S / min(1 + late_s // _LATE_S, MOST_STRETCH)
-            self._uncounted_s += TICK_S + late_s - counted_s
+            self.late_s = woken_at - self._next_tick
+            self._uncounted_s += TICK_S + self.late_s - TICK_S / self.stretch
             time = woken_at - self._uncounted_s
             for scope, deadline in self.deadlines.items():
                 if deadline <= time:
                     scope.cancel()
             is_needed = self.deadlines or time < self._last_reading + _IDLE_S
             self._next_tick = woken_at + TICK_S if is_needed else math.inf
+        self.late_s = 0.0
 
 
 _CLOCK: Final = trio.lowlevel.RunVar[_Clock]("timeouts")
@@ -73,6 +84,21 @@ def now() -> float:
     """Return the time of these timeouts in seconds. It is exact only to :data:`TICK_S`, and may go
     back by less than that. In a node, the supervision of the workers keeps the clock ticking."""
     return _clock().read()
+
+
+def stretched(seconds: float) -> float:
+    """Return this time, or up to :data:`MOST_STRETCH` times as much on a node that lags. Use it for
+    the wait before a check that is not urgent, since such checks would add to the lag."""
+    return seconds * _clock().stretch
+
+
+async def give_way() -> None:
+    """Let clients go first. Call this before each step of a sweep over all databases, which can
+    take half of the node's time for minutes. It still advances on a node that always lags."""
+    if (late_s := _clock().late_s) < _BUSY_S:
+        await trio.lowlevel.checkpoint()
+    else:
+        await trio.sleep(min(_GIVE_WAY_LAGS * late_s, _GIVE_WAY_S))
 
 
 @contextmanager

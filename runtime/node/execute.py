@@ -10,6 +10,7 @@ decisions say why something happened, these lines say when."""
 
 from __future__ import annotations
 
+import logging
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -30,7 +31,7 @@ from runtime.gateway.node_side.workers import GatewayHost
 from runtime.history.bucket.service import Bucket
 from runtime.history.errors import HistoryError
 from runtime.history.service import Histories
-from runtime.machine import threads
+from runtime.machine import threads, timeouts
 from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.machine.ports import Ports, PortsExhausted
 from runtime.machine.quota import AppLimits
@@ -56,6 +57,9 @@ NAMES_PAGE: Final = 1_000
 """Names in one answer to a gateway worker."""
 
 log = structlog.stdlib.get_logger("node")
+_LEVELS: Final = logging.getLogger("node")
+"""Decides whether ``log`` writes a line. structlog needs as long to drop one as the engine needs
+for a step."""
 
 
 class Halted(Exception):
@@ -190,13 +194,16 @@ class Executor:
     def run_effects(self, wanted: effects.Effects) -> None:
         """Run all effects of one step except its writes, which are durable by now. Raises
         :class:`Halted` when the engine ends this process."""
+        debugs = _LEVELS.isEnabledFor(logging.DEBUG)
         for action in wanted.actions:
-            log.debug("action", **_fields(action))
+            if debugs:
+                log.debug("action", **_fields(action))
             self._do[type(action)](action)
         if self._transport is not None:
             for send in wanted.sends:
                 kind = type(send.message).__name__
-                log.debug("action", kind=kind, to=send.to)
+                if debugs:
+                    log.debug("action", kind=kind, to=send.to)
                 self.sent["direct"][kind] += 1
                 self._transport.send(send.to, send.message)
             for message in wanted.broadcasts:
@@ -204,7 +211,7 @@ class Executor:
                 self.sent["broadcast"][kind] += 1
                 if isinstance(message, Heartbeat):
                     self.heartbeat = message
-                else:
+                elif debugs:
                     log.debug("action", kind=kind, to="all")
                 self._transport.broadcast(message)
         for decision in wanted.decisions:
@@ -238,7 +245,8 @@ class Executor:
                 self._report(frame)
 
     def _report(self, outcome: inputs.Input) -> None:
-        log.debug("outcome", **_fields(outcome))
+        if _LEVELS.isEnabledFor(logging.DEBUG):
+            log.debug("outcome", **_fields(outcome))
         self._feed(outcome)
 
     async def stop_all(self, kill_after: float) -> None:
@@ -426,14 +434,14 @@ class Executor:
         within = (action.deadline - monotonic()) / 1e6
         if await self._supervisor.campaign(run, within, action.leaders_seen):
             # Most campaigns are won by then, which saves the connections to the supporters.
-            await trio.sleep(CAMPAIGN_CHECK / 1e6)
+            await trio.sleep(timeouts.stretched(CAMPAIGN_CHECK / 1e6))
             if run.leaders_seen > action.leaders_seen:
                 return
             began = trio.current_time()
             if not await self._supervisor.have_voted(run, action.supporters):
                 return
             # The votes may be on their way, and as slow as these responses were.
-            await trio.sleep(CAMPAIGN_CHECK / 1e6 + trio.current_time() - began)
+            await trio.sleep(timeouts.stretched(CAMPAIGN_CHECK / 1e6) + trio.current_time() - began)
         self._report(inputs.CampaignEnded(0, action.incarnation, action.token))
 
     async def _check_leader(self, action: effects.CheckLeader, run: Run) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 import trio
-from trio.testing import MockClock
+from trio.testing import MockClock, wait_all_tasks_blocked
 
 from runtime.machine import timeouts
 
@@ -35,3 +35,25 @@ async def test_timeout_of_a_node_that_always_lags_expires_later(autojump_clock: 
             iterations += 1
             await trio.sleep(0.001)
     assert iterations == pytest.approx(timeouts.MOST_STRETCH * 5 / timeouts.TICK_S, abs=1)
+
+
+async def lag_by(late_s: float, clock: MockClock) -> None:
+    """Make the next tick this late."""
+    timeouts.now()
+    clock.jump(timeouts.TICK_S + late_s)
+    await wait_all_tasks_blocked()
+
+
+@pytest.mark.parametrize(
+    ("late_s", "stretch", "pause_s"), [(0.001, 1, 0), (0.03, 2, 0.6), (5, timeouts.MOST_STRETCH, 1)]
+)
+async def test_background_work_yields_to_clients_while_the_node_lags(
+    autojump_clock: MockClock, late_s: float, stretch: int, pause_s: float
+) -> None:
+    await lag_by(late_s, autojump_clock)
+    assert timeouts.stretched(1) == stretch
+    began = autojump_clock.current_time()
+    await timeouts.give_way()
+    assert autojump_clock.current_time() - began == pytest.approx(pause_s)
+    await trio.sleep(2 * timeouts.TICK_S)
+    assert timeouts.stretched(1) == 1

@@ -12,6 +12,7 @@ from typing import Final
 import structlog
 import trio
 
+from runtime.machine import timeouts
 from runtime.machine.directories import ReplicaFiles
 from runtime.rqlited.monitors.pacing import visit
 from runtime.rqlited.running import Run
@@ -34,7 +35,7 @@ class DeletedFilesMonitor:
 
     async def run(self) -> None:
         while True:
-            await trio.sleep(INTERVAL_S)
+            await trio.sleep(timeouts.stretched(INTERVAL_S))
             earlier, self._checks = self._checks, {}
             await visit(self._supervisor.running(), partial(self._check, earlier), at_once=1)
 

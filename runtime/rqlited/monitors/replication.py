@@ -62,7 +62,7 @@ class ReplicationMonitor:
 
     async def run(self) -> None:
         while True:
-            await trio.sleep(INTERVAL_S)
+            await trio.sleep(timeouts.stretched(INTERVAL_S))
             earlier, self._stalls = self._stalls, {}
             await visit(filter(_follows, self._supervisor.running()), partial(self._check, earlier))
 

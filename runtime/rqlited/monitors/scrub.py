@@ -28,7 +28,7 @@ import trio
 
 from protocol.state.replica import Replica
 from protocol.wire.records import Record
-from runtime.machine import clock, threads
+from runtime.machine import clock, threads, timeouts
 from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.pages import outer
 from runtime.pages.wal_view import FilesReplaced, ViewLost
@@ -80,6 +80,7 @@ class ScrubMonitor:
         """Scrub each replica that is due, for as long as it hibernates."""
         waiting_since: dict[ReplicaFiles, float] = {}
         for replica in [*self._replicas.values()]:
+            await timeouts.give_way()
             if replica.state != "hibernating":
                 continue
             files = self._directories.replica(replica.internal, replica.record.incarnation)

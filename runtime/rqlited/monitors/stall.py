@@ -14,7 +14,7 @@ import structlog
 import trio
 from attrs import frozen
 
-from runtime.machine import processes
+from runtime.machine import processes, timeouts
 from runtime.machine.processes import StoppedThread
 from runtime.rqlited.monitors.pacing import visit
 from runtime.rqlited.running import Run
@@ -46,7 +46,7 @@ class StallMonitor:
     async def run(self) -> None:
         while True:
             await self.check()
-            await trio.sleep(INTERVAL_S)
+            await trio.sleep(timeouts.stretched(INTERVAL_S))
 
     def found(self) -> dict[str, Stall]:
         """Return the stalled processes, by incarnation."""
