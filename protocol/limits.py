@@ -207,9 +207,8 @@ YIELDED_ROUNDS: Final = 8
 UNANSWERED_ROUNDS: Final = 5
 """After this many pre-votes in a row without a majority of responses, a candidate turns to the
 members' Raft ports. They take about 4 s."""
-CONFIRMATION_LASTS: Final = 500 * MILLISECOND
-"""For each step of a node's lag, a successful check answers for this long for all leaders on the
-same node."""
+CHECK_LASTS: Final = 500 * MILLISECOND
+"""For each step of a node's lag, one check stands for all leaders on a node for this long."""
 
 # These constants concern pauses (P81) and leases (P80).
 PAUSE_RETRY: Final = 1 * SECOND
@@ -329,6 +328,9 @@ because each member of a database admits its own clients."""
 BURST: Final = 3 * SECOND
 """A queue is *standing* while its oldest request has waited this long. Many clients never retry, so
 a burst must be served, and only its duration tells it from an overload (CoDel, RFC 8289)."""
+STANDING_LENGTH: Final = 3
+"""A shorter queue of starts is never standing, because on a slow machine a single wake with its
+eviction outlasts a burst."""
 STANDING_WAIT: Final = 4 * SECOND
 """How long a request that finds a standing queue waits for CPU time."""
 KEPT_PART: Final = 10
@@ -363,6 +365,9 @@ LAG_HALF_LIFE: Final = 1 * SECOND
 """That average is halved for each such time without a deadline."""
 LAG: Final = 25 * MILLISECOND
 """A node that handles its deadlines this late on average is overloaded, if work waits."""
+COOLDOWN_LAGS: Final = 200
+"""A start keeps its slot after its end, for this many times the amount by which the lag exceeds
+``LAG``."""
 LAG_INTERVAL: Final = 100 * MILLISECOND
 """The time between two deadlines that measure the lag, while many databases are in use."""
 LAG_OF: Final = 16

@@ -143,7 +143,7 @@ def on_slot_poll(turn: Turn, _key: str) -> None:
             _retry(turn, wait.app, wait.name, [request])
             return
         if room.expired(turn, wait):
-            turn.answer(request, wait.shortage, wait.detail)
+            room.reject(turn, request, wait)
             continue
         turn.after("slot", "", limits.ROOM_POLL)
         if need == "local start":

@@ -254,6 +254,7 @@ def veto(turn: Turn, replica: Replica, because: str) -> None:
     timeout."""
     epoch, holder = replica.closing, replica.epochs.promise.holder
     hibernation.reset(turn, replica)
+    hibernation.end_eviction(turn, replica)
     promises.fence(turn, replica, epoch)
     gates.open(turn, replica)
     gates.schedule_idle_check(turn, replica)

@@ -86,6 +86,13 @@ def request_eviction(turn: Turn, replica: Replica, idle_after: int) -> None:
     replica.sleep.evicted_here = True
 
 
+def end_eviction(turn: Turn, replica: Replica) -> None:
+    """Let the request of an eviction expire, so that another database is chosen. On a node that
+    lags, it would otherwise hold up other evictions for most of a minute."""
+    if replica.sleep.idle_after:
+        replica.sleep.requested_until = min(replica.sleep.requested_until, turn.now)
+
+
 def request(turn: Turn, replica: Replica, idle_after: int | None = None) -> None:
     """Note that an eviction or an operator wants the database to hibernate, once it has been unused
     for ``idle_after`` µs. That time is 0 only for an operator."""

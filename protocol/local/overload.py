@@ -75,7 +75,24 @@ def shortage(turn: Turn, app: str, *, remote: bool = False) -> tuple[Shortage, s
     elif app not in under_way:
         # The starts of other applications and nodes could otherwise keep this one out for ever.
         limit *= limits.FOLLOWED_STARTS
-    return ("busy", CROWDED) if len(under_way) >= limit else None
+    taken = len(under_way) + (0 if remote else _cooling_down(turn, app))
+    return ("busy", CROWDED) if taken >= limit else None
+
+
+def _cooling_down(turn: Turn, app: str) -> int:
+    """Return how many starts of this application still count after their end. Starts take all the
+    CPU time that they can get, so without pauses even a few would keep an overloaded node slow. Its
+    elections would then need several attempts, and hardly any wake would finish."""
+    state = turn.state
+    if state.lag <= limits.LAG:
+        return 0
+    since = turn.now - limits.COOLDOWN_LAGS * (state.lag - limits.LAG)
+    replicas = (state.replicas[incarnation] for incarnation in state.awake)
+    return sum(
+        replica.process.ready and replica.process.ready_at > since
+        for replica in replicas
+        if replica.record.creation.app == app
+    )
 
 
 def _under_way(turn: Turn) -> Iterator[str | None]:

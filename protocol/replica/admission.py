@@ -354,17 +354,24 @@ def on_spare_timer(turn: Turn, app: str) -> None:
     if not missing:
         return
     turn.after("spare", app, limits.SPARE_POLL)
+    idle = _idle(turn)
     for whose, count in missing:
         leaving = {replica.incarnation for replica in _of(whose, _leaving(turn))}
         unused: list[Replica] = []
-        for replica in _of(whose, _idle(turn)):
+        for replica in _of(whose, idle):
             if turn.now < replica.sleep.requested_until:
                 leaving.add(replica.incarnation)
             elif turn.now >= replica.sleep.last_used + limits.SPARE_IDLE and not _wakes_slowly(
                 replica
             ):
                 unused.append(replica)
-        _evict(turn, unused, count - len(leaving), limits.SPARE_IDLE)
+        _evict(turn, unused, _at_once(turn.state, count) - len(leaving), limits.SPARE_IDLE)
+
+
+def _at_once(state: NodeState, evictions: int) -> int:
+    """Return how many of these evictions may be under way together. On a node that lags they delay
+    each other, and the longer a vote takes, the likelier a query vetoes it."""
+    return min(evictions, overload.start_slots(state)) if overload.lags(state) else evictions
 
 
 def _preempt(turn: Turn, queued: list[Replica]) -> None:

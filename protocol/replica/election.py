@@ -185,7 +185,7 @@ def on_suspected(turn: Turn, suspected: LeaderSuspected) -> None:
 def suspect(turn: Turn, replica: Replica) -> None:
     """Check the leader, because a request is slow or has failed."""
     election = _running(replica)
-    if election is None or _is_confirmed(turn, election.leader):
+    if election is None or _was_just_checked(turn, election.leader):
         return
     if election.state == "leading":
         pause.check_followers(turn, replica)
@@ -195,12 +195,16 @@ def suspect(turn: Turn, replica: Replica) -> None:
         _suspect_soon(turn, replica, election)
 
 
-def _is_confirmed(turn: Turn, leader: Peer) -> bool:
-    """Return whether a recent check of any leader on that node makes another one needless. Without
-    lag it never does. With lag all requests are slow, and a check for each would add to the load.
-    A node that has failed confirms nothing, so this hardly delays its failovers."""
-    lasts = overload.stretched(turn.state, limits.CONFIRMATION_LASTS) - limits.CONFIRMATION_LASTS
-    return turn.now < turn.state.leader_confirmed_at.get(leader, 0) + lasts
+def _was_just_checked(turn: Turn, leader: Peer) -> bool:
+    """Return whether a recent check of any leader on that node stands for this one. Without lag it
+    never does. With lag all requests are slow, and a check for each would add to the load. That
+    holds even if the check has failed, because on a starved machine all of them may. But it ends
+    when the node's messages do, so it hardly delays the failovers from a node that has died."""
+    state = turn.state
+    since = state.leader_checked_at.get(leader, 0)
+    if leader != turn.me:
+        since = min(since, state.last_message_at.get(leader, 0))
+    return turn.now < since + overload.stretched(state, limits.CHECK_LASTS) - limits.CHECK_LASTS
 
 
 def review(turn: Turn) -> None:
@@ -556,6 +560,7 @@ def _take_part(turn: Turn, replica: Replica, election: Election, work: ElectionR
         work = evolve(work, check=_new_token(turn), until=work.until + timeout)
         who = replica.incarnation, replica.process.run
         turn.act(CheckLeader(*who, work.check, leader.address, timeout))
+        turn.state.leader_checked_at[leader.peer] = turn.now
     if election.state == "following":
         _fire(turn, replica, "doubt")
     _fire(turn, replica, "pre_vote" if work.candidate == turn.me else "support", work)
@@ -611,7 +616,6 @@ def on_checked(turn: Turn, checked: LeaderChecked) -> None:
         election.suspects = True
         _respond(turn, replica, work, "")
     elif election.leader:
-        turn.state.leader_confirmed_at[election.leader] = turn.now
         _accept_leader(turn, replica, election)
 
 

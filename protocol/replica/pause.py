@@ -125,7 +125,7 @@ def on_followers_checked(turn: Turn, checked: FollowersChecked) -> None:
     timeout = overload.stretched(turn.state, limits.RAFT_PORT_TIMEOUT)
     because = _why_deposed(replica, leadership.followers)
     if not because:
-        turn.state.leader_confirmed_at[turn.me] = turn.now
+        turn.state.leader_checked_at[turn.me] = turn.now
     if because and check.timeout < timeout:
         # This node has become slower during the check, and may itself have missed the responses.
         check_followers(turn, replica)

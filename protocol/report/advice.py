@@ -509,7 +509,8 @@ def _capacity(turn: Turn, replicas: list[Replica]) -> Iterator[Finding]:
     # A lag without any load has another cause, such as a slow disk or another program.
     used = sum(not state.replicas[key].process.unused_since for key in state.awake)
     if state.lag >= limits.LAG and (state.room_waits or used > overload.most_starts(state)):
-        summary = f"The CPU is overloaded with {used} running databases"
+        # The lag does not show whether the node waits for its CPU or for its disk.
+        summary = f"The CPU or the disk is overloaded with {used} running databases"
         yield Finding("warning", "overloaded", summary, "Requests wait, or are rejected as busy.")
     if state.load() >= state.config.max_databases - admission.spare_slots(state):
         summary = f"max_databases ({state.config.max_databases}) reached"

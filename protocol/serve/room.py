@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from protocol import limits
 from protocol.effects import ExtendWake
 from protocol.ids import derived
+from protocol.local import overload
 from protocol.state.node import NodeState, RoomWait
 from protocol.state.replica import Replica
 from protocol.turn import Turn
@@ -40,14 +41,34 @@ def _queued(state: NodeState, app: str) -> list[RoomWait]:
     return [wait for wait in state.room_waits.values() if wait.queued and wait.app == app]
 
 
-def _deadline(turn: Turn, app: str, shortage: Shortage) -> int:
-    """Return until when a new request waits. In an overload, a long wait would make every response
+def _new_entry(turn: Turn, app: str, name: str, shortage: Shortage) -> RoomWait:
+    """Decide until when a new request waits. In an overload, a long wait would make every response
     late without serving more of them."""
     longest = turn.state.config.room_deadline
-    is_standing = any(turn.now >= wait.since + limits.BURST for wait in _queued(turn.state, app))
-    if is_standing and (shortage == "busy" or turn.state.lag >= limits.LAG):
-        return turn.now + min(longest, limits.STANDING_WAIT)
-    return turn.now + longest
+    if _is_standing(turn, app) and (shortage == "busy" or turn.state.lag >= limits.LAG):
+        deadline = turn.now + min(longest, limits.STANDING_WAIT)
+        return RoomWait(app, name, turn.now, deadline, in_overload=True)
+    return RoomWait(app, name, turn.now, turn.now + longest)
+
+
+def _is_standing(turn: Turn, app: str) -> bool:
+    """Return whether this application's queue shows an overload. As in CoDel, the verdict holds
+    until the queue has drained. Otherwise an overload would pass for a new burst whenever the
+    oldest request had left, and the backlog of that burst would outlast the load."""
+    queued = _queued(turn.state, app)
+    return len(queued) >= limits.STANDING_LENGTH and any(
+        wait.in_overload or turn.now >= wait.since + limits.BURST for wait in queued
+    )
+
+
+def reject(turn: Turn, request: int, entry: RoomWait) -> None:
+    """Answer a request that has :func:`expired`. In an overload the cause is CPU time even on a
+    full node, whose evictions are too slow. A worker would take ``max-databases`` at such an early
+    time for the timeout of another query, and request the slot again."""
+    if entry.in_overload:
+        turn.answer(request, "busy", overload.CROWDED)
+    else:
+        turn.answer(request, entry.shortage, entry.detail)
 
 
 def wait(
@@ -72,16 +93,16 @@ def wait(
     shortage, detail = error
     for request in requests:
         is_new = request not in waits
-        entry = waits.get(request) or RoomWait(app, name, turn.now, _deadline(turn, app, shortage))
+        entry = waits.get(request) or _new_entry(turn, app, name, shortage)
+        entry.shortage, entry.detail = error
         apps = [other.app for other in waits.values() if other.queued]
         if expired(turn, entry):
-            turn.answer(request, shortage, detail)
+            reject(turn, request, entry)
         elif is_new and _is_full(apps, app):
             turn.answer(request, "busy", f"{len(apps)} requests wait for a slot already: {detail}")
         else:
             if is_new:
                 turn.act(ExtendWake(app, name, detail[: limits.DETAIL], shortage))
-            entry.shortage, entry.detail = error
             entry.queued = True
             entry.not_before = turn.now + pause
             waits[request] = entry

@@ -85,6 +85,8 @@ class RoomWait:
     queued: bool = True
     """Whether the request is in the queue. It is not while it is being retried."""
     not_before: int = 0
+    in_overload: bool = False
+    """Whether the request has found a standing queue, and so has a shorter deadline."""
 
 
 @define
@@ -376,8 +378,11 @@ class NodeState:
     again."""
     runs: int = 0
     probes: int = 0
-    leader_confirmed_at: dict[Peer, int] = Factory(dict[Peer, int])
-    """For each node, when a check has last found one of its leaders in order."""
+    leader_checked_at: dict[Peer, int] = Factory(dict[Peer, int])
+    """For each other node, when the last check of one of its leaders has begun. For this node, when
+    one of its leaders has last found its followers in order."""
+    last_message_at: dict[Peer, int] = Factory(dict[Peer, int])
+    """When each other node's last message has arrived. It is recorded only while this node lags."""
     leases_requested: dict[Peer, int] = Factory(dict[Peer, int])
     """When this node has last requested a lease from each other node."""
     proofs: int = 0

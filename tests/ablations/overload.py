@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from protocol import limits
 from protocol.config import Config
 from protocol.hibernate import current
 from protocol.local import overload
@@ -58,10 +59,16 @@ OVERLOAD: Final[tuple[Ablation, ...]] = (
     Ablation(
         "start-limit",
         "a node that lags checks the leader for each slow request",
-        replaced(election, "_is_confirmed", nothing),
+        replaced(election, "_was_just_checked", nothing),
         UnitTest(
             "replica/test_slow_elections", "test_node_that_lags_rarely_checks_for_slow_requests"
         ),
+    ),
+    Ablation(
+        "start-limit",
+        "an overloaded node begins the next wake as soon as one has ended",
+        replaced(limits, "COOLDOWN_LAGS", 0),
+        UnitTest("replica/test_overload", "test_overloaded_node_pauses_between_wakes"),
     ),
     Ablation(
         "start-limit",

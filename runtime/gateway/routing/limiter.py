@@ -38,6 +38,8 @@ resumed between its writes, which costs more than the writes do."""
 TARGET_LAG_S: Final = 0.01
 COOLDOWN_LAGS: Final = 20
 """A slot cools down for this many times the amount by which the lag exceeds its target."""
+HALVING_LAG_S: Final = 0.05
+"""For each such lag, work that yields gets half as many slots."""
 POLL_S: Final = 0.02
 """The interval at which a queue is checked, and the least time until a slot expires."""
 BURST_S: Final = limits.BURST / limits.SECOND
@@ -68,15 +70,22 @@ class _Waiter:
 
 
 class Limiter:
-    """The slots for one kind of work in one worker."""
+    """The slots for one kind of work in one worker. Work that ``yields`` gets fewer slots while the
+    node lags, which leaves the CPU time to awake databases and to wakes."""
 
-    def __init__(self, lag: Lag, slots_per_core: int) -> None:
+    def __init__(self, lag: Lag, slots_per_core: int, *, yields: bool = False) -> None:
         self._lag = lag
         self._clock = lag.clock
-        self._limit = slots_per_core * cores.usable()
+        self._most = slots_per_core * cores.usable()
+        self._yields = yields
         self._slots: dict[Tenant, Slot] = {}
         self._waiters: list[_Waiter] = []
         self._polls = False
+
+    @property
+    def _limit(self) -> int:
+        halvings = int(self._lag.seconds / HALVING_LAG_S) if self._yields else 0
+        return max(1, self._most >> halvings)
 
     async def acquire(self, call: Call, name: str) -> Slot:
         """Wait until the database has a slot, which the caller has to :meth:`release`.

@@ -104,7 +104,7 @@ class SealedReader:
     _limiter: Limiter = field(init=False)
 
     def __attrs_post_init__(self) -> None:
-        self._limiter = Limiter(self.gates.lag, SEALED_READS_PER_CORE)
+        self._limiter = Limiter(self.gates.lag, SEALED_READS_PER_CORE, yields=True)
 
     # Messages from the node.
 

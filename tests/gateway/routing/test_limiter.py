@@ -17,6 +17,7 @@ from runtime.gateway.log import Log
 from runtime.gateway.main import Components
 from runtime.gateway.routing.limiter import (
     BURST_S,
+    HALVING_LAG_S,
     SEALED_READS_PER_CORE,
     STANDING_WAIT_S,
     WRITES_PER_CORE,
@@ -40,10 +41,10 @@ SLOTS = 2
 class Worker:
     """A limiter for one core, and the requests that are planned for it."""
 
-    def __init__(self, round_trip_s: float) -> None:
+    def __init__(self, round_trip_s: float, *, yields: bool = False) -> None:
         self.node = SlowNode(round_trip_s)
         with patch.object(cores, "usable", lambda: 1):
-            self.limiter = Limiter(self.node.lag, SLOTS)
+            self.limiter = Limiter(self.node.lag, SLOTS, yields=yields)
         self.tasks: list[asyncio.Task[float | str]] = []
 
     def request(
@@ -88,6 +89,15 @@ def test_burst_on_a_node_that_lags_is_served_completely_a_few_databases_at_a_tim
     gaps = [later - wait for wait, later in zip(waits, waits[SLOTS:], strict=False)]
     assert min(gaps) >= 0.1
     assert gaps[-1] > 0.25, "a slot cools down after its request"
+
+
+@pytest.mark.parametrize(("yields", "together"), [(False, SLOTS), (True, 1)])
+def test_work_that_yields_gets_fewer_slots_on_a_very_slow_node(yields: bool, together: int) -> None:
+    worker = Worker(2 * HALVING_LAG_S, yields=yields)
+    burst = [worker.request(f"d{number}") for number in range(8)]
+    worker.run()
+    waits = sorted(request.result() for request in burst)
+    assert sum(wait > waits[-1] - 1 for wait in waits) == together
 
 
 def test_requests_of_one_database_share_a_slot() -> None:

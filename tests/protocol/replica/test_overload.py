@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 import pytest
 
 from protocol import effects as fx
@@ -10,6 +12,7 @@ from protocol import limits
 from protocol.config import Config
 from protocol.limits import MILLISECOND, SECOND
 from protocol.local import overload
+from protocol.serve import room
 from protocol.wire.messages import SleepVote
 from tests.protocol.setups import (
     all_asleep,
@@ -115,6 +118,86 @@ def test_burst_of_wakes_is_served_and_a_standing_queue_rejects_with_nothing_chan
     assert [solo.answers[request].problem for request in burst] == [None] * 7
     assert solo.answers[late].problem == "busy"
     assert [view.name for view in solo.node.view() if view.seal is not None] == ["d7"]
+
+
+def test_two_waiting_wakes_are_no_overload() -> None:
+    solo = some_asleep(awake=0, starts=1)
+    solo.hold = {fx.Start}
+    for name in ("d0", "d1", "d2"):
+        solo.query(name)
+    wait_with_lag(solo, limits.BURST + SECOND)
+    request = solo.query("d3")
+    wait_with_lag(solo, 2 * limits.STANDING_WAIT)
+    assert request not in solo.answers
+
+
+def test_steady_overload_never_passes_for_a_new_burst() -> None:
+    """Requests come at such intervals that the oldest one has often not waited for long yet."""
+    solo = with_databases(60, starts=1)
+    solo.wait(700 * SECOND)
+    solo.hold = {fx.Start}
+    oldest: list[int] = []
+    for first in range(0, 60, 3):
+        for number in range(first, first + 3):
+            solo.query(f"d{number}")
+        wait_with_lag(solo, 2200 * MILLISECOND)
+        oldest.append(max(solo.now - wait.since for _, wait in room.queue(solo.node.state)))
+    assert max(oldest[:10]) > 4 * limits.STANDING_WAIT, "the first requests are a burst"
+    assert max(oldest[-5:]) < limits.STANDING_WAIT
+
+
+def test_full_node_in_an_overload_rejects_with_busy() -> None:
+    """A worker would repeat a request that got ``max-databases`` so early."""
+    solo = Solo(Config("p1", replication_factor=1, max_databases=1, hibernation_timeout=TIMEOUT))
+    solo.query("awake")
+    solo.used(in_flight=1)
+    for number in range(limits.STANDING_LENGTH):
+        solo.query(f"d{number}")
+    wait_with_lag(solo, limits.BURST + SECOND)
+    request = solo.query("late")
+    wait_with_lag(solo, limits.STANDING_WAIT + SECOND)
+    assert solo.answers[request].problem == "busy"
+
+
+def test_vetoed_eviction_turns_to_another_database_at_once() -> None:
+    solo = Solo(Config("p1", replication_factor=1, max_databases=2, hibernation_timeout=TIMEOUT))
+    for name in ("first", "second"):
+        solo.query(name)
+        solo.wait(2 * SECOND)
+    wait_with_lag(solo, 3 * SECOND)
+    solo.hold = {fx.Gate}
+    solo.query("third")
+    wait_with_lag(solo, SECOND)
+    solo.hold = set()
+    solo.query("first")
+    wait_with_lag(solo, 5 * SECOND)
+    assert asleep(solo) == ["second"]
+
+
+def test_overloaded_node_pauses_between_wakes() -> None:
+    solo = some_asleep(awake=0, starts=1)
+    lag(solo)
+    solo.log = []
+    requests = [solo.query(f"d{number}") for number in range(6)]
+    wait_with_lag(solo, limits.WAKE_DEADLINE)
+    assert len(solo.actions(fx.Start)) == limits.FOLLOWED_STARTS
+    assert solo.answers[solo.query("users", "other")].problem is None, "it has caused no pause"
+    solo.wait(limits.WAKE_DEADLINE)
+    assert [solo.answers[request].problem for request in requests] == [None] * 6
+
+
+@pytest.mark.parametrize(("pass_time", "evicted"), [(Solo.wait, 3), (wait_with_lag, 1)])
+def test_node_that_lags_frees_one_spare_slot_at_a_time(
+    pass_time: Callable[[Solo, int], None], evicted: int
+) -> None:
+    solo = Solo(Config("p1", replication_factor=1, max_databases=60, hibernation_timeout=TIMEOUT))
+    solo.query("old")
+    solo.wait(2 * TIMEOUT)
+    for number in range(60):
+        solo.query(f"d{number}")
+    solo.hold, solo.log = {fx.Gate}, []
+    pass_time(solo, limits.SPARE_IDLE + 2 * SECOND)
+    assert len(solo.actions(fx.Gate)) == evicted
 
 
 def test_node_that_lags_finishes_a_slow_wake_before_it_begins_another() -> None:

@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator
 from unittest.mock import patch
 
+import pytest
+
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
 from protocol.limits import MILLISECOND, SECOND
-from protocol.wire.messages import PreVoteRequest
+from protocol.wire.messages import LeaseRequest, PreVoteRequest
 from tests.protocol.led import Led
 from tests.protocol.setups import watch
 from tests.protocol.several import only
@@ -82,6 +84,7 @@ def test_node_that_lags_rarely_checks_for_slow_requests() -> None:
     checks = watch(world, fx.CheckLeader)
     count = 0
     for _ in lagging(world, 3 * SECOND):
+        world.step("p2", ip.Received, sender="p1", message=LeaseRequest(world.now))
         world.step("p2", ip.LeaderSuspected, incarnation=world.incarnation)
         for peer, check in checks:
             count += peer == "p2"
@@ -89,6 +92,26 @@ def test_node_that_lags_rarely_checks_for_slow_requests() -> None:
             world.step(peer, ip.LeaderChecked, **checked, leads=True)
         checks.clear()
     assert count == 2
+
+
+@pytest.mark.parametrize(("node_is_up", "checked"), [(True, 1), (False, 3)])
+def test_node_that_lags_checks_one_leader_of_a_live_node_and_all_of_a_dead_one(
+    node_is_up: bool, checked: int
+) -> None:
+    """No check has ended yet, as on a machine that is too slow for its handshakes."""
+    world = Led()
+    for name in ("second", "third"):
+        world.query("p1", name)
+        world.run(SECOND)
+    checks = watch(world, fx.CheckLeader)
+    lag(world)
+    if node_is_up:
+        world.step("p2", ip.Received, sender="p1", message=LeaseRequest(world.now))
+    for replica in world.state("p2").replicas.values():
+        run = {"incarnation": replica.incarnation, "run": replica.process.run}
+        world.step("p2", ip.LeaderChanged, **run, leader="p1.")
+        world.step("p2", ip.LeaderSuspected, incarnation=replica.incarnation)
+    assert len(checks) == checked
 
 
 def test_leader_whose_node_begins_to_lag_checks_again_before_it_steps_down() -> None:
