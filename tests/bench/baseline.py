@@ -88,6 +88,12 @@ async def baseline_write(baseline: Baseline, sql: str, *, deadline: float = 30.0
     await _until(baseline, 0, b"POST /db/execute", body, b"", time.perf_counter() + deadline)
 
 
+async def baseline_read(baseline: Baseline, *, deadline: float = 30.0) -> None:
+    """Read the newest row on the first member. Raises :class:`BaselineFailed`."""
+    target = b"GET /db/query?q=SELECT%20*%20FROM%20bench%20ORDER%20BY%20id%20DESC%20LIMIT%201"
+    await _until(baseline, 0, target, b"", b'"values"', time.perf_counter() + deadline)
+
+
 async def baseline_snapshot(baseline: Baseline, *, deadline: float = 120.0) -> None:
     """Each member takes a snapshot and forgets its log, so a new one will be sent the snapshot."""
     until = time.perf_counter() + deadline

@@ -7,7 +7,7 @@ All are measured in one run, in turns, with the same binary and disk. There are 
 create: until the first acknowledged write of a new database, when all replicas are voters. wake:
 until the first acknowledged write of a database that was stopped cleanly. Ours are one HTTP request
 each, and each node is a process of its own. Then :mod:`tests.bench.cold` reads databases without
-waking them.
+waking them. On three nodes, :mod:`tests.bench.ledger` reports what each operation costs.
 
 Raft's timer is random, so the medians are shown, with the fastest and the slowest turn.
 """
@@ -34,8 +34,10 @@ from tests.bench.baseline import (
 )
 from tests.bench.cold import ASLEEP_WITHIN, cold_reads
 from tests.bench.figures import Figure, Objective
+from tests.bench.ledger import ledger
 from tests.bench.measured import Measured, measured
 from tests.bench.messages import counted
+from tests.bench.traffic import GATEWAYS
 
 HIBERNATION: Final = "0"
 """Databases sleep only on request, so never in the middle of what is measured."""
@@ -95,8 +97,9 @@ async def lifecycle(directory: Path, runs: int, replicas: int, console: Console)
         with console.status("counting messages"):
             messages = await counted(ours)
     cold = await cold_reads(directory / "cold", runs, replicas, console)
+    costs = await ledger(directory / "ledger", runs, console) if replicas == GATEWAYS else []
     timed = [figure for name, times in turns.items() for figure in times.figures(name)]
-    return [*timed, *cold, *messages]
+    return [*timed, *cold, *messages, *costs]
 
 
 async def _turn(

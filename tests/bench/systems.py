@@ -230,8 +230,14 @@ async def started_postgres(directory: Path, tenants: int) -> AsyncGenerator[Run]
 
 @asynccontextmanager
 async def started_torpor(
-    directory: Path, tenants: int, *, checkout: Path, prepared: Path, settings: Sequence[str]
-) -> AsyncGenerator[Run]:
+    directory: Path,
+    tenants: int,
+    *,
+    checkout: Path,
+    prepared: Path,
+    settings: Sequence[str],
+    inside: Sequence[str] = (),
+) -> AsyncGenerator[TorporRun]:
     """Start three nodes in ``directory``. Raises :class:`BenchFailed`.
 
     Args:
@@ -240,6 +246,7 @@ async def started_torpor(
         checkout: Has the nodes' code.
         prepared: Where the prepared cluster of that checkout is, or is to be kept.
         settings: Settings of all nodes, each as ``section.key=value``.
+        inside: A program that gets the command line of each node, and becomes that node.
     """
     if not (prepared / _PREPARED).exists():
         if checkout == HERE:
@@ -262,7 +269,8 @@ async def started_torpor(
     async def start(
         arguments: Sequence[str], environment: Mapping[str, str], stderr: int | None
     ) -> trio.Process:
-        return await command(arguments, {**environment, **_imports_from(checkout)}, stderr)
+        environment = {**environment, **_imports_from(checkout)}
+        return await command(arguments, environment, stderr, inside=inside)
 
     arguments = [word for setting in settings for word in ("--set", setting)]
     async with AsyncExitStack() as stack:

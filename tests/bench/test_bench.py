@@ -60,6 +60,9 @@ async def test_R40_R42_R43_R63_lifecycle_benchmark_counts_the_messages_of_real_n
         )
         assert figures[name]["accepted_of"] == "ratio"
     assert figures["cold_read"]["beside"] == figures["cold_read_with_a_hop"]["beside"] > 0
+    wake = figures["CPU: wake and write"]
+    assert wake["value"] > wake["beside"] > 0
+    assert all(count > 0 for count in wake["counts"].values())
 
 
 @pytest.mark.real
