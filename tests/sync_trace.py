@@ -109,6 +109,9 @@ def traced(root: Path, pid: int = 0) -> Generator[SyncTrace]:
     trace = SyncTrace(root)
     with tempfile.NamedTemporaryFile("r") as output:
         options = ["-fyz", "-s0", "--detach-on=execve", f"--trace={_CALLS}", "-o", output.name]
+        # strace reports a signal or a thread's exit in the middle of another thread's call. That
+        # breaks the line of the call, and a sync would be missed.
+        options += ["--signal=none", "--quiet=exit"]
         command = ["strace", *options, "-p", str(pid or os.getpid())]
         with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as tracer:
             try:

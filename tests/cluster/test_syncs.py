@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 import shutil
+import threading
 from collections.abc import Iterable
 from pathlib import Path
 
@@ -19,7 +20,7 @@ from runtime.history.bucket.encryption import Secret
 from runtime.history.bucket.objects import Objects
 from runtime.history.bucket.prefix import Prefix
 from runtime.history.service import INCOMPLETE
-from runtime.machine.directories import Directories, ReplicaFiles
+from runtime.machine.directories import Directories, ReplicaFiles, write_atomic
 from runtime.network import identity
 from runtime.network.book import AddressBook
 from runtime.node.store import Store
@@ -147,6 +148,21 @@ async def test_commands_leave_no_unsynced_file(tmp_path: Path) -> None:
     (interrupted := tmp_path / "repeated" / "new" / "data").mkdir(parents=True)
     (interrupted / SAVED).touch()
     await check_command(tmp_path, *machine("repeated"), "init", "--no-backup")
+
+
+def test_trace_misses_no_sync_while_other_threads_exit(tmp_path: Path) -> None:
+    def write_files() -> None:
+        for number in range(50):
+            write_atomic(tmp_path / str(number), b"rows")
+
+    with traced(tmp_path) as trace:
+        writer = threading.Thread(target=write_files)
+        writer.start()
+        while writer.is_alive():
+            bystander = threading.Thread()
+            bystander.start()
+            bystander.join()
+    assert trace.torn | trace.unsynced == set()
 
 
 def test_settings_profiles_addresses_and_a_copied_secret_are_durable(
