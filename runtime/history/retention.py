@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import os
 from collections import defaultdict
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from typing import Final
 
@@ -112,24 +112,22 @@ class Retention(Service):
     async def run(self) -> None:
         """Delete expired history, make room when it is short, and compact, until cancelled."""
         async with trio.open_nursery() as nursery:
-            # A long compaction must not delay making room.
-            nursery.start_soon(self._expire)
-            while True:
-                await trio.sleep(POLL_S)
-                if not self._state.syncing:
-                    await self.compact()
+            # Each job has its own task, because a long sweep or compaction must not delay making
+            # room.
+            nursery.start_soon(self._repeat, self.sweep, min(_SWEEP_S, self._keep_s / 10 or 60.0))
+            nursery.start_soon(self._repeat, self.make_room, POLL_S)
+            nursery.start_soon(self._repeat, self.compact, POLL_S)
 
-    async def _expire(self) -> None:
+    async def _repeat(self, job: Callable[[], Awaitable[None]], period_s: float) -> None:
         due = 0.0
         while True:
             await trio.sleep(POLL_S)
-            if self._state.syncing:  # A syncing node may not know the newest bookmarks yet.
+            # A syncing node may not know the newest bookmarks yet.
+            if self._state.syncing or trio.current_time() < due:
                 continue
+            due = trio.current_time() + period_s
             try:
-                if trio.current_time() >= due:
-                    due = trio.current_time() + min(_SWEEP_S, self._keep_s / 10 or 60.0)
-                    await self.sweep()
-                await self.make_room()
+                await job()
             except OSError as error:
                 # History that is not pruned only takes disk space, which is no reason to end the
                 # node.

@@ -323,9 +323,10 @@ async def _in_generation(
         if step.after > reached:
             # There is a gap before this step, and the requested time may be in it.
             known, doubt = None, doubt or known is not None
-        elif step.through <= reached:
+        elif step.through <= reached and not (doubt and known is None):
+            # A checkpoint within an idle range counts only if nothing else has ended the doubt.
             continue
-        reached = step.through
+        reached = max(reached, step.through)
         if 0 < segment.time <= time:
             known = step.through
         elif segment.kind in ("writes", "tail"):

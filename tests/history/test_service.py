@@ -267,6 +267,16 @@ async def test_H3_a_time_in_a_gap_is_not_answered_with_an_earlier_state(cluster:
     assert (await a.histories.entries(ID)).gaps == ("1.6 to 1.8",)
 
 
+async def test_time_resolves_to_a_checkpoint_within_the_oldest_idle_range(cluster: Cluster) -> None:
+    place = cluster.places["a"]
+    place.archive(1)
+    place.own.file(Segment(ID, 1, 53, 53, "checkpoint", START + 52 * HOUR)).touch()
+    segments.write_entries(place.own.path, ID, 1, 52, 54, [])
+    assert await place.histories.resolve(ID, time=START + 60 * HOUR) == Position(1, 53)
+    with pytest.raises(Gap, match="no longer kept"):
+        await place.histories.resolve(ID, time=START + 51 * HOUR)
+
+
 async def test_a_list_names_the_expired_writes_at_the_end_of_a_generation(cluster: Cluster) -> None:
     await restored(cluster)
     histories = cluster.places["a"].histories
