@@ -26,7 +26,7 @@ from runtime.admin.health import Consumption
 from runtime.admin.pace import Pace
 from runtime.encoding.node_names import NAME
 from runtime.history.handlers import backups
-from runtime.machine import state_files, threads
+from runtime.machine import state_files, threads, timeouts
 from runtime.machine.directories import Directories
 from runtime.network.peer_query import PeerQuery
 from runtime.rqlited import raft_log
@@ -150,7 +150,7 @@ class Monitor(Service):
         because the name of a dead machine is the one that an operator needs most."""
         queried: dict[str, str] = {}
         while True:
-            await trio.sleep(POLL_S)
+            await trio.sleep_until(timeouts.next_poll(POLL_S))
             live = self._node.live()
             new = {
                 peer: view.process

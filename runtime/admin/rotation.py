@@ -32,7 +32,7 @@ from protocol.workers import TrustGateways
 from runtime.admin import operations
 from runtime.gateway.callers.tokens import signing_key
 from runtime.gateway.node_side.workers import GatewayHost
-from runtime.machine import clock, state_files, threads
+from runtime.machine import clock, state_files, threads, timeouts
 from runtime.network import identity
 from runtime.network.cluster_ca import ca_key
 from runtime.network.keyring import Keyring, Secret
@@ -280,7 +280,7 @@ class Rotation(Service):
                         or self._stale.get(peer)
                     )
                 await self._file.store(self._saved)
-                with trio.move_on_after(_POLL_S):
+                with trio.move_on_at(timeouts.next_poll(_POLL_S)):
                     await self._changed.wait()
 
     def trusted(self, fingerprints: tuple[bytes, ...]) -> tuple[bytes, ...]:
@@ -400,10 +400,10 @@ class Rotation(Service):
         one, the coordinator does this. Databases that run with two secrets come
         first, since their members cannot reach each other."""
         while True:
-            await trio.sleep(_POLL_S / 4)
+            await trio.sleep_until(timeouts.next_poll(_POLL_S / 4))
             if not self._supervisor.outdated():
                 self._tried.clear()
-                await trio.sleep(_POLL_S)
+                await trio.sleep_until(timeouts.next_poll(_POLL_S))
                 continue
             await self._exchange(self._node.live())
             own = [

@@ -27,7 +27,7 @@ from protocol.report import views
 from runtime.history.errors import HistoryError
 from runtime.history.handlers.dropped import Dropped
 from runtime.history.service import Histories
-from runtime.machine import clock, threads
+from runtime.machine import clock, threads, timeouts
 from runtime.machine.directories import Aside, Directories
 from runtime.machine.reserve import DiskReserve
 from runtime.rqlited import wal
@@ -107,7 +107,7 @@ class Leftovers(Service):
         until cancelled."""
         seen, due = (-1, -1), 0.0
         while True:
-            await trio.sleep(_POLL_S)
+            await trio.sleep_until(timeouts.next_poll(_POLL_S))
             changes = self.directories.moves, self.dropped.changes
             relief = bool(self._aside) and self.reserve.spare() < self.reserve.wanted
             if self.node.state.syncing or (

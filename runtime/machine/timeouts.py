@@ -92,6 +92,13 @@ def stretched(seconds: float) -> float:
     return seconds * _clock().stretch
 
 
+def next_poll(interval_s: float) -> float:
+    """Return when a poll with this interval is next due on trio's clock, which is in 0.5 to 1.5
+    intervals. It is a multiple of the interval, so that the polls of a node fall together: waking
+    the event loop costs more than most of them do. Use multiples of 0.25 s."""
+    return (round(trio.current_time() / interval_s) + 1) * interval_s
+
+
 async def give_way() -> None:
     """Let clients go first. Call this before each step of a sweep over all databases, which can
     take half of the node's time for minutes. It still advances on a node that always lags."""

@@ -29,6 +29,7 @@ from runtime.gateway.node_side.workers import GatewayHost
 from runtime.gateway.routing.messages import Migrate, Migrated
 from runtime.gateway.routing.schema_gate import ENDPOINT
 from runtime.history.service import Histories
+from runtime.machine import timeouts
 from runtime.migrations import changes, tasks, undo
 from runtime.migrations.operations import Fault
 from runtime.migrations.store import Sets, SetStore
@@ -45,7 +46,7 @@ AT_A_TIME: Final = 4
 UNAVAILABLE_S: Final = 120.0
 """A database that cannot be reached for this long is listed and left behind. That pauses nothing,
 since its next statement migrates it."""
-_POLL_S: Final = 0.2
+_POLL_S: Final = 0.25
 _RETRY_S: Final = 1.0
 _FIRST: Final = {"first": slice(0, 1), "ten": slice(1, 11)}
 
@@ -94,7 +95,7 @@ class Rollouts(Service):
         """Start the next step of each set that this node coordinates, until cancelled."""
         async with trio.open_nursery() as nursery:
             while True:
-                await trio.sleep(_POLL_S)
+                await trio.sleep_until(timeouts.next_poll(_POLL_S))
                 for app, migration_set in self._ours("rolling", "undoing"):
                     if (app, migration_set.match) not in self._running:
                         self._running.add((app, migration_set.match))

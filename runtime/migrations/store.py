@@ -26,7 +26,7 @@ from protocol.ids import DatabaseName
 from protocol.report.advice import Finding
 from runtime.channel.frames import MigrationSets, SetsLoaded
 from runtime.gateway.node_side.workers import GatewayHost
-from runtime.machine import randomness
+from runtime.machine import randomness, timeouts
 from runtime.network.peer_query import PeerQuery
 from runtime.requests.operations import Rejected
 from runtime.requests.problems import ApiError
@@ -83,7 +83,8 @@ class SetStore(Service):
             if others and trio.current_time() >= gossip_at:
                 gossip_at = trio.current_time() + GOSSIP_S
                 await self._compare.send([randomness.CURRENT.get().choice(others)], self._digest())
-            await trio.sleep(_POLL_S if self._source is None else GOSSIP_S / 4)
+            interval_s = _POLL_S if self._source is None else GOSSIP_S / 4
+            await trio.sleep_until(timeouts.next_poll(interval_s))
 
     def problems(self) -> list[Finding]:
         text = f"cannot read {SYSTEM_APP}/{DATABASE.name}, and may migrate no database"

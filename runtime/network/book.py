@@ -30,7 +30,8 @@ class AddressBook:
         self._me: Final = me
         self._reported: dict[str, tuple[str, ...]] = {}
         self._given: dict[str, tuple[str, ...]] = {}
-        self._unsaved = False
+        self.unsaved = False
+        """Whether the book has changed since :meth:`save`."""
         for text in bootstrap:
             address = parse(text)
             assert address is not None, "the settings have checked it"
@@ -60,7 +61,7 @@ class AddressBook:
                         if isinstance(address, str)
                     ],
                 )
-        self._unsaved = False
+        self.unsaved = False
 
     @property
     def bootstrap(self) -> frozenset[str]:
@@ -88,15 +89,13 @@ class AddressBook:
         if peer not in self._reported and len(self._reported) >= bounds.PEERS:
             return False
         self._reported[peer] = good
-        self._unsaved = True
+        self.unsaved = True
         return True
 
     def save(self) -> None:
-        """Save the book if it has changed. This blocks. A disk error is only a warning: the store
-        reports a bad disk first."""
-        if not self._unsaved:
-            return
-        self._unsaved = False
+        """Save the book. This blocks. A disk error is only a warning: the store reports a bad disk
+        first."""
+        self.unsaved = False
         try:
             write_atomic(self._path, json.dumps(self._reported, indent=1).encode())
         except OSError as error:

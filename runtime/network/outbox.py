@@ -33,7 +33,8 @@ class Outbox:
 
     async def get(self) -> Message:
         """Wait for the oldest message that is not stale. This is a checkpoint of trio."""
-        await trio.lowlevel.checkpoint()
+        if self._waiting:
+            await trio.lowlevel.checkpoint()
         while (message := self.ready(trio.current_time())) is None:
             self._arrived = trio.Event()
             await self._arrived.wait()

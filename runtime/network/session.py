@@ -22,7 +22,7 @@ from libp2p.tools.anyio_service import background_trio_service
 from multiaddr import Multiaddr
 
 from protocol.wire import codec
-from runtime.machine import threads
+from runtime.machine import threads, timeouts
 from runtime.network import bounds, direct, rpc
 from runtime.network.addresses import CannotListen, PeerAddress, numeric
 from runtime.network.admission import Slots
@@ -185,8 +185,9 @@ class Session:
             self._dial_missing()
             self._host.tidy()
             gossip.forget_deliveries()
-            await threads.run(self._book.save)
-            await trio.sleep(bounds.DIAL_INTERVAL)
+            if self._book.unsaved:
+                await threads.run(self._book.save)
+            await trio.sleep_until(timeouts.next_poll(bounds.DIAL_INTERVAL))
 
     def _dial_missing(self) -> None:
         connected, now = self._host.connected(), trio.current_time()

@@ -324,7 +324,7 @@ async def assemble(
         reserve=reserve,
         confine=means.walls.confine,
         secret=lambda: means.identity.keyring.current.key,
-        on_line=log_line,
+        on_line=log_line if settings.logging.level == "debug" else None,
         on_leader=leader_changed,
         on_usage=usage_changed,
         relay=relay,

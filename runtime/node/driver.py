@@ -142,10 +142,10 @@ class Driver:
         return batch
 
     async def _something(self) -> None:
-        # Let other tasks run even when inputs wait: a flood of inputs must not delay heartbeats or
-        # the reaping of children.
-        await trio.lowlevel.checkpoint()
         if self._waiting:
+            # Let other tasks run: a flood of inputs must not delay heartbeats or the reaping of
+            # children.
+            await trio.lowlevel.checkpoint()
             return
         self._arrived = trio.Event()
         deadline = self._engine.deadline

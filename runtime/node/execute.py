@@ -37,6 +37,7 @@ from runtime.machine.ports import Ports, PortsExhausted
 from runtime.machine.quota import AppLimits
 from runtime.node.driver import monotonic
 from runtime.rqlited import contents, sealed_files
+from runtime.rqlited.http import RqliteError
 from runtime.rqlited.outcomes import OriginMissing
 from runtime.rqlited.running import Run
 from runtime.rqlited.supervisor import Exit, Ready, StartSpec, Supervisor
@@ -151,19 +152,19 @@ class Executor:
         self._do: dict[type, Callable[[Any], object]] = {
             effects.Start: self._start,
             effects.CheckRestore: self._check_restore,
-            effects.ExtendWake: self._waking,
-            effects.Probe: self._probe,
+            effects.ExtendWake: partial(gateway.send, None),
+            effects.Probe: partial(processes.start_soon, self._probe),
             effects.Pause: self._pause,
             effects.Resume: self._resume,
             effects.LeaseGranted: partial(gateway.send, None),
-            effects.Campaign: partial(self._on_raft_port, self._campaign),
-            effects.CheckLeader: partial(self._on_raft_port, self._check_leader),
-            effects.CheckFollowers: partial(self._on_raft_port, self._check_followers),
-            effects.StepDown: partial(self._on_raft_port, self._step_down),
-            effects.Depose: partial(self._on_raft_port, self._depose),
-            effects.RemoveVoters: self._remove_voters,
-            effects.Snapshot: self._snapshot,
-            effects.Contents: self._contents,
+            effects.Campaign: partial(self._on_run, self._campaign),
+            effects.CheckLeader: partial(self._on_run, self._check_leader),
+            effects.CheckFollowers: partial(self._on_run, self._check_followers),
+            effects.StepDown: partial(self._on_run, self._step_down),
+            effects.Depose: partial(self._on_run, self._depose),
+            effects.RemoveVoters: partial(processes.start_soon, self._remove_voters),
+            effects.Snapshot: partial(processes.start_soon, self._snapshot),
+            effects.Contents: partial(self._on_run, self._read_contents),
             effects.Terminate: self._terminate,
             effects.RemoveReplica: self._remove_replica,
             effects.Archive: partial(processes.start_soon, self._archive),
@@ -388,13 +389,7 @@ class Executor:
             inputs.RestoreChecked(0, action.incarnation, action.requester, action.number, found)
         )
 
-    def _waking(self, action: effects.ExtendWake) -> None:
-        self._gateway.send(None, action)
-
-    def _probe(self, action: effects.Probe) -> None:
-        self._processes.start_soon(self._probe_rqlited, action)
-
-    async def _probe_rqlited(self, action: effects.Probe) -> None:
+    async def _probe(self, action: effects.Probe) -> None:
         seen = await self._supervisor.probe(
             action.incarnation,
             strong=action.strong,
@@ -424,9 +419,9 @@ class Executor:
         if (run := self._supervisor.started(action.incarnation, action.run)) is not None:
             run.usage.use()
 
-    def _on_raft_port(self, task: Callable[[Any, Run], Awaitable[object]], action: Any) -> None:
-        """Run an effect on a Raft port. If its run has ended, the engine is about to learn that,
-        and needs no outcome."""
+    def _on_run(self, task: Callable[[Any, Run], Awaitable[object]], action: Any) -> None:
+        """Begin an effect on a running rqlited. If its run has ended, the engine is about to learn
+        that, and needs no outcome."""
         if (run := self._supervisor.started(action.incarnation, action.run)) is not None:
             self._processes.start_soon(task, action, run)
 
@@ -461,20 +456,14 @@ class Executor:
         ):
             self._report(inputs.Deposed(0, action.incarnation, action.run))
 
-    def _remove_voters(self, action: effects.RemoveVoters) -> None:
-        self._processes.start_soon(self._remove, action)
-
-    async def _remove(self, action: effects.RemoveVoters) -> None:
+    async def _remove_voters(self, action: effects.RemoveVoters) -> None:
         done = await self._supervisor.remove_voters(
             action.incarnation, action.node_ids, REMOVAL_TIMEOUT
         )
         who = (action.incarnation, action.run, action.epoch)
         self._report(inputs.VotersRemoved(0, *who, done.ok, done.applied_index, done.error))
 
-    def _snapshot(self, action: effects.Snapshot) -> None:
-        self._processes.start_soon(self._fold, action)
-
-    async def _fold(self, action: effects.Snapshot) -> None:
+    async def _snapshot(self, action: effects.Snapshot) -> None:
         taken = await self._supervisor.snapshot(action.incarnation, SNAPSHOT_TIMEOUT)
         self._report(
             inputs.Snapshotted(
@@ -482,32 +471,24 @@ class Executor:
             )
         )
 
-    def _contents(self, action: effects.Contents) -> None:
-        self._processes.start_soon(self._read_contents, action)
-
-    async def _read_contents(self, action: effects.Contents) -> None:
-        async with self._supervisor.no_snapshot(action.incarnation):
-            await self._compare(action)
-
-    async def _compare(self, action: effects.Contents) -> None:
-        place = self._directories.replica(action.internal, action.incarnation)
-        # The engine has just probed. The index only grows, so if it is still the same afterwards,
-        # nothing was applied during the read.
-        before = self._supervisor.last_index(action.incarnation)
-        digest, detail = b"", before.error
-        if before.ok:
-            try:
+    async def _read_contents(self, action: effects.Contents, run: Run) -> None:
+        applied, digest, detail = 0, b"", ""
+        try:
+            # A snapshot moves pages from the WAL to the database file, so a digest taken meanwhile
+            # would match neither state.
+            async with run.snapshot_lock:
+                applied = await run.applied_index(PROBE_TIMEOUT)
                 digest = await threads.run(
-                    contents.digest, place, limiter=self._readers, abandon_on_cancel=True
+                    contents.digest, run.files, limiter=self._readers, abandon_on_cancel=True
                 )
-            except (contents.Unreadable, OSError) as error:
-                detail = str(error)
-                log.warning("replica not compared", database=action.internal, because=detail)
-            after = await self._supervisor.probe(action.incarnation, timeout=PROBE_TIMEOUT)
-            if digest and (not after.ok or after.applied_index != before.applied_index):
-                digest, detail = b"", "something was written meanwhile"
+                # The index only grows, so if it is still the same, nothing was applied meanwhile.
+                if await run.applied_index(PROBE_TIMEOUT) != applied:
+                    digest, detail = b"", "something was written meanwhile"
+        except (contents.Unreadable, RqliteError, OSError) as error:
+            digest, detail = b"", str(error)
+            log.warning("replica not compared", database=action.internal, because=detail)
         who = (action.incarnation, action.run)
-        self._report(inputs.ContentsRead(0, *who, before.applied_index, digest, detail))
+        self._report(inputs.ContentsRead(0, *who, applied, digest, detail))
 
     def _keep_copy(self, action: effects.KeepCopy) -> None:
         place = self._directories.replica(action.internal, action.incarnation)

@@ -16,6 +16,7 @@ from protocol.wire.records import Record
 from runtime.admin.raft_ports import RaftPorts
 from runtime.channel.frames import ShortOfDisk
 from runtime.gateway.node_side.workers import GatewayHost
+from runtime.machine import timeouts
 from runtime.machine.directories import Directories
 from runtime.machine.quota import AT_ITS_LIMIT, Quota
 from runtime.machine.reserve import DiskReserve
@@ -119,7 +120,7 @@ class Monitors(Service):
         state = self._state
         sent = ShortOfDisk()
         while True:
-            await trio.sleep(INTERVAL_S)
+            await trio.sleep_until(timeouts.next_poll(INTERVAL_S))
             turn = Turn(state, self._clock())
             groups = state.catalog.groups() if state.unhealthy else ()
             incarnations = frozenset(

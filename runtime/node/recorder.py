@@ -34,7 +34,7 @@ from protocol import recording
 from protocol.effects import Effects
 from protocol.inputs import Input
 from protocol.node import Node
-from runtime.machine import threads
+from runtime.machine import threads, timeouts
 from runtime.machine.clock import wall_ns
 from runtime.node.checkpoints import ForkedCheckpoint
 from runtime.node.driver import monotonic
@@ -260,7 +260,7 @@ class Recorder:
                 await trio.lowlevel.checkpoint()
             self._give()
             await threads.run(self._ring.drain, abandon_on_cancel=True)
-            await trio.sleep(FLUSH_EVERY)
+            await trio.sleep_until(timeouts.next_poll(FLUSH_EVERY))
 
     def _begin(self, *, follows: int) -> None:
         """Begin a segment with the engine's state as it is now."""

@@ -17,7 +17,7 @@ import itertools
 import os
 import re
 import subprocess
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable
 from contextlib import ExitStack, nullcontext, suppress
 from functools import partial
 from typing import Final
@@ -103,7 +103,6 @@ class ProcessConfig:
     binary: Binary
     directories: Directories
     timers: Timers
-    extra_environment: Mapping[str, str]
     reserve: DiskReserve
     long_log: int
     confine: bool
@@ -389,7 +388,7 @@ async def spawn(run: Run, config: ProcessConfig, stack: ExitStack) -> trio.abc.R
                 stdin=stdin,
                 stdout=subprocess.DEVNULL,
                 stderr=writing,
-                env=environment(config.extra_environment, files.temporary),
+                env=environment(files.temporary),
                 # Ctrl-C reaches only the node, which then stops its children in order.
                 start_new_session=True,
             )
@@ -518,6 +517,8 @@ async def _ready_state(run: Run) -> tuple[Store, int] | None:
     and None otherwise. It is ready when a strong read has passed. A joining member must also appear
     in the Raft configuration with its address, because it may lead its group before that is the
     case."""
+    if run.leader is None:
+        return None  # Raft has not started, so the read would fail.
     try:
         batches = await run.http.strong_read(_READ_TIMEOUT)
         store = await run.http.store(_READ_TIMEOUT)

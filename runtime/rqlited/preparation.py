@@ -16,7 +16,6 @@ from __future__ import annotations
 
 import os
 import shutil
-from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import ClassVar, Final, Literal
@@ -252,9 +251,9 @@ def _duration(seconds: float) -> str:
     return f"{max(1, round(seconds * 1000))}ms"
 
 
-def environment(extra: Mapping[str, str], temporary: Path | None = None) -> dict[str, str]:
-    """The environment of an rqlited: a few inherited variables, ``extra``
-    (GOMAXPROCS, GOMEMLIMIT), and the directory for its temporary files, which contain rows."""
+def environment(temporary: Path | None = None) -> dict[str, str]:
+    """The environment of an rqlited: a few inherited variables, and the directory for its temporary
+    files, which contain rows."""
     inherited = {name: os.environ[name] for name in _INHERITED if name in os.environ}
     where = {} if temporary is None else dict.fromkeys(("TMPDIR", "SQLITE_TMPDIR"), str(temporary))
-    return inherited | where | dict(extra)
+    return inherited | where

@@ -78,32 +78,27 @@ class _Backend:
     def __init__(self, name: str, route: Route) -> None:
         self.name = name
         self.port = route.port
-        self.accepting = _context(server=True, identity=route.identity)
-        self.connecting = _context(server=False, identity=route.identity)
+        self.context = _context(route.identity)
         self.used_at = 0.0
         self.awaited_by: set[_Connection] = set()
         """The connections on which a client waits for a handshake or a response."""
 
 
-def _context(*, server: bool, identity: str = "") -> ssl.SSLContext:
-    """A context that presents ``identity``, and requires the same certificate of the other side.
-    Without an identity, it completes no handshake."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if server else ssl.PROTOCOL_TLS_CLIENT)
-    context.minimum_version, context.verify_mode = ssl.TLSVersion.TLSv1_3, ssl.CERT_REQUIRED
-    if server:
-        # Issue no tickets, because a resumed session would skip the certificate.
-        context.num_tickets = 0
-    else:
-        # This side is on loopback. Some systems prefer P-384, which takes four times the CPU time.
-        context.set_ecdh_curve("prime256v1")
-    if identity:
-        descriptor = memory_files.create("identity")
-        try:
-            os.write(descriptor, identity.encode())
-            context.load_cert_chain(f"/proc/self/fd/{descriptor}")
-        finally:
-            os.close(descriptor)
-        context.load_verify_locations(cadata=identity[identity.index(ssl.PEM_HEADER) :])
+def _context(identity: str) -> ssl.SSLContext:
+    """Return a context that presents ``identity``, and requires the same certificate of the other
+    side. Loading it takes as long as a handshake, so it serves both handshakes of a connection.
+    That with the client takes only the identity from it, and its settings from ``Server._first``."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.minimum_version = ssl.TLSVersion.TLSv1_3
+    # This side is on loopback. Some systems prefer P-384, which takes four times the CPU time.
+    context.set_ecdh_curve("prime256v1")
+    descriptor = memory_files.create("identity")
+    try:
+        os.write(descriptor, identity.encode())
+        context.load_cert_chain(f"/proc/self/fd/{descriptor}")
+    finally:
+        os.close(descriptor)
+    context.load_verify_locations(cadata=identity[identity.index(ssl.PEM_HEADER) :])
     return context
 
 
@@ -150,9 +145,12 @@ class Server:
         self._pending = Pending()
         self._deadlines: dict[_Connection, float] = {}
         """The connections in their first two stages, oldest first."""
-        # OpenSSL keeps the verify mode of the context with which a handshake begins, whichever one
-        # the callback selects. So this one has to require a certificate too.
-        self._first = _context(server=True)
+        # OpenSSL keeps the settings of the context with which a handshake begins, whichever one the
+        # callback selects. This one has no identity, so it completes no handshake by itself.
+        self._first = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        self._first.minimum_version = ssl.TLSVersion.TLSv1_3
+        self._first.verify_mode = ssl.CERT_REQUIRED
+        self._first.num_tickets = 0  # A resumed session would skip the certificate.
         self._first.sni_callback = self._select  # pyright: ignore[reportAttributeAccessIssue]
         for source in (listener, channel):
             source.setblocking(False)
@@ -257,7 +255,7 @@ class Server:
         ClientHello, and sends the alert that is returned for an unknown name."""
         if (backend := self._backends.get(name or "")) is None:
             return ssl.ALERT_DESCRIPTION_UNRECOGNIZED_NAME
-        client.context, self._chosen[client] = backend.accepting, backend
+        client.context, self._chosen[client] = backend.context, backend
         return None
 
     def _add(
@@ -316,7 +314,7 @@ class Server:
             plain.setblocking(False)
             plain.connect_ex((LOOPBACK, backend.port))
             plain.getpeername()  # This raises an error unless the socket is connected.
-            self._add(connection, plain, backend.connecting, backend.name)
+            self._add(connection, plain, backend.context, backend.name)
 
     def _expire(self) -> None:
         now = time.monotonic()

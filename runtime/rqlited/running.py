@@ -101,15 +101,13 @@ class Run:
     joined: trio.Event = field(factory=trio.Event)
     stderr_tail: deque[str] = field(factory=lambda: deque[str](maxlen=_LINES))
     probe_lock: trio.Lock = field(factory=trio.Lock)
-    """Serializes probes, so that ``applied`` never goes back."""
+    """Serializes probes, so that their index never goes back."""
     snapshot_lock: trio.Lock = field(factory=trio.Lock)
     """Held during a snapshot, and by whoever needs the files to stay as they are."""
     sync_failure: verification.SyncFailed | None = None
     """A sync that has failed. Each later one fails alike, so that none removes the mark."""
     unsynced: bool = False
     """Whether this run has set the mark ``unsynced``, which :meth:`sync_snapshot` has to remove."""
-    applied: int | None = None
-    """The applied index that the last probe of its status saw."""
     known_committed: int = 0
     """The applied index that rqlited has last reported to the archiver. A reader of the history may
     have been given that position."""
@@ -192,7 +190,9 @@ class Run:
             try:
                 if strong:
                     await self.http.strong_read(_left(deadline))
-                store = self._paused_store() or await self.http.store(_left(deadline))
+                # Only a request shows that the process responds, but it would end a pause.
+                known = self._known_store() if self.paused and not self.quiet else None
+                store = known or await self.http.store(_left(deadline))
                 await self.sync_received()
             finally:
                 self.probe_lock.release()
@@ -200,28 +200,27 @@ class Run:
             return Probe(ok=False, error=f"an earlier probe still waits after {within:g} s")
         except (RqliteError, OSError) as error:
             return Probe(ok=False, error=str(error))
-        self.applied = store.fsm_index
         seen = store.fsm_index, store.leads, store.voters
         return Probe(True, *seen, "", self.files.bytes_to_copy, self.files.file_bytes)
 
-    def _paused_store(self) -> Store | None:
-        """Return the status of a paused process without a request, or None if it has to be asked.
+    def _known_store(self) -> Store | None:
+        """Return the status as of the last comparison with the log, or None if it is unknown.
 
-        Its whole log was compared with its file before the pause. That has shown whether the
-        members have changed since the last status, and which writes are applied. It cannot show
-        whether a strong read after them is, and a hibernation needs that index."""
+        The comparison has shown whether the members have changed since the last status, and which
+        writes are applied. It cannot show whether a strong read after them is, and a hibernation
+        needs that index. The whole log is compared before a pause."""
         store = self.http.last_store
-        if not self.paused or self.quiet or store is None:
+        if store is None or store.leader_id != self.leader:
             return None
-        if store.leader_id != self.leader or store.fsm_index < self.log_check.configured:
+        if store.fsm_index < self.log_check.configured:
             return None
         return evolve(store, fsm_index=max(store.fsm_index, self.log_check.applied))
 
     async def applied_index(self, within: float) -> int:
-        """Return the index of the last applied entry. A paused process is asked only if its log
-        ends with an entry that has left no trace in the file. Raises :class:`RqliteError`."""
+        """Return the index of the last applied entry. The process is asked only if the last entry
+        of its log is not known to be applied. Raises :class:`RqliteError`."""
         with suppress(OSError):
-            store = self._paused_store()
+            store = self._known_store()
             if store is not None and store.fsm_index == raft_log.end_of(self.files)[1]:
                 return store.fsm_index
         return (await self.http.store(within)).fsm_index
@@ -291,7 +290,7 @@ class Run:
                 raise RqliteError(because)
             in_doubt = False
             synced = await self.sync_snapshot()
-            store = await self.http.store(_left(deadline))
+            applied = await self.applied_index(_left(deadline))
             # An entry may have failed since the first check. Then nothing may use this snapshot.
             await self.verify(_left(deadline))
             await threads.run(verification.store_witness, self.files, synced)
@@ -305,7 +304,7 @@ class Run:
         if self.archiver is not None:
             with suppress(OSError):
                 self.archiver.after_snapshot(self)
-        return Snapshot(True, store.fsm_index)
+        return Snapshot(True, applied)
 
     def _store_evidence(self) -> None:
         """Store what exposes the next snapshot if it is torn, or has missed an entry."""

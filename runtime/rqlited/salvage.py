@@ -87,7 +87,7 @@ def _back_up(binary: Binary, spec: StartSpec, files: ReplicaFiles, file: Path) -
             command,
             stdout=log,
             stderr=log,
-            env=environment({}, files.temporary),
+            env=environment(files.temporary),
             cwd=files.path,
         )
         try:

@@ -5,8 +5,7 @@ returns exactly one :class:`Exit`, after its process is reaped."""
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
-from contextlib import AbstractAsyncContextManager, nullcontext
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Final
 
@@ -47,7 +46,6 @@ class Supervisor:
 
     - ``secret``: returns the cluster's current one, from which TLS identities are derived.
     - ``heartbeat_timeout``: Raft's, in seconds. By default Raft starts no election by itself.
-    - ``extra_environment``: GOMAXPROCS, GOMEMLIMIT and the like.
     - ``reserve``: of the disk that the processes write to.
     - ``long_log``: bytes of a write-ahead log that is due for a snapshot.
     - ``confine``: limit each process to its own directories (:mod:`runtime.rqlited.confinement`).
@@ -66,7 +64,6 @@ class Supervisor:
         *,
         secret: Callable[[], bytes],
         heartbeat_timeout: float = TEN_YEARS,
-        extra_environment: Mapping[str, str] | None = None,
         reserve: DiskReserve | None = None,
         long_log: int = LONG_LOG,
         confine: bool = False,
@@ -85,7 +82,6 @@ class Supervisor:
             binary=binary,
             directories=directories,
             timers=Timers(heartbeat_timeout),
-            extra_environment=extra_environment or {},
             reserve=self._reserve,
             long_log=long_log,
             confine=confine,
@@ -228,13 +224,6 @@ class Supervisor:
             return Probe(ok=False, error="not running")
         return await current.probe(strong=strong, within=timeout)
 
-    def last_index(self, incarnation: str) -> Probe:
-        """The applied index that the last probe saw, without a new request."""
-        current = self._runs.get(incarnation)
-        if current is None or current.applied is None:
-            return Probe(ok=False, error="not running, or not probed yet")
-        return Probe(ok=True, applied_index=current.applied)
-
     def started(self, incarnation: str, run: int) -> Run | None:
         """Return this run if it is the current one, and has a process."""
         current = self._runs.get(incarnation)
@@ -289,13 +278,6 @@ class Supervisor:
             current.abort("disk", need)
             return Snapshot(ok=False, error=need)
         return await current.snapshot(timeout)
-
-    def no_snapshot(self, incarnation: str) -> AbstractAsyncContextManager[object]:
-        """Return a context manager that waits for a snapshot in progress, and keeps others from
-        beginning. A snapshot moves pages from the WAL to the database file, so a digest taken
-        meanwhile would match neither state."""
-        current = self._runs.get(incarnation)
-        return nullcontext() if current is None else current.snapshot_lock
 
     def keep_quiet(self, incarnation: str, *, quiet: bool) -> None:
         """Record that this database's gate has closed for a hibernation (``quiet``), or has opened

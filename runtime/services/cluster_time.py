@@ -24,6 +24,7 @@ from protocol.cluster.known_nodes import majority
 from protocol.inputs import Input
 from protocol.report.advice import Finding
 from protocol.state.node import NodeState
+from runtime.machine import timeouts
 from runtime.machine.clock import Clock, Estimate
 from runtime.network.network import Network
 from runtime.network.peer_query import PeerQuery
@@ -145,7 +146,7 @@ class ClusterTime(Service):
             pause = min(2 * pause, INTERVAL_S)
             while trio.current_time() < due:
                 self._wakeup = trio.Event()
-                with trio.move_on_after(_POLL_S):
+                with trio.move_on_at(timeouts.next_poll(_POLL_S)):
                     await self._wakeup.wait()
                 if trio.current_time() >= awaited_until:
                     self._set(self._clock.estimate._replace(awaited=False))

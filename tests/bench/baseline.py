@@ -194,7 +194,7 @@ def _spawn(baseline: Baseline, member: int, *, found: bool) -> subprocess.Popen[
         stdin=subprocess.DEVNULL,
         stdout=subprocess.DEVNULL,
         stderr=subprocess.PIPE,
-        env=environment({}),
+        env=environment(),
         start_new_session=True,
     )
 

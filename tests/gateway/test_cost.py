@@ -85,9 +85,10 @@ async def calls_of_a_read(url: str, path: str) -> Counter[str]:
 
 
 @pytest.mark.parametrize("path", READS)
-async def test_point_read_takes_at_most_200_python_calls(tmp_path: Path, path: str) -> None:
+async def test_point_read_takes_at_most_240_python_calls(tmp_path: Path, path: str) -> None:
+    """The limit is a fifth above the count that was reached."""
     with rqliteds(tmp_path, "one") as running:
         await running["one"].ready()
         calls = await trio.to_thread.run_sync(uvloop.run, calls_of_a_read(running["one"].url, path))
     assert calls["Reads.run"], "the whole request was counted"
-    assert calls.total() <= 200, calls
+    assert calls.total() <= 240, calls

@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 import trio
 from attrs import evolve
+from trio.testing import MockClock
 
 from protocol.wire.records import (
     Bookmark,
@@ -270,7 +271,7 @@ async def test_H3_a_time_in_a_gap_is_not_answered_with_an_earlier_state(cluster:
 async def test_time_resolves_to_a_checkpoint_within_the_oldest_idle_range(cluster: Cluster) -> None:
     place = cluster.places["a"]
     place.archive(1)
-    place.own.file(Segment(ID, 1, 53, 53, "checkpoint", START + 52 * HOUR)).touch()
+    place.own.file(Segment(ID, 1, 53, 53, "checkpoint", START + 52 * HOUR, id="a" * 32)).touch()
     segments.write_entries(place.own.path, ID, 1, 52, 54, [])
     assert await place.histories.resolve(ID, time=START + 60 * HOUR) == Position(1, 53)
     with pytest.raises(Gap, match="no longer kept"):
@@ -344,6 +345,23 @@ async def test_history_that_exceeds_the_limit_of_its_application_is_shortened(
         assert a.own.timeline().oldest() == Position(1, oldest)
     assert await a.rows(39) == [39]
     assert ["shop holds as much" in problem.summary for problem in retention.problems()] == [True]
+
+
+async def test_sweep_that_takes_long_does_not_delay_making_room(
+    cluster: Cluster, autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    retention, made_room = cluster.places["a"].histories.retention, trio.Event()
+
+    async def make_room() -> None:
+        made_room.set()
+
+    monkeypatch.setattr(retention, "sweep", trio.sleep_forever)
+    monkeypatch.setattr(retention, "make_room", make_room)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(retention.run)
+        with trio.fail_after(60):
+            await made_room.wait()
+        nursery.cancel_scope.cancel()
 
 
 async def test_sweep_deletes_only_old_histories_that_no_database_can_claim(

@@ -19,7 +19,7 @@ vars(os).pop("memfd_create", None)
 from runtime.rqlited import relay_server, tls
 identity = tls.derive(bytes(32), "one", 1).decode()
 relay_server.confine(range(1, 2))
-relay_server._context(server=True, identity=identity)
+relay_server._context(identity)
 """
 
 

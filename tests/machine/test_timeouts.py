@@ -37,6 +37,14 @@ async def test_timeout_of_a_node_that_always_lags_expires_later(autojump_clock: 
     assert iterations == pytest.approx(timeouts.MOST_STRETCH * 5 / timeouts.TICK_S, abs=1)
 
 
+async def test_polls_fall_together_whenever_they_have_begun(autojump_clock: MockClock) -> None:
+    due = set[float]()
+    for began in (10.0, 10.01, 10.12):
+        await trio.sleep_until(began)
+        due |= {timeouts.next_poll(0.25), timeouts.next_poll(1)}
+    assert due == {10.25, 11}
+
+
 async def lag_by(late_s: float, clock: MockClock) -> None:
     """Make the next tick this late."""
     timeouts.now()

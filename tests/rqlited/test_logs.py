@@ -26,7 +26,7 @@ async def test_no_snapshot_begins_while_the_files_are_being_compared(tmp_path: P
         run = await w.start("bootstrap")
         await run.grow(3 * LONG)
         (running,), monitor = w.supervisor.running(), LogMonitor(w.supervisor)
-        async with w.supervisor.no_snapshot(running.spec.incarnation):
+        async with running.snapshot_lock:
             await monitor.check()
             assert not running.files.wal_empty
         await monitor.check()

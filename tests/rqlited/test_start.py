@@ -230,9 +230,8 @@ def test_R36_secrets_of_the_node_are_not_in_the_environment_of_rqlited(
 ) -> None:
     monkeypatch.setenv("TORPOR_API_KEY", "secret")
     monkeypatch.setenv("PATH", "/bin")
-    assert environment({"GOMAXPROCS": "1"})["GOMAXPROCS"] == "1"
-    assert environment({})["PATH"] == "/bin"
-    assert "TORPOR_API_KEY" not in environment({})
+    assert environment()["PATH"] == "/bin"
+    assert "TORPOR_API_KEY" not in environment()
 
 
 def test_replica_name_that_escapes_the_data_directory_is_rejected(tmp_path: Path) -> None:

@@ -314,6 +314,12 @@ class Life:
         await self._pass(1.1)
         await self._pass(0)
 
+    async def send(self, node: int, route: str, **fields: Any) -> None:
+        """Send one POST request, and wait for its aftermath, such as a pause. Nothing is checked,
+        so that this step costs no more than its request."""
+        await self._insist(node, f"POST {route}", **fields)
+        await trio.sleep(1.5)
+
     async def vacuum(self, tenant: int, node: int) -> None:
         chosen = self._tenant(tenant)
         await self._insist(node, "POST database/exec", database=chosen.name, sql="VACUUM")

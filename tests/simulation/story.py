@@ -65,7 +65,7 @@ class Story:
         """A digest of all that has happened so far, with its times."""
         return self._digest.hexdigest()[:16]
 
-    def play(self, name: str, **arguments: Any) -> None:
+    def play(self, name: str, /, **arguments: Any) -> None:
         """Run a method of :class:`Life`, and raise what it raises."""
         self.steps.append(step := (name, arguments))
         self._steps.put(step)

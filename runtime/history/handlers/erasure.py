@@ -19,7 +19,7 @@ from runtime.history.errors import HistoryError
 from runtime.history.handlers.dropped import STAGED_FOR, Dropped, latest, origins_of
 from runtime.history.handlers.origins import internal_of
 from runtime.history.service import Histories
-from runtime.machine import clock, randomness, state_files, threads, uploads
+from runtime.machine import clock, randomness, state_files, threads, timeouts, uploads
 from runtime.machine.directories import Directories
 from runtime.network.peer_query import PeerQuery
 from runtime.requests.operations import OneDatabase, Rejected
@@ -124,7 +124,7 @@ class Erasures(Service):
         """Repeat each order until all nodes have confirmed it, and then forget it. Runs until
         cancelled."""
         while True:
-            await trio.sleep(_REPEAT_S)
+            await trio.sleep_until(timeouts.next_poll(_REPEAT_S))
             for order in [] if self._state.syncing else [*self._orders.values()]:
                 if not await self._push(order):
                     del self._orders[order.id]

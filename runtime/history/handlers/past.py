@@ -32,7 +32,7 @@ from runtime.history import errors, operations, search
 from runtime.history.handlers.reconfiguration import restore
 from runtime.history.operations import NOW
 from runtime.history.service import Histories
-from runtime.machine import clock, randomness, threads
+from runtime.machine import clock, randomness, threads, timeouts
 from runtime.machine.directories import matching
 from runtime.network.peer_query import WITHIN, PeerQuery
 from runtime.requests.operations import PAGE, Identity, Named, Rejected, RowCounts
@@ -282,7 +282,7 @@ class Past(Service):
         await threads.run(shutil.rmtree, self._directory, True)
         async with trio.open_nursery() as nursery:
             while True:
-                await trio.sleep(_TICK_S)
+                await trio.sleep_until(timeouts.next_poll(_TICK_S))
                 for record in self._expired():
                     self._expiring.add(record.incarnation)
                     nursery.start_soon(self._drop, record)

@@ -19,7 +19,7 @@ import structlog
 import trio
 
 from protocol.cluster.placement import BYTES_PER_REPLICA
-from runtime.machine import processes
+from runtime.machine import processes, timeouts
 from runtime.machine.reserve import DiskReserve
 from runtime.rqlited.running import Run
 from runtime.rqlited.supervisor import Supervisor
@@ -65,7 +65,7 @@ class BoundsMonitor:
     async def run(self) -> None:
         while True:
             self.check()
-            await trio.sleep(INTERVAL_S)
+            await trio.sleep_until(timeouts.next_poll(INTERVAL_S))
 
     def check(self) -> None:
         shortage = self._reserve.shortage()

@@ -17,7 +17,7 @@ from typing import Final
 
 import trio
 
-from runtime.machine import threads
+from runtime.machine import threads, timeouts
 from runtime.machine.directories import ReplicaFiles, WalState
 from runtime.pages import outer
 from runtime.pages.wal_view import FilesReplaced, ViewLost
@@ -54,14 +54,14 @@ class DamageMonitor:
             # A large snapshot takes long to verify, which must not delay the other checks.
             nursery.start_soon(self._verify_snapshots)
             while True:
-                with trio.move_on_after(INTERVAL_S):
+                with trio.move_on_at(timeouts.next_poll(INTERVAL_S)):
                     await self._due.wait()
                 self._due = trio.Event()
                 await self.check()
 
     async def _verify_snapshots(self) -> None:
         while True:
-            await trio.sleep(INTERVAL_S)
+            await trio.sleep_until(timeouts.next_poll(INTERVAL_S))
             await visit(self._supervisor.running(), _verify_snapshot, at_once=1)
 
     async def check(self) -> None:
@@ -73,13 +73,14 @@ class DamageMonitor:
         if not run.is_serving:
             return
         state = run.wal_state
-        unchanged = run in self._intact and state == self._intact[run]
         # A replica is paused only once it has applied its log.
-        if unchanged and (run.paused or run.has_applied_log()):
+        has_applied_log = run.paused or run.has_applied_log()
+        if has_applied_log and run in self._intact and state == self._intact[run]:
             return
         self._intact.pop(run, None)
         try:
-            await run.verify()
+            if not has_applied_log:
+                await run.verify()
             await threads.run(_read, run.files, abandon_on_cancel=True)
         except (OSError, FilesReplaced, ViewLost):
             pass  # The next check tries again.

@@ -35,7 +35,7 @@ class DeletedFilesMonitor:
 
     async def run(self) -> None:
         while True:
-            await trio.sleep(timeouts.stretched(INTERVAL_S))
+            await trio.sleep_until(timeouts.next_poll(timeouts.stretched(INTERVAL_S)))
             earlier, self._checks = self._checks, {}
             await visit(self._supervisor.running(), partial(self._check, earlier), at_once=1)
 

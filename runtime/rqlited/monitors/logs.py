@@ -17,6 +17,7 @@ from typing import Final
 import structlog
 import trio
 
+from runtime.machine import timeouts
 from runtime.machine.directories import ReplicaFiles
 from runtime.rqlited import raft_log
 from runtime.rqlited.monitors.pacing import visit
@@ -57,7 +58,7 @@ class LogMonitor:
 
     async def run(self) -> None:
         while True:
-            await trio.sleep(INTERVAL_S)
+            await trio.sleep_until(timeouts.next_poll(INTERVAL_S))
             await self.check()
 
     async def check(self) -> None:

@@ -12,7 +12,7 @@ from typing import Final
 
 import trio
 
-from runtime.machine import confined_start
+from runtime.machine import confined_start, timeouts
 from runtime.rqlited import confinement
 from runtime.rqlited.binary import Binary
 from runtime.rqlited.supervisor import Supervisor
@@ -44,7 +44,7 @@ class ProgramMonitor:
     async def run(self) -> None:
         """Test the program whenever a test is due, until cancelled."""
         while True:
-            await trio.sleep(INTERVAL_S)
+            await trio.sleep_until(timeouts.next_poll(INTERVAL_S))
             before, self._checked = self._checked, self._fingerprint()
             if self._error or self._checked != before:
                 before_error, self._error = self._error, await self._try()

@@ -43,8 +43,10 @@ STEP_PAGES: Final = 256
 STEP_PAUSE_S: Final = 0.25
 """The pause after each step, which limits a node to 4 MiB of database per second."""
 _POLL_S: Final = 5.0
-_POLL_PER_REPLICA_S: Final = 0.05
-"""A node with many replicas searches less often for those that are due."""
+_POLL_PER_REPLICA_S: Final = 0.5
+_LONGEST_POLL_S: Final = 3600.0
+"""A node with many replicas searches less often for those that are due. A search takes up to a
+millisecond for each."""
 
 log = structlog.stdlib.get_logger("rqlited")
 
@@ -73,8 +75,9 @@ class ScrubMonitor:
 
     async def run(self) -> None:
         while True:
-            await trio.sleep(max(_POLL_S, _POLL_PER_REPLICA_S * len(self._replicas)))
+            await trio.sleep(_POLL_S)
             await self.check()
+            await trio.sleep(min(_POLL_PER_REPLICA_S * len(self._replicas), _LONGEST_POLL_S))
 
     async def check(self) -> None:
         """Scrub each replica that is due, for as long as it hibernates."""

@@ -15,7 +15,7 @@ import trio
 
 from protocol.state.replica import Replica
 from protocol.wire.records import Record
-from runtime.machine import threads
+from runtime.machine import threads, timeouts
 from runtime.machine.directories import Directories, ReplicaFiles, WalState
 from runtime.machine.quota import Full, Quota
 from runtime.pages import layout, outer
@@ -82,7 +82,7 @@ class SizeMonitor:
     async def run(self) -> None:
         while True:
             await self.check()
-            await trio.sleep(INTERVAL_S)
+            await trio.sleep_until(timeouts.next_poll(INTERVAL_S))
 
     async def check(self) -> None:
         running = {
