@@ -325,7 +325,7 @@ class Snapshot:
 @frozen
 class Contents:
     """Compute a digest of the replica's data. Replicas with equal data have equal digests. →
-    ContentsRead, always."""
+    ContentsRead, unless the run has ended."""
 
     internal: str
     incarnation: str

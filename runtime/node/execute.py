@@ -2,7 +2,7 @@
 
 The effects of one step begin in the order that :mod:`protocol.effects` gives, and none waits for
 the outcome of the one before. Every outcome returns to the engine as an input, exactly once,
-whatever happened. Nothing is decided here.
+unless its run has ended before the effect begins. Nothing is decided here.
 
 Each start of an rqlited is one task that ends with exactly one ProcessExited; probes and snapshots
 are tasks that always report. All actions and outcomes are also logged at level ``debug``: the

@@ -87,7 +87,7 @@ class _Backend:
 def _context(identity: str) -> ssl.SSLContext:
     """Return a context that presents ``identity``, and requires the same certificate of the other
     side. Loading it takes as long as a handshake, so it serves both handshakes of a connection.
-    That with the client takes only the identity from it, and its settings from ``Server._first``."""
+    That with the client takes only the identity from it, and keeps its other settings."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     # This side is on loopback. Some systems prefer P-384, which takes four times the CPU time.

@@ -73,7 +73,6 @@ def test_each_operation_stays_within_its_counts(monkeypatch: pytest.MonkeyPatch)
     for seed in SEEDS:
         with closing(Story(Options(seed))) as story:
             story.play("begin")
-            assert not counts["leader checks"], "the search for a new leader has made it suspect"
             for node, (operation, request) in product(NODES, OPERATIONS.items()):
                 counts.clear()
                 story.play("send", node=node, **request)

@@ -275,9 +275,7 @@ class Router:
                 return _certain(call, result) if call.doubt.exists else result
             except Retry as retry:
                 problem = retry.problem
-                # A search for the leader reaches followers too. With `awake`, another member has
-                # had this call before, and reports the leader if that is needed.
-                if permit is not None and not (call.awake and problem.type == "not-leading"):
+                if permit is not None:
                     self._suspicion.report(permit.incarnation)
             finally:
                 if slot is not None:

@@ -73,13 +73,13 @@ class DamageMonitor:
         if not run.is_serving:
             return
         state = run.wal_state
+        unchanged = run in self._intact and state == self._intact[run]
         # A replica is paused only once it has applied its log.
-        has_applied_log = run.paused or run.has_applied_log()
-        if has_applied_log and run in self._intact and state == self._intact[run]:
+        if unchanged and (run.paused or run.has_applied_log()):
             return
         self._intact.pop(run, None)
         try:
-            if not has_applied_log:
+            if not run.paused:
                 await run.verify()
             await threads.run(_read, run.files, abandon_on_cancel=True)
         except (OSError, FilesReplaced, ViewLost):

@@ -9,7 +9,7 @@ Damage marks the snapshot as suspect, and wakes the database. That start replace
 (:mod:`runtime.rqlited.verification`), and builds a new database file.
 
 A replica that an earlier release has left has no witness. Reads do not start it, so the scrub
-compares it with its history at once, before the writes that it may lack expire from there.
+compares it with its history at its next search, before the writes that it may lack expire.
 
 The progress is stored beside each replica, in :attr:`ReplicaFiles.scrubbed`, and the replica that
 has waited longest comes first. So neither a wake nor a restart of the node makes a scrub begin
