@@ -377,6 +377,8 @@ class Run:
             for name in self.expected:
                 nursery.start_soon(check, name)
         await self._check_cluster()
+        # The database may have been evicted meanwhile, and could not wake from a bucket that hangs.
+        await self.write(BUSY)
         await self.fall_behind(BUSY)
         self.bucket.heal()
         await self.until_backed_up()
