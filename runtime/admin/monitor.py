@@ -150,7 +150,7 @@ class Monitor(Service):
         because the name of a dead machine is the one that an operator needs most."""
         queried: dict[str, str] = {}
         while True:
-            await trio.sleep_until(timeouts.next_poll(POLL_S))
+            await timeouts.sleep_until_poll(POLL_S)
             live = self._node.live()
             new = {
                 peer: view.process

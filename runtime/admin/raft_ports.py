@@ -60,7 +60,7 @@ class RaftPorts:
         """Check the other nodes' ports until cancelled."""
         while True:
             await self.check()
-            await trio.sleep_until(timeouts.next_poll(POLL_S))
+            await timeouts.sleep_until_poll(POLL_S)
 
     async def check(self) -> None:
         peers = self._peers()

@@ -400,10 +400,10 @@ class Rotation(Service):
         one, the coordinator does this. Databases that run with two secrets come
         first, since their members cannot reach each other."""
         while True:
-            await trio.sleep_until(timeouts.next_poll(_POLL_S / 4))
+            await timeouts.sleep_until_poll(_POLL_S / 4)
             if not self._supervisor.outdated():
                 self._tried.clear()
-                await trio.sleep_until(timeouts.next_poll(_POLL_S))
+                await timeouts.sleep_until_poll(_POLL_S)
                 continue
             await self._exchange(self._node.live())
             own = [

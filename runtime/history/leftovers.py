@@ -107,7 +107,7 @@ class Leftovers(Service):
         until cancelled."""
         seen, due = (-1, -1), 0.0
         while True:
-            await trio.sleep_until(timeouts.next_poll(_POLL_S))
+            await timeouts.sleep_until_poll(_POLL_S)
             changes = self.directories.moves, self.dropped.changes
             relief = bool(self._aside) and self.reserve.spare() < self.reserve.wanted
             if self.node.state.syncing or (

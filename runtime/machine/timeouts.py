@@ -99,6 +99,11 @@ def next_poll(interval_s: float) -> float:
     return (round(trio.current_time() / interval_s) + 1) * interval_s
 
 
+async def sleep_until_poll(interval_s: float) -> None:
+    """Sleep until :func:`next_poll`."""
+    await trio.sleep_until(next_poll(interval_s))
+
+
 async def give_way() -> None:
     """Let clients go first. Call this before each step of a sweep over all databases, which can
     take half of the node's time for minutes. It still advances on a node that always lags."""

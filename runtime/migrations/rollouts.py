@@ -95,7 +95,7 @@ class Rollouts(Service):
         """Start the next step of each set that this node coordinates, until cancelled."""
         async with trio.open_nursery() as nursery:
             while True:
-                await trio.sleep_until(timeouts.next_poll(_POLL_S))
+                await timeouts.sleep_until_poll(_POLL_S)
                 for app, migration_set in self._ours("rolling", "undoing"):
                     if (app, migration_set.match) not in self._running:
                         self._running.add((app, migration_set.match))

@@ -84,7 +84,7 @@ class SetStore(Service):
                 gossip_at = trio.current_time() + GOSSIP_S
                 await self._compare.send([randomness.CURRENT.get().choice(others)], self._digest())
             interval_s = _POLL_S if self._source is None else GOSSIP_S / 4
-            await trio.sleep_until(timeouts.next_poll(interval_s))
+            await timeouts.sleep_until_poll(interval_s)
 
     def problems(self) -> list[Finding]:
         text = f"cannot read {SYSTEM_APP}/{DATABASE.name}, and may migrate no database"

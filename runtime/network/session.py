@@ -187,7 +187,7 @@ class Session:
             gossip.forget_deliveries()
             if self._book.unsaved:
                 await threads.run(self._book.save)
-            await trio.sleep_until(timeouts.next_poll(bounds.DIAL_INTERVAL))
+            await timeouts.sleep_until_poll(bounds.DIAL_INTERVAL)
 
     def _dial_missing(self) -> None:
         connected, now = self._host.connected(), trio.current_time()

@@ -120,7 +120,7 @@ class Monitors(Service):
         state = self._state
         sent = ShortOfDisk()
         while True:
-            await trio.sleep_until(timeouts.next_poll(INTERVAL_S))
+            await timeouts.sleep_until_poll(INTERVAL_S)
             turn = Turn(state, self._clock())
             groups = state.catalog.groups() if state.unhealthy else ()
             incarnations = frozenset(

@@ -260,7 +260,7 @@ class Recorder:
                 await trio.lowlevel.checkpoint()
             self._give()
             await threads.run(self._ring.drain, abandon_on_cancel=True)
-            await trio.sleep_until(timeouts.next_poll(FLUSH_EVERY))
+            await timeouts.sleep_until_poll(FLUSH_EVERY)
 
     def _begin(self, *, follows: int) -> None:
         """Begin a segment with the engine's state as it is now."""

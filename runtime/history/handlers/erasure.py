@@ -124,7 +124,7 @@ class Erasures(Service):
         """Repeat each order until all nodes have confirmed it, and then forget it. Runs until
         cancelled."""
         while True:
-            await trio.sleep_until(timeouts.next_poll(_REPEAT_S))
+            await timeouts.sleep_until_poll(_REPEAT_S)
             for order in [] if self._state.syncing else [*self._orders.values()]:
                 if not await self._push(order):
                     del self._orders[order.id]

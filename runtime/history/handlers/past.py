@@ -282,7 +282,7 @@ class Past(Service):
         await threads.run(shutil.rmtree, self._directory, True)
         async with trio.open_nursery() as nursery:
             while True:
-                await trio.sleep_until(timeouts.next_poll(_TICK_S))
+                await timeouts.sleep_until_poll(_TICK_S)
                 for record in self._expired():
                     self._expiring.add(record.incarnation)
                     nursery.start_soon(self._drop, record)

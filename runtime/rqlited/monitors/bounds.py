@@ -16,7 +16,6 @@ from collections.abc import Callable
 from typing import Final
 
 import structlog
-import trio
 
 from protocol.cluster.placement import BYTES_PER_REPLICA
 from runtime.machine import processes, timeouts
@@ -65,7 +64,7 @@ class BoundsMonitor:
     async def run(self) -> None:
         while True:
             self.check()
-            await trio.sleep_until(timeouts.next_poll(INTERVAL_S))
+            await timeouts.sleep_until_poll(INTERVAL_S)
 
     def check(self) -> None:
         shortage = self._reserve.shortage()

@@ -61,7 +61,7 @@ class DamageMonitor:
 
     async def _verify_snapshots(self) -> None:
         while True:
-            await trio.sleep_until(timeouts.next_poll(INTERVAL_S))
+            await timeouts.sleep_until_poll(INTERVAL_S)
             await visit(self._supervisor.running(), _verify_snapshot, at_once=1)
 
     async def check(self) -> None:

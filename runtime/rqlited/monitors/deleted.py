@@ -10,7 +10,6 @@ from functools import partial
 from typing import Final
 
 import structlog
-import trio
 
 from runtime.machine import timeouts
 from runtime.machine.directories import ReplicaFiles
@@ -35,7 +34,7 @@ class DeletedFilesMonitor:
 
     async def run(self) -> None:
         while True:
-            await trio.sleep_until(timeouts.next_poll(timeouts.stretched(INTERVAL_S)))
+            await timeouts.sleep_until_poll(timeouts.stretched(INTERVAL_S))
             earlier, self._checks = self._checks, {}
             await visit(self._supervisor.running(), partial(self._check, earlier), at_once=1)
 

@@ -58,7 +58,7 @@ class LogMonitor:
 
     async def run(self) -> None:
         while True:
-            await trio.sleep_until(timeouts.next_poll(INTERVAL_S))
+            await timeouts.sleep_until_poll(INTERVAL_S)
             await self.check()
 
     async def check(self) -> None:

@@ -44,7 +44,7 @@ class ProgramMonitor:
     async def run(self) -> None:
         """Test the program whenever a test is due, until cancelled."""
         while True:
-            await trio.sleep_until(timeouts.next_poll(INTERVAL_S))
+            await timeouts.sleep_until_poll(INTERVAL_S)
             before, self._checked = self._checked, self._fingerprint()
             if self._error or self._checked != before:
                 before_error, self._error = self._error, await self._try()

@@ -11,8 +11,6 @@ from collections.abc import Callable, Mapping
 from itertools import islice
 from typing import Final
 
-import trio
-
 from protocol.state.replica import Replica
 from protocol.wire.records import Record
 from runtime.machine import threads, timeouts
@@ -82,7 +80,7 @@ class SizeMonitor:
     async def run(self) -> None:
         while True:
             await self.check()
-            await trio.sleep_until(timeouts.next_poll(INTERVAL_S))
+            await timeouts.sleep_until_poll(INTERVAL_S)
 
     async def check(self) -> None:
         running = {

@@ -46,7 +46,7 @@ class StallMonitor:
     async def run(self) -> None:
         while True:
             await self.check()
-            await trio.sleep_until(timeouts.next_poll(timeouts.stretched(INTERVAL_S)))
+            await timeouts.sleep_until_poll(timeouts.stretched(INTERVAL_S))
 
     def found(self) -> dict[str, Stall]:
         """Return the stalled processes, by incarnation."""
