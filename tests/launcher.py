@@ -41,7 +41,6 @@ import trio
 from attrs import define, field, frozen
 
 from protocol.limits import REPLICA_COUNTS
-from runtime.gateway.callers.key_ring import new_key
 from runtime.history import replay
 from runtime.machine.loading import same_release
 from runtime.network import identity
@@ -56,6 +55,7 @@ from runtime.spawned.node import (
     spawn,
     write_settings,
 )
+from runtime.trust.key_ring import new_key
 from sim.replay import Replay, files
 from tests.fork_server import fork
 from tests.harness import network
@@ -488,7 +488,7 @@ async def _check_nothing_is_left(node: Node) -> None:
 
 
 def _ends_by_itself(command_line: str) -> bool:
-    return replay.__name__ in command_line or "runtime.programs.sql_sandbox" in command_line
+    return replay.__name__ in command_line or "runtime.sandbox.sql_sandbox" in command_line
 
 
 def check_recording(node: Node) -> None:

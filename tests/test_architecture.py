@@ -50,7 +50,8 @@ DESCRIBE = {"sys", "textwrap"}
 it."""
 
 NAMELESS = re.compile(r"utils?|helpers?|managers?|base|common|misc")
-NAMED_BY_DJANGO = ROOT / "runtime" / "client" / "torpor" / "django" / "base.py"
+CLIENT = ROOT / "runtime" / "client"
+NAMED_BY_DJANGO = CLIENT / "torpor" / "django" / "base.py"
 """Django looks for a file of this name."""
 
 
@@ -190,8 +191,21 @@ def test_every_module_has_a_descriptive_name_and_a_docstring(path: Path) -> None
     assert ast.get_docstring(ast.parse(text)), f"{path.name} does not say what it keeps"
 
 
+def test_each_folder_has_a_map_that_names_its_modules() -> None:
+    """The client is left out, because its docstrings are written for its users."""
+    missing = []
+    for path in modules(*PACKAGES):
+        entry = path.parent if path.name == "__init__.py" else path
+        folder_map = entry.with_name("__init__.py")
+        if path.is_relative_to(CLIENT) or entry.stem == "__main__" or not folder_map.exists():
+            continue
+        if not re.search(rf"[`./]{entry.stem}(\.py|/)?`", folder_map.read_text(encoding="utf-8")):
+            missing.append(str(entry.relative_to(ROOT)))
+    assert missing == []
+
+
 DECOMPRESSING = {
-    "runtime/encoding/compression.py",
+    "runtime/pages/compression.py",
     "protocol/recording.py",  # has its own limit, since the engine imports nothing of ours
     "runtime/cli/importing/sources.py",  # unpacks the user's own file to the user's disk
 }

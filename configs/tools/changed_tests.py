@@ -22,7 +22,7 @@ TESTED_IN: Final = {
     "protocol": ("protocol", "sim"),
     "sim": ("sim",),
     "runtime/channel": ("gateway",),
-    "runtime/programs": ("migrations", "sql"),
+    "runtime/sandbox": ("sandbox", "migrations", "sql"),
     "runtime/scans": ("fleet", "migrations"),
     "runtime/trust": ("gateway",),
     "configs/corpus": ("sim",),

@@ -6,6 +6,7 @@ Start with ``operations``, which declares what they can do. ``feature`` adds the
   gateway, and notes each change in :mod:`runtime.services.audit`. :mod:`torpor.cli.rpc` is
   the client of that socket.
 - ``databases``, ``applications`` and ``nodes`` have the handlers for those subjects.
+- ``tenants`` names the databases that use their whole share of a node, and cancels their work.
 - ``redundancy`` checks whether a node can be stopped.
 - ``rotation`` replaces the cluster secret while the cluster serves.
 - ``monitor`` collects the view of the whole cluster, and ``status`` turns it into the JSON of

@@ -11,13 +11,13 @@ from protocol.inputs import CreateKey, RevokeKey, SetLimits
 from protocol.report import views
 from protocol.wire.records import UNSET, ApiKey, LimitKind
 from runtime.admin import operations, status
-from runtime.gateway.callers.key_ring import id_of, new_key
 from runtime.machine import clock
 from runtime.requests.operations import Changed, Identity, OfApp, Rejected
 from runtime.requests.rates import Rates
 from runtime.services.local_node import LocalNode
 from runtime.services.service import Page, Request, Service, handles
 from runtime.sql.sets import SYSTEM_APP
+from runtime.trust.key_ring import id_of, new_key
 
 KEYS: Final = 10_000
 """How many valid API keys a cluster may have. Revoked and expired ones do not count. Concurrent

@@ -13,15 +13,15 @@ from runtime.admin.nodes import Nodes
 from runtime.admin.redundancy import Redundancy
 from runtime.admin.status import Status
 from runtime.admin.tenants import Tenants
-from runtime.encoding.node_names import name_of
-from runtime.gateway.node_side.bind import bound
-from runtime.gateway.node_side.workers import GatewayHost
 from runtime.network.join.server import JoinServer
 from runtime.rqlited.monitors.sizes import SizeMonitor
 from runtime.rqlited.supervisor import Supervisor
 from runtime.services.local_node import LocalNode
 from runtime.settings.load import Settings
+from runtime.settings.node_names import name_of
 from runtime.statistics.usage import Usage
+from runtime.workers.bind import bound
+from runtime.workers.workers import GatewayHost
 
 
 async def add_admin(
@@ -34,7 +34,7 @@ async def add_admin(
     gateway: GatewayHost,
     joins: JoinServer | None,
 ) -> None:
-    """Add the services to the node. Raises :class:`runtime.gateway.node_side.bind.GatewayFailed`
+    """Add the services to the node. Raises :class:`runtime.workers.bind.GatewayFailed`
     if the port for the metrics is taken."""
     name = settings.node.name or name_of(socket.gethostname())
     consumption = Consumption(node.data_dir, supervisor.resources)

@@ -24,7 +24,6 @@ from protocol.wire.records import Record
 from runtime.admin import health
 from runtime.admin.health import Consumption
 from runtime.admin.pace import Pace
-from runtime.encoding.node_names import NAME
 from runtime.history.handlers import backups
 from runtime.machine import state_files, threads, timeouts
 from runtime.machine.directories import Directories
@@ -32,6 +31,7 @@ from runtime.network.peer_query import PeerQuery
 from runtime.rqlited import raft_log
 from runtime.services.local_node import LocalNode
 from runtime.services.service import Service
+from runtime.settings.node_names import NAME
 from runtime.statistics.usage import HOURS, STEP, STEPS, Usage, Use
 from torpor.node_names import with_names
 

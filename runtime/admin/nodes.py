@@ -11,7 +11,6 @@ from protocol.cluster import upgrade
 from protocol.inputs import Decommission, FinalizeUpgrade, Retire
 from runtime.admin import operations
 from runtime.admin.monitor import Monitor
-from runtime.gateway.node_side.workers import GatewayHost, NotRestarted
 from runtime.network.cluster_ca import IssuedTls
 from runtime.network.join.server import JoinServer
 from runtime.network.peer_query import PeerQuery
@@ -19,6 +18,7 @@ from runtime.requests.operations import LOCAL, Arguments, Changed, Rejected
 from runtime.services.local_node import LocalNode
 from runtime.services.service import Request, Service, handles
 from runtime.settings.kinds import Address
+from runtime.workers.workers import GatewayHost, NotRestarted
 
 _FINALIZE_S: Final = 15.0
 """Seconds for which the finalization of an upgrade waits for the other nodes."""

@@ -30,8 +30,6 @@ from protocol.cluster.known_nodes import majority
 from protocol.report.advice import Finding
 from protocol.workers import TrustGateways
 from runtime.admin import operations
-from runtime.gateway.callers.tokens import signing_key
-from runtime.gateway.node_side.workers import GatewayHost
 from runtime.machine import clock, state_files, threads, timeouts
 from runtime.network import identity
 from runtime.network.cluster_ca import ca_key
@@ -44,6 +42,8 @@ from runtime.rqlited.supervisor import Supervisor
 from runtime.services.local_node import LocalNode
 from runtime.services.service import Service, handles
 from runtime.trust.credentials import Credentials, TokenKey
+from runtime.trust.tokens import signing_key
+from runtime.workers.workers import GatewayHost
 from torpor.node_names import with_names
 
 FILE: Final = "rotation.json"

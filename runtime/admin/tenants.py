@@ -12,12 +12,12 @@ import msgspec
 from protocol.report.advice import Finding
 from runtime.admin import operations
 from runtime.channel.frames import Cancel
-from runtime.gateway.node_side.workers import GatewayHost
 from runtime.network.peer_query import PeerQuery
 from runtime.requests.operations import Changed, OneDatabase
 from runtime.services.local_node import LocalNode
 from runtime.services.service import Service, handles
 from runtime.statistics.usage import Usage
+from runtime.workers.workers import GatewayHost
 
 NAMED: Final = 3
 """The status names at most this many databases for each node. ``torpor top`` names more."""

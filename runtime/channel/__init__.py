@@ -4,8 +4,8 @@ Start with ``frames``, which has all messages and their encoding. The other file
 frames carry:
 
 - ``worker_config`` has the settings of a worker, which are the first frame of every channel.
-- ``sql_limits`` has the part of them that a worker passes on to its sandboxes.
-- ``tally`` has the counts that a worker reports for :mod:`runtime.statistics`.
+- ``tally`` has the counts that a worker reports for :mod:`runtime.statistics`, and ``histogram``
+  counts latencies.
 
 ``lag`` measures the time of a round trip on the channel.
 """

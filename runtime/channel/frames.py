@@ -441,7 +441,7 @@ class Served:
     durations: tuple[int, ...]
     seconds: float
     """``durations`` and ``seconds`` are as in
-    :class:`runtime.observability.histogram.Histogram`."""
+    :class:`runtime.channel.histogram.Histogram`."""
     received: int
     sent: int
     """``received`` counts the bytes of the requests' bodies, and ``sent`` those of the responses'

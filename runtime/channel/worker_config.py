@@ -10,29 +10,10 @@ from collections.abc import Mapping
 
 from attrs import field, frozen
 
-from runtime.channel.sql_limits import Limits
+from runtime.confinement.sql_limits import Limits
 from runtime.machine.clock import Estimate
 from runtime.machine.quota import AppLimits, Full
-from runtime.trust.credentials import TokenKey
-
-
-@frozen
-class Issuer:
-    """An issuer whose JSON Web Tokens are accepted, with one algorithm, one key and one
-    audience."""
-
-    algorithm: str
-    key: bytes = field(repr=False)
-    """For HS256 the secret, for EdDSA the public key in PEM."""
-    audience: str
-    application_claim: str
-    """The claim that names the token's application."""
-    scope_claim: str
-    """The claim that names its scope."""
-    database_claim: str = "database"
-    """The claim that limits it to some databases."""
-    require_database_claim: bool = False
-    """Whether a token without that claim is rejected. Otherwise it opens all databases."""
+from runtime.trust.credentials import Issuer, TokenKey
 
 
 @frozen

@@ -23,7 +23,6 @@ import trio
 from attrs import field, frozen
 
 from protocol.limits import REPLICA_COUNTS
-from runtime.gateway.callers.key_ring import digest_of, new_key
 from runtime.machine import cores
 from runtime.machine.directories import make_directory, write_atomic
 from runtime.machine.ports import can_bind
@@ -43,6 +42,7 @@ from runtime.spawned.node import (
     until_interrupted,
     write_settings,
 )
+from runtime.trust.key_ring import digest_of, new_key
 from torpor.cli.rpc import Rejected, Unreachable
 
 APP: Final = "app"

@@ -25,10 +25,10 @@ from attrs import define
 from rich.console import Console  # noqa: TID251 (it prints only its own data)
 
 from runtime.demo.walk import APP, DATABASE, HIBERNATION, SELECT, DidNotHold, Walk
-from runtime.gateway.callers.key_ring import new_key
 from runtime.rqlited.binary import RqlitedMissing, find_binary
 from runtime.spawned.cluster import spawned_cluster
 from runtime.spawned.node import NodeDidNotStart, SpawnedNode, first_ended, until_interrupted
+from runtime.trust.key_ring import new_key
 
 NODES: Final = 3
 _COLUMNS: Final = 100

@@ -27,9 +27,9 @@ from runtime.services.local_node import LocalNode
 from runtime.services.service import Request, Service, handles
 from runtime.sql import lexer
 from runtime.sql.messages import Statement
+from runtime.sql.normalization import normalized
 from runtime.sql.plans import Plan
 from runtime.sql.sets import MigrationSet, set_of
-from runtime.statistics.normalization import normalized
 
 AT_A_TIME: Final = 50
 """The most databases that are read together. Their results are held in memory."""

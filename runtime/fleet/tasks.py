@@ -1,4 +1,4 @@
-"""The messages between a node and :mod:`runtime.fleet.sandbox`."""
+"""The messages between a node and :mod:`runtime.sandbox.query`."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ class QueryFinding(Finding):
 
 QUERY: Final = Program(
     name="query-all",
-    module="runtime.fleet.sandbox",
+    module="runtime.sandbox.query",
     task=Query,
     finding=QueryFinding,
     wakes=False,

@@ -24,7 +24,7 @@ from typing import Any, Final
 import orjson
 
 from runtime.machine import clock
-from runtime.statistics.normalization import Normalized
+from runtime.sql.normalization import Normalized
 
 _STDERR: Final = 2
 LEVELS: Final = {"debug": 10, "info": 20, "warning": 30, "error": 40}

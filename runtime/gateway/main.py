@@ -68,7 +68,6 @@ from runtime.channel.frames import (
     pack,
 )
 from runtime.channel.worker_config import WorkerConfig
-from runtime.gateway import tls
 from runtime.gateway.api.app import Gateway
 from runtime.gateway.api.handlers import Handlers
 from runtime.gateway.api.management import Management
@@ -80,6 +79,9 @@ from runtime.gateway.callers.admission import Admission
 from runtime.gateway.callers.authentication import Callers
 from runtime.gateway.callers.rate_limits import RateLimits
 from runtime.gateway.callers.scheduler import Scheduler
+from runtime.gateway.database.gates import REPORT_S, Gates
+from runtime.gateway.database.upstream.client import Upstream
+from runtime.gateway.database.write_lock import Services
 from runtime.gateway.edge.accepted import Owner
 from runtime.gateway.edge.asgi import with_cors
 from runtime.gateway.edge.connection import Connection
@@ -87,9 +89,11 @@ from runtime.gateway.edge.listener import Listener
 from runtime.gateway.edge.member_port import MemberConnection, MemberPort
 from runtime.gateway.edge.server import Server
 from runtime.gateway.log import Log
+from runtime.gateway.pool.processes import Processes
+from runtime.gateway.pool.sandboxes import Sandboxes
+from runtime.gateway.pool.storage import Storage
 from runtime.gateway.routing.executor import Executor
 from runtime.gateway.routing.forwarding import Forwarding
-from runtime.gateway.routing.messages import Work
 from runtime.gateway.routing.queues import Queues
 from runtime.gateway.routing.router import Router
 from runtime.gateway.routing.routes import Routes
@@ -104,12 +108,8 @@ from runtime.machine.saturation import CpuSaturation
 from runtime.requests.calls import Call
 from runtime.requests.shares import Shares
 from runtime.settings import tls_pair
-from runtime.sql.gates import REPORT_S, Gates
-from runtime.sql.sandbox.processes import Processes
-from runtime.sql.sandboxes import Sandboxes
-from runtime.sql.storage import Storage
-from runtime.sql.upstream.client import Upstream
-from runtime.sql.write_lock import Services
+from runtime.sql.work import Work
+from runtime.trust import tls
 
 
 @frozen

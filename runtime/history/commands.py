@@ -11,8 +11,8 @@ from typing import Any, Final, NamedTuple
 import msgspec
 import orjson
 
-from runtime.encoding.compression import decompress
-from runtime.encoding.protobuf import as_bytes, fields
+from runtime.pages.compression import decompress
+from runtime.pages.protobuf import as_bytes, fields
 from runtime.sql.batch import LARGEST, position_in_fence, time_in
 from runtime.sql.messages import Effect
 

@@ -26,9 +26,9 @@ from runtime.history.replay import replay
 from runtime.history.segment import Write, read_pages
 from runtime.machine.directories import ReplicaFiles
 from runtime.pages.layout import PAGE, STATE_ROOT, empty_file
+from runtime.pages.log_check import LacksWrites, Row, row_after, row_of
+from runtime.pages.snapshot_files import newest_snapshot, snapshot_index
 from runtime.rqlited import contents, verification
-from runtime.rqlited.log_check import LacksWrites, Row, row_after, row_of
-from runtime.rqlited.snapshot_files import newest_snapshot, snapshot_index
 
 _STATE_BYTES: Final = STATE_ROOT * PAGE
 """The row of the table ``state`` is within so many bytes at the beginning of an outer file."""

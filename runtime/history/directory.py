@@ -29,10 +29,10 @@ from runtime.history.segment import Pages, Segment, Write
 from runtime.history.timeline import Plan, Step, Timeline
 from runtime.machine import clock
 from runtime.machine.directories import ReplicaFiles, sync_directory, sync_file
-from runtime.pages import outer
+from runtime.pages import boltdb, outer
 from runtime.pages.layout import empty_file
-from runtime.rqlited import boltdb, verification
-from runtime.rqlited.snapshot_files import snapshot_end, snapshot_file
+from runtime.pages.snapshot_files import snapshot_end, snapshot_file
+from runtime.rqlited import verification
 
 T = TypeVar("T")
 

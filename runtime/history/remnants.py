@@ -31,17 +31,16 @@ from runtime.history.archiver import Archiver
 from runtime.history.errors import HistoryError
 from runtime.machine import clock, timeouts
 from runtime.machine.directories import Directories, ReplicaFiles, write_atomic
-from runtime.pages import outer
+from runtime.pages import boltdb, log_check, outer
+from runtime.pages.snapshot_files import snapshot_end, snapshot_file
 from runtime.pages.wal_view import FilesReplaced, ViewLost
 from runtime.requests.problems import ApiError
-from runtime.rqlited import boltdb, log_check
-from runtime.rqlited.snapshot_files import snapshot_end, snapshot_file
 from runtime.rqlited.supervisor import Supervisor
 from runtime.rqlited.verification import may_be_torn
 from runtime.services.local_node import LocalNode
 from runtime.services.service import Service
 from runtime.sql.messages import EXPIRE_KEYS, ExpireKeys
-from runtime.sql.write_lock import stored
+from runtime.sql.outcomes import stored
 
 Submit = Callable[[str, str, bytes, float], Awaitable[bytes]]
 """Has a gateway worker run a request, given its application, endpoint, body and timeout."""

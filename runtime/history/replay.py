@@ -20,10 +20,10 @@ from typing import Any, BinaryIO, Final
 
 import apsw
 
+from runtime.confinement import limits
 from runtime.history import commands
 from runtime.history.errors import ReplayFailed
 from runtime.machine import priority
-from runtime.sql.sandbox import limits
 
 _MEMORY: Final = 2 << 30
 """The limit on the replaying process's address space, in bytes. Several copies of one batch have to

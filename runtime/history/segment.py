@@ -33,10 +33,10 @@ import zstandard
 from attrs import evolve, frozen
 
 from protocol.wire.records import EMPTY, LogEnd, Origin, Position
-from runtime.encoding.compression import decompress
 from runtime.history.errors import Damaged
 from runtime.machine import randomness
 from runtime.machine.directories import sync_directory, sync_file
+from runtime.pages.compression import decompress
 from runtime.sql import batch
 
 Kind = Literal["writes", "idle", "tail", "checkpoint", "link", "pin"]

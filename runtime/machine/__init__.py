@@ -4,8 +4,8 @@
   (the files of imports).
 - Files: ``state_files`` (small files beside the store), ``file_stat`` (whether a file has changed),
   ``memory_files`` (files that never reach a disk).
-- Processes: ``processes`` (identify, measure, kill); ``landlock``, ``seccomp`` and
-  ``confined_start`` (confinement); ``loading`` (the imports of a new process); ``heap`` (malloc).
+- Processes: ``processes`` (identify, measure, kill); ``loading`` (the imports of a new process);
+  ``heap`` (malloc); ``system`` (whether this operating system can run a node).
 - CPU, network and time: ``cores``, ``priority``, ``saturation``, ``ports``, ``sockets``,
   ``clock``, ``timeouts`` (which do not count the node's own slowness).
 - What a simulation replaces beside the clock: ``threads``, ``randomness``."""

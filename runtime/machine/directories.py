@@ -75,7 +75,7 @@ class ReplicaFiles:
 
     @property
     def anchor(self) -> Path:
-        """Where the file last agreed with the log; see :mod:`runtime.rqlited.log_check`."""
+        """Where the file last agreed with the log; see :mod:`runtime.pages.log_check`."""
         return self.path / "anchor.json"
 
     @property

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from runtime.gateway.node_side.workers import GatewayHost
 from runtime.history.service import Histories
 from runtime.migrations.commands import Migrations
 from runtime.migrations.rollouts import Rollouts
@@ -11,6 +10,7 @@ from runtime.migrations.tasks import Finding, Task
 from runtime.scans.scanner import Scanner
 from runtime.services.local_node import LocalNode
 from runtime.settings.load import Settings
+from runtime.workers.workers import GatewayHost
 
 
 def add_migrations(

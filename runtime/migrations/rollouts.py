@@ -25,9 +25,6 @@ from protocol.report import views
 from protocol.report.advice import Finding
 from protocol.state.node import NodeState
 from protocol.wire.records import Record
-from runtime.gateway.node_side.workers import GatewayHost
-from runtime.gateway.routing.messages import Migrate, Migrated
-from runtime.gateway.routing.schema_gate import ENDPOINT
 from runtime.history.service import Histories
 from runtime.machine import timeouts
 from runtime.migrations import changes, tasks, undo
@@ -40,6 +37,8 @@ from runtime.scans.scanner import Scanner
 from runtime.services.local_node import LocalNode
 from runtime.services.service import Service
 from runtime.sql.sets import MigrationSet
+from runtime.sql.work import MIGRATE_ENDPOINT, Migrate, Migrated
+from runtime.workers.workers import GatewayHost
 
 AT_A_TIME: Final = 4
 """How many databases of one set are migrated at a time. Clients' wakes compete with these."""
@@ -234,7 +233,7 @@ class Rollouts(Service):
         body = msgspec.json.encode(Migrate(name, last))
         try:
             timeout_s = self._gateway.config.migration_timeout_s
-            response = await self._gateway.submit(app, ENDPOINT, body, timeout_s)
+            response = await self._gateway.submit(app, MIGRATE_ENDPOINT, body, timeout_s)
         except ApiError as problem:
             raise Rejected(problem.detail, problem.type, limit=problem.limit) from None
         result = msgspec.json.decode(response, type=Migrated)

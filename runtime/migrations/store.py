@@ -25,7 +25,6 @@ from protocol.cluster import directory
 from protocol.ids import DatabaseName
 from protocol.report.advice import Finding
 from runtime.channel.frames import MigrationSets, SetsLoaded
-from runtime.gateway.node_side.workers import GatewayHost
 from runtime.machine import randomness, timeouts
 from runtime.network.peer_query import PeerQuery
 from runtime.requests.operations import Rejected
@@ -35,6 +34,7 @@ from runtime.services.service import Service
 from runtime.sql import sets
 from runtime.sql.plans import LARGEST, TOO_LARGE
 from runtime.sql.sets import SYSTEM_APP, MigrationSet
+from runtime.workers.workers import GatewayHost
 
 DATABASE: Final = DatabaseName(SYSTEM_APP, "migrations")
 GOSSIP_S: Final = 2.0

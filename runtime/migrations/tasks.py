@@ -1,4 +1,4 @@
-"""The messages between a node and :mod:`runtime.migrations.sandbox.rehearsal`."""
+"""The messages between a node and :mod:`runtime.sandbox.migrations.rehearsal`."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ REPLICATED_BYTES_PER_S: Final = 3e6
 
 
 class Folder(Struct, tag=True):
-    """A folder to parse; see :func:`runtime.migrations.sandbox.folders.parse`."""
+    """A folder to parse; see :func:`runtime.sandbox.migrations.folders.parse`."""
 
     files: dict[str, str]
 
@@ -66,7 +66,7 @@ class Finding(tasks.Finding):
 
 REHEARSAL: Final = tasks.Program(
     name="rehearse",
-    module="runtime.migrations.sandbox.rehearsal",
+    module="runtime.sandbox.migrations.rehearsal",
     task=Task,
     finding=Finding,
     wakes=True,

@@ -91,7 +91,7 @@ class ClusterCa:
 
 class IssuedTls:
     """A gateway's certificate from the cluster's CA, for ``hosts`` and for this machine's own name
-    and addresses. It is used like :class:`~runtime.gateway.node_side.public_tls.PublicTls`."""
+    and addresses. It is used like :class:`~runtime.workers.public_tls.PublicTls`."""
 
     problem: Final = ""
 

@@ -43,7 +43,7 @@ from runtime.network.identity import Identity
 from runtime.network.inbox import Inbox
 from runtime.network.keyring import PROOF_BYTES, Keyring
 from runtime.network.muxer import Muxer
-from runtime.observability import logs
+from runtime.settings import logs
 
 _UNLIMITED: Final = 1_000_000
 """The value for libp2p's own connection limits, which disables them in effect. They also count

@@ -44,13 +44,9 @@ from runtime.admin.feature import add_admin
 from runtime.admin.rotation import Rotation, credentials
 from runtime.changes.feature import add_changes
 from runtime.channel.frames import FromWorker, NewLeader
+from runtime.confinement.limits import shortfall
 from runtime.fleet.query import FleetQuery
 from runtime.fleet.tasks import QUERY
-from runtime.gateway.node_side.bind import bound, reached_at
-from runtime.gateway.node_side.public_tls import PublicTls
-from runtime.gateway.node_side.settings import worker_config
-from runtime.gateway.node_side.status import GatewayStatus
-from runtime.gateway.node_side.workers import GatewayHost
 from runtime.history.bucket.catalog import Profile
 from runtime.history.bucket.encryption import Secret
 from runtime.history.bucket.objects import Objects
@@ -79,7 +75,6 @@ from runtime.node.monitors import Monitors
 from runtime.node.recorder import DIRECTORY as RECORDINGS
 from runtime.node.recorder import Recorder
 from runtime.node.store import Store
-from runtime.observability import logs
 from runtime.requests.operations import Identity as Caller
 from runtime.requests.registry import OPERATIONS
 from runtime.rqlited.binary import Binary
@@ -92,12 +87,16 @@ from runtime.services.audit import AuditLog
 from runtime.services.cluster_time import ClusterTime
 from runtime.services.local_node import LocalNode
 from runtime.services.service import Service
-from runtime.settings import saved
+from runtime.settings import logs, saved
 from runtime.settings.kinds import Address
 from runtime.settings.load import Settings
 from runtime.settings.sections import GatewaySettings
-from runtime.sql.sandbox.limits import shortfall
 from runtime.statistics.feature import add_statistics
+from runtime.workers.bind import bound, reached_at
+from runtime.workers.public_tls import PublicTls
+from runtime.workers.settings import worker_config
+from runtime.workers.status import GatewayStatus
+from runtime.workers.workers import GatewayHost
 
 WAKE_BEHIND: Final = 1.0
 """Seconds from a worker's report of frequent reads of a sealed replica to the wake of its database.
@@ -251,7 +250,7 @@ async def assemble(
 
     Raises:
         OSError: A file cannot be read or written.
-        runtime.gateway.node_side.bind.GatewayFailed: One of the node's ports is taken, or an
+        runtime.workers.bind.GatewayFailed: One of the node's ports is taken, or an
             issuer's key cannot be used.
     """
     settings, data_dir = means.settings, means.directories.data_dir

@@ -22,8 +22,6 @@ from attrs import evolve
 
 from protocol.state.founding import Founding
 from protocol.wire.codec import CodecError
-from runtime.gateway.node_side import bind
-from runtime.gateway.node_side.bind import GatewayFailed
 from runtime.history.bucket.encryption import BucketError, Secret
 from runtime.history.handlers.backups import WAIVER
 from runtime.machine.directories import Directories, DirectoryUnusable
@@ -36,12 +34,14 @@ from runtime.node import life, rolled_back, systemd, version_file
 from runtime.node.assembly import Prerequisites
 from runtime.node.execute import Halted, RolledBack
 from runtime.node.store import FILE, DirectoryLock, Store, StoreUnusable, check_owner
-from runtime.observability import logs
 from runtime.rqlited import confinement as rqlited_confined
 from runtime.rqlited.binary import Binary, RqlitedMissing, find_binary
 from runtime.rqlited.confinement import CannotConfine
+from runtime.settings import logs
 from runtime.settings.kinds import Address
 from runtime.settings.load import Settings, SettingsError, ignored, load
+from runtime.workers import bind
+from runtime.workers.bind import GatewayFailed
 
 CLUSTER: Final = "cluster"
 """The cluster's id, as a fact of the store."""

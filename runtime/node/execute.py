@@ -27,7 +27,6 @@ from protocol.limits import CAMPAIGN_CHECK
 from protocol.wire.messages import Heartbeat, Message
 from protocol.wire.records import Position
 from runtime.channel import frames
-from runtime.gateway.node_side.workers import GatewayHost
 from runtime.history.bucket.service import Bucket
 from runtime.history.errors import HistoryError
 from runtime.history.service import Histories
@@ -42,6 +41,7 @@ from runtime.rqlited.outcomes import OriginMissing
 from runtime.rqlited.running import Run
 from runtime.rqlited.supervisor import Exit, Ready, StartSpec, Supervisor
 from runtime.rqlited.tls import server_name
+from runtime.workers.workers import GatewayHost
 
 PROBE_TIMEOUT: Final = 5.0
 """Seconds for a probe. If it takes longer, rqlited is unresponsive, and the engine treats that

@@ -26,7 +26,6 @@ import structlog
 import trio
 
 from protocol.inputs import Stopping
-from runtime.gateway.node_side.workers import NotRestarted
 from runtime.machine.directories import write_atomic
 from runtime.network.join.server import instructions
 from runtime.node import rolled_back, systemd
@@ -35,6 +34,7 @@ from runtime.node.collector import short_pauses
 from runtime.node.execute import Halted, RolledBack
 from runtime.rqlited.supervisor import Supervisor
 from runtime.settings.kinds import Address
+from runtime.workers.workers import NotRestarted
 
 STATUS: Final = "node.json"
 """A file for tools in the data directory, which exists while the node serves. It has the node's

@@ -15,7 +15,6 @@ from protocol.turn import Turn
 from protocol.wire.records import Record
 from runtime.admin.raft_ports import RaftPorts
 from runtime.channel.frames import ShortOfDisk
-from runtime.gateway.node_side.workers import GatewayHost
 from runtime.machine import timeouts
 from runtime.machine.directories import Directories
 from runtime.machine.quota import AT_ITS_LIMIT, Quota
@@ -35,6 +34,7 @@ from runtime.rqlited.supervisor import Supervisor
 from runtime.services.local_node import LocalNode
 from runtime.services.service import Service
 from runtime.settings.load import Settings
+from runtime.workers.workers import GatewayHost
 
 
 class Monitors(Service):

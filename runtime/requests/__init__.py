@@ -5,5 +5,6 @@ The gateway, the node and the command line all use these declarations.
 - ``operations`` says how a feature declares an operation, and ``registry`` collects them all.
 - ``calls`` describes a request while it is served: its caller, its limits and its fate.
 - ``problems`` lists the ways in which a request can fail.
-- ``rates`` limits how many requests a client or a peer may send.
+- ``rates`` limits how many requests a client or a peer may send, and ``shares`` divides a worker's
+  resources fairly among tenants.
 """

@@ -2,11 +2,13 @@
 
 Read ``supervisor`` (the interface), ``lifecycle`` (start to exit) and ``preparation`` (files and
 flags) first. ``running`` is one live process, and ``outcomes`` has the values reported about it.
+``usage`` pauses a process that nobody needs.
 
 - Requests to rqlited: ``http``, ``raft``. The node's Raft port: ``relay``, ``relay_server``.
 - Security: ``tls``, ``credentials``, ``confinement``. Finding and checking the program: ``binary``.
-- Its files: ``wal``, ``contents``, ``raft_log``, ``boltdb``, ``snapshot_files``,
-  ``sealed_files``. ``bootstrap`` writes those with which a new Raft group starts.
-- Whether those are right: ``log_check`` for the database, ``verification`` for its snapshot.
+- Its files: ``wal``, ``contents``, ``raft_log``, ``sealed_files``. ``bootstrap`` writes those with
+  which a new Raft group starts.
+- Whether those are right: ``verification`` checks the snapshot, and :mod:`runtime.pages.log_check`
+  the database.
 - Cleanup and rescue: ``orphans``, ``salvage``. Periodic checks: ``monitors``. ``installs`` notices
   a follower that never finishes installing a snapshot."""

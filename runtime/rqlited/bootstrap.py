@@ -30,8 +30,9 @@ from runtime.machine.directories import (
     sync_directory,
     sync_file,
 )
+from runtime.pages import boltdb
 from runtime.pages.layout import empty_file
-from runtime.rqlited import boltdb, verification
+from runtime.rqlited import verification
 from runtime.rqlited.preparation import StartSpec
 
 Materialize = Callable[[Path], Awaitable[None]]

@@ -11,9 +11,9 @@ from typing import Final, Literal
 
 from attrs import frozen
 
-from runtime.machine import confined_start, landlock
+from runtime.confinement import confined_start, landlock
+from runtime.confinement.landlock import DEVICE, OWN, READ, RUN, Confinement, all_with
 from runtime.machine.directories import ReplicaFiles
-from runtime.machine.landlock import DEVICE, OWN, READ, RUN, Confinement, all_with
 from runtime.rqlited.binary import Binary
 from runtime.rqlited.preparation import StartSpec
 

@@ -26,16 +26,22 @@ import structlog
 import trio
 from attrs import frozen
 
-from runtime.machine import confined_start, priority, processes, threads
+from runtime.confinement import confined_start
+from runtime.machine import priority, processes, threads
 from runtime.machine.directories import Directories, ReplicaFiles, make_durable, sync_directory
 from runtime.machine.ports import LOOPBACK
 from runtime.machine.reserve import DiskReserve
 from runtime.pages import outer
+from runtime.pages.log_check import LacksWrites
+from runtime.pages.snapshot_files import (
+    incoming_bytes,
+    snapshot_bytes,
+    snapshot_end,
+)
 from runtime.rqlited import bootstrap, credentials, orphans, verification
 from runtime.rqlited.binary import Binary
 from runtime.rqlited.confinement import confinement
 from runtime.rqlited.http import RqliteError, Store
-from runtime.rqlited.log_check import LacksWrites
 from runtime.rqlited.outcomes import DETAIL, Cause, Exit, OriginMissing, Ready, cause_of
 from runtime.rqlited.preparation import (
     JOIN_WITHIN,
@@ -50,11 +56,6 @@ from runtime.rqlited.preparation import (
 from runtime.rqlited.relay import Relay
 from runtime.rqlited.relay_server import Route
 from runtime.rqlited.running import Run
-from runtime.rqlited.snapshot_files import (
-    incoming_bytes,
-    snapshot_bytes,
-    snapshot_end,
-)
 from runtime.rqlited.tls import server_name
 
 _POLL: Final = 0.1

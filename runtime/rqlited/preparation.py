@@ -25,12 +25,12 @@ from attrs import field, frozen, validators
 
 from runtime.machine.directories import Directories, ReplicaFiles, write_atomic
 from runtime.machine.ports import LOOPBACK
+from runtime.pages.snapshot_files import repair
 from runtime.rqlited import raft_log
 from runtime.rqlited import tls as database_tls
 from runtime.rqlited.binary import Binary
 from runtime.rqlited.credentials import USER
 from runtime.rqlited.outcomes import Cause
-from runtime.rqlited.snapshot_files import repair
 
 JOIN_INTERVAL: Final = 0.01
 """Seconds between two attempts to join."""

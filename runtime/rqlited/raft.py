@@ -24,9 +24,9 @@ from attrs import frozen
 
 from protocol import limits
 from protocol.inputs import FollowerState
-from runtime.encoding.protobuf import delimited, integer
 from runtime.machine import threads
 from runtime.machine.ports import LOOPBACK
+from runtime.pages.protobuf import delimited, integer
 from runtime.rqlited import raft_log
 from runtime.rqlited.credentials import USER
 from runtime.rqlited.http import RqliteError

@@ -7,8 +7,8 @@ from itertools import islice
 from typing import Final
 
 from runtime.machine.directories import ReplicaFiles
-from runtime.rqlited.boltdb import Unreadable, backwards
-from runtime.rqlited.snapshot_files import snapshot_end
+from runtime.pages.boltdb import Unreadable, backwards
+from runtime.pages.snapshot_files import snapshot_end
 
 KEPT: Final = 10_000
 """Entries that a snapshot keeps for members that were away for a moment. A member that lacks older

@@ -33,7 +33,8 @@ import time
 from contextlib import ExitStack
 from typing import Final, NamedTuple
 
-from runtime.machine import landlock, memory_files, seccomp
+from runtime.confinement import landlock, seccomp
+from runtime.machine import memory_files
 from runtime.machine.ports import LOOPBACK
 from runtime.network.admission import Pending
 

@@ -20,13 +20,13 @@ from protocol import limits
 from runtime.machine import threads, timeouts
 from runtime.machine.directories import ReplicaFiles, WalState, sync_directory
 from runtime.pages import outer
+from runtime.pages.log_check import Anchor, Comparison, LogCheck, Unknown
+from runtime.pages.snapshot_files import is_unfinished, require_full_snapshot
 from runtime.rqlited import raft_log, verification
 from runtime.rqlited.http import RqliteError, RqliteHttp, Store
 from runtime.rqlited.installs import Installs
-from runtime.rqlited.log_check import Anchor, Comparison, LogCheck, Unknown
 from runtime.rqlited.outcomes import Cause, Probe, Snapshot
 from runtime.rqlited.preparation import StartSpec
-from runtime.rqlited.snapshot_files import is_unfinished, require_full_snapshot
 from runtime.rqlited.usage import Usage
 
 _LINES: Final = 40

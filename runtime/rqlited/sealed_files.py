@@ -24,7 +24,7 @@ from protocol.wire.records import Seal
 from runtime.channel.frames import SealedReplica
 from runtime.machine.directories import ReplicaFiles, sync_file, write_atomic
 from runtime.machine.file_stat import FileStat, is_sealed
-from runtime.rqlited.snapshot_files import snapshot_file
+from runtime.pages.snapshot_files import snapshot_file
 
 LARGE: Final = 8 << 20
 """The size in bytes from which a database counts as large. A smaller one wakes in milliseconds."""

@@ -36,12 +36,9 @@ import structlog
 
 from runtime.machine import threads
 from runtime.machine.directories import ReplicaFiles, sync_directory, sync_file, write_atomic
-from runtime.pages import outer
-from runtime.pages.wal_view import ViewLost
-from runtime.rqlited import boltdb, log_check
-from runtime.rqlited.log_check import Anchor, LacksWrites
-from runtime.rqlited.outcomes import OriginMissing
-from runtime.rqlited.snapshot_files import (
+from runtime.pages import boltdb, log_check, outer
+from runtime.pages.log_check import Anchor, LacksWrites
+from runtime.pages.snapshot_files import (
     META,
     delete_all_except,
     is_unfinished,
@@ -49,6 +46,8 @@ from runtime.rqlited.snapshot_files import (
     snapshot_directories,
     snapshot_index,
 )
+from runtime.pages.wal_view import ViewLost
+from runtime.rqlited.outcomes import OriginMissing
 
 FromHistory = Callable[[int, Path], Awaitable[None]]
 """Durably writes the database as of this Raft index to this path. Raises :class:`OriginMissing` and
@@ -242,7 +241,7 @@ def settle(files: ReplicaFiles, applied: int, replay: Replay) -> None:
     """Replay a stopped replica's log up to the index ``applied`` without rqlited, and store the
     result as the anchor of later comparisons. This blocks. Raises OSError.
 
-    :mod:`runtime.rqlited.log_check` assumes that SQLite accepts every batch. One that it rejects on
+    :mod:`runtime.pages.log_check` assumes that SQLite accepts every batch. One that it rejects on
     every member, such as a sandbox's edit for another version of a page, would otherwise restart
     the replica for ever."""
     directory = files.temporary / "settling"

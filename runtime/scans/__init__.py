@@ -5,5 +5,6 @@ Each brings its own task, finding and sandbox program.
 
 - ``tasks`` says what such a feature has to declare. Start there.
 - ``scanner`` shares the databases among the nodes, and gives their files to sandboxes.
-- ``sandbox`` has what the programs in those sandboxes share. The node never imports it.
+
+:mod:`runtime.sandbox.scan` has what the programs in those sandboxes share.
 """

@@ -1,7 +1,7 @@
 """Scans many databases, without changing or waking any.
 
 The node that got the request shares the databases among their live members. Each member gives a
-sandbox (:mod:`runtime.scans.sandbox`) read-only descriptors of one database after
+sandbox (:mod:`runtime.sandbox.scan`) read-only descriptors of one database after
 the other: of its sealed file if it hibernates, of rqlited's files if this member leads it, or else
 of a file built from history. A database whose member fails goes to its next one.
 
@@ -36,7 +36,9 @@ from msgspec.structs import replace
 from protocol.ids import DatabaseName, Peer
 from protocol.state.node import NodeState
 from protocol.wire.records import Record, Version
-from runtime.channel.sql_limits import Limits
+from runtime.confinement.framing import LENGTH, STARTS_S, framed
+from runtime.confinement.limits import environment
+from runtime.confinement.sql_limits import Limits
 from runtime.history.errors import HistoryError
 from runtime.history.handlers import past
 from runtime.history.service import Histories
@@ -50,9 +52,6 @@ from runtime.rqlited.http import RqliteError
 from runtime.rqlited.running import Run
 from runtime.scans.tasks import F, Program, Report, T
 from runtime.sql.messages import decode, encode
-from runtime.sql.sandbox.child import STARTS_S
-from runtime.sql.sandbox.framing import LENGTH, framed
-from runtime.sql.sandbox.limits import environment
 
 SANDBOXES: Final = max(1, cores.usable() // 2)
 """How many sandboxes the jobs of one application share. The other cores are left for clients."""

@@ -49,7 +49,7 @@ class Program(Generic[T, F]):
     name: str
     """The kind of its requests between nodes."""
     module: str
-    """What its sandboxes run; see :mod:`runtime.scans.sandbox`."""
+    """What its sandboxes run; see :mod:`runtime.sandbox.scan`."""
     task: type[T]
     finding: type[F]
     wakes: bool

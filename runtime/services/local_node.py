@@ -15,10 +15,10 @@ from protocol.inputs import DatabaseRequest, Input
 from protocol.state.node import NodeState
 from protocol.turn import Turn
 from protocol.wire.records import Record
-from runtime.encoding.node_names import Names
 from runtime.network.network import Network
 from runtime.requests.operations import A, Operation, Rejected
 from runtime.services.service import Handler, Request, Service, handlers_of
+from runtime.settings.node_names import Names
 from torpor.node_names import with_names
 
 

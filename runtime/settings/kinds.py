@@ -14,8 +14,8 @@ from typing import Any, Final, Generic, NamedTuple, TypeVar
 from attrs import field, frozen
 
 from protocol import limits
-from runtime.encoding.node_names import NAME
 from runtime.settings.file import Location, Value
+from runtime.settings.node_names import NAME
 from torpor import units
 from torpor.units import format_duration, format_size
 

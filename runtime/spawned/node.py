@@ -20,11 +20,11 @@ import psutil
 import trio
 from attrs import define, frozen
 
-from runtime.encoding.node_names import name_of
 from runtime.machine.directories import write_atomic
 from runtime.machine.loading import same_release
 from runtime.machine.ports import Range, can_bind
 from runtime.node.life import STATUS
+from runtime.settings.node_names import name_of
 
 START_TIMEOUT: Final = 30.0
 STOP_TIMEOUT: Final = 10.0

@@ -23,7 +23,7 @@ make the intact replicas clear their heads.
 The edits of a large transaction are *staged* in several batches, and its last batch applies them.
 A stage counts like any other batch, so a replica that has missed one never applies the rest.
 
-:func:`runtime.rqlited.log_check.row_after` recognizes fences and takeovers in the log by their
+:func:`runtime.pages.log_check.row_after` recognizes fences and takeovers in the log by their
 text, and computes what they do. It has to know every form that a release has written.
 """
 
@@ -37,8 +37,8 @@ import msgspec
 import orjson
 from attrs import frozen
 
-from runtime.encoding.protobuf import delimited, integer
 from runtime.pages.layout import TRAIL, Edits, is_valid_edit
+from runtime.pages.protobuf import delimited, integer
 from runtime.sql.messages import STAGE_BYTES, ChangeSet, WriterState
 
 Sql = list[Any]

@@ -25,7 +25,7 @@ TOO_LARGE: Final = (
 
 
 class Migration(Struct, frozen=True, omit_defaults=True):
-    """One step of a schema, as :func:`runtime.migrations.sandbox.folders.parse` gives it. ``name``
+    """One step of a schema, as :func:`runtime.sandbox.migrations.folders.parse` gives it. ``name``
     and ``checksum`` identify it. The other fields may change when its folder grows."""
 
     name: str
@@ -37,7 +37,7 @@ class Migration(Struct, frozen=True, omit_defaults=True):
     """The tool that has written the folder, if the files show that. Its table is created."""
     keys: dict[str, dict[str, str]] = {}
     """For each tool that may have applied the migration, how that tool's table identifies it; see
-    :mod:`runtime.migrations.sandbox.tool_tables`."""
+    :mod:`runtime.sandbox.migrations.tool_tables`."""
     number: int = 0
     """The number of the schema that it leads to. :func:`numbered` sets this and ``digest``."""
     digest: str = ""

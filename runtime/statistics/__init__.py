@@ -2,8 +2,8 @@
 
 Read the files in the order in which a count passes through them:
 
-- ``normalization`` removes the values from a statement. A worker imports it, so it loads nothing
-  that is slow to import. The worker then reports a :mod:`runtime.channel.tally` to its node.
+- A worker removes the values from a statement with :mod:`runtime.sql.normalization`, and reports a
+  :mod:`runtime.channel.tally` to its node.
 - ``usage`` receives those reports in the node, and ``store`` keeps them within a bound.
 - ``top`` sums up the stores of all nodes, for the operation that ``operations`` declares.
 

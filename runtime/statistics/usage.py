@@ -22,7 +22,7 @@ from protocol.node import Node
 from protocol.replica import admission
 from protocol.report.advice import Finding
 from runtime.channel.frames import Served
-from runtime.observability.histogram import Histogram
+from runtime.channel.histogram import Histogram
 from runtime.statistics.operations import OverShare
 from runtime.statistics.store import Store
 

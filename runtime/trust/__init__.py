@@ -1,5 +1,9 @@
-"""How clients and joining machines recognise their cluster.
+"""The credentials by which a cluster and its clients recognise each other.
 
-``credentials`` has the keys of the cluster's CA and of tokens. :mod:`torpor.pins` recognises a CA
-by its hash.
+The node issues and distributes them, and the gateway workers check them.
+
+- ``credentials`` has the keys of the cluster's CA and of tokens. :mod:`torpor.pins` recognises a CA
+  by its hash.
+- ``key_ring`` has API keys, and ``tokens`` has JSON Web Tokens.
+- ``tls`` secures the links between gateways.
 """

@@ -12,6 +12,25 @@ from attrs import evolve, field, frozen
 
 
 @frozen
+class Issuer:
+    """An issuer whose JSON Web Tokens are accepted, with one algorithm, one key and one
+    audience."""
+
+    algorithm: str
+    key: bytes = field(repr=False)
+    """For HS256 the secret, for EdDSA the public key in PEM."""
+    audience: str
+    application_claim: str
+    """The claim that names the token's application."""
+    scope_claim: str
+    """The claim that names its scope."""
+    database_claim: str = "database"
+    """The claim that limits it to some databases."""
+    require_database_claim: bool = False
+    """Whether a token without that claim is rejected. Otherwise it opens all databases."""
+
+
+@frozen
 class TokenKey:
     """Signs and verifies the tokens that the cluster issues itself."""
 

@@ -4,6 +4,8 @@
 - ``quorums``: every decision of several nodes has its majority.
 - ``client_history``: the responses to clients are linearizable.
 - ``histories``: archives and the bucket have what was committed, and nothing else.
+- ``generations``: a restore begins with the right rows. ``rollbacks``: excuses the rows that a
+  rolled-back disk has lost. ``upgrades``: no node uses a version that another cannot read.
 - ``redundancy``: at the end every database has all its replicas.
 - ``pauses``: no election ends a lease, each group gets a leader, and no follower stays behind.
 - ``quiet``: no needless work while nothing fails.

@@ -2,9 +2,11 @@
 
 Nothing here imports ``sim.checks``. From the bottom up:
 
-- ``environment``, ``trace``, ``moments``, ``paths``, ``wire``: what all machines share.
+- ``environment``, ``trace``, ``moments``, ``paths``, ``wire``, ``releases``: what all machines
+  share.
 - ``site``, ``gateway``, ``answers``: base classes that keep the imports acyclic.
-- ``query``, ``worker``, ``sessions``, ``forwarding``, ``sealed_reads``: the gateway.
-- ``node``, ``execute``, ``sealed_files``, ``histories``: the node process around the engine.
+- ``query``, ``worker``, ``sessions``, ``forwarding``, ``sealed_reads``, ``leases``: the gateway.
+- ``node``, ``execute``, ``sealed_files``, ``histories``, ``pauses``, ``gray_failures``: the node
+  process around the engine.
 - ``network``, ``machine``, ``client``, ``world``: the whole.
 """

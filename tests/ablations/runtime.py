@@ -23,7 +23,7 @@ from runtime.history.last_use import LastUse
 from runtime.history.remnants import Remnants
 from runtime.history.service import Histories
 from runtime.machine.clock import Clock
-from runtime.rqlited import log_check
+from runtime.pages import log_check
 from tests.ablations.switches import Switch, never, replaced
 
 _fetch: Final = Histories.fetch

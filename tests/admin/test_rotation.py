@@ -13,13 +13,13 @@ import pytest
 import trio
 
 from runtime.admin.rotation import FORCE_AFTER_S, RETRY_S
-from runtime.gateway import tls
-from runtime.gateway.callers.tokens import signing_key
 from runtime.network import certificates, identity
 from runtime.network.identity import DIRECTORY, SECRET
 from runtime.rqlited import tls as raft_tls
 from runtime.rqlited.raft import client_context, responds
 from runtime.spawned.cluster import node_rpc
+from runtime.trust import tls
+from runtime.trust.tokens import signing_key
 from tests.cli.command import torpor
 from tests.gateway.pair_world import exchange
 from tests.gateway.transaction import Transaction, failure_of

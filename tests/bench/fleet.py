@@ -18,10 +18,10 @@ import trio
 from rich.console import Console
 
 from runtime.node.recorder import DIRECTORY as RECORDINGS
+from runtime.sandbox.session.connection import Connection
+from runtime.sandbox.session.effects import Effects
 from runtime.spawned.cluster import formed
 from runtime.sql.messages import Effect
-from runtime.sql.session.connection import Connection
-from runtime.sql.session.effects import Effects
 from tests.bench.baseline import CREATE
 from tests.bench.clones import MODEL, clone, copy_replica, name_of_clone
 from tests.bench.figures import BenchFailed, Figure, Objective

@@ -14,9 +14,9 @@ import msgspec
 
 from runtime.changes.feed import changes_of
 from runtime.changes.operations import Preview, Reverted
+from runtime.sandbox.session.effects import from_json
 from runtime.sql import lexer, reverts
 from runtime.sql.messages import Effect, Failure, Reply, Request, SandboxJob, Statement
-from runtime.sql.session.effects import from_json
 from tests.pages.replica import Replica, Sandbox, replica_with_sandbox, request, rows_of
 from torpor import Change
 

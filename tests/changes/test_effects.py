@@ -7,8 +7,8 @@ from collections.abc import Iterator
 import pytest
 from msgspec.structs import astuple
 
+from runtime.sandbox.session import runner
 from runtime.sql.messages import Counts, SandboxJob
-from runtime.sql.session import runner
 from tests.changes.logged import Logged, logged, numbers, script_request
 from tests.pages.replica import request, rows_of
 from torpor import Change

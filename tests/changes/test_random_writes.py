@@ -19,7 +19,7 @@ from hypothesis import given, note
 from hypothesis import strategies as st
 
 from runtime.changes.feed import changes_of
-from runtime.sql.session import effects
+from runtime.sandbox.session import effects
 from tests.changes.logged import Logged, Rejected, logged
 from tests.sql.database import plain
 

@@ -11,8 +11,8 @@ from typing import Any, NamedTuple
 import msgspec
 import pytest
 
-from runtime.sql.session import effects
-from runtime.sql.session.revert.steps import Revert
+from runtime.sandbox.session import effects
+from runtime.sandbox.session.revert.steps import Revert
 from tests.changes.logged import Logged, Rejected, logged, numbers
 from tests.sql.database import plain
 

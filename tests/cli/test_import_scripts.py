@@ -22,8 +22,8 @@ from runtime.cli.importing.download import Remote
 from runtime.cli.importing.folders import tenants
 from runtime.cli.importing.report import report
 from runtime.cli.importing.sources import digest, opened
-from runtime.sql.sandbox.import_build import copy
-from runtime.sql.sandbox.sqlite_file import connected
+from runtime.sandbox.files.import_build import copy
+from runtime.sandbox.files.sqlite_file import connected
 from tests.sql.movies import MOVIES
 from torpor.cli.errors import Failed
 

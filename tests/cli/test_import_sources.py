@@ -13,7 +13,7 @@ import httpx
 import pytest
 
 from runtime.cli.importing.sources import Trust, opened
-from runtime.sql.sandbox.import_check import definitions
+from runtime.sandbox.files.import_check import definitions
 from tests.gateway.gateway_world import Rqlited
 from torpor.cli.errors import Failed
 

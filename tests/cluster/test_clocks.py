@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 import trio
 
-from runtime.rqlited import boltdb
+from runtime.pages import boltdb
 from runtime.spawned.cluster import formed, node_rpc
 from tests.cli.command import answer
 from tests.clocks import DAY, wall_clocks

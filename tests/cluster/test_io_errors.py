@@ -23,9 +23,9 @@ import trio
 from attrs import Factory, define
 
 from runtime.machine.directories import ReplicaFiles
+from runtime.pages.snapshot_files import FULL_NEEDED
 from runtime.rqlited import credentials
 from runtime.rqlited.http import RqliteHttp
-from runtime.rqlited.snapshot_files import FULL_NEEDED
 from runtime.spawned.cluster import formed, node_rpc
 from tests.history.bucket import backups
 from tests.history.bucket.backups import ROWS, eventually

@@ -19,8 +19,8 @@ from runtime.history.comparison import compare
 from runtime.history.directory import History
 from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.pages.layout import PAGE, STATE_ROOT
+from runtime.pages.snapshot_files import newest_snapshot, snapshot_index
 from runtime.rqlited import verification
-from runtime.rqlited.snapshot_files import newest_snapshot, snapshot_index
 from runtime.spawned.cluster import node_rpc
 from tests.cli.command import answer, torpor
 from tests.launcher import POLL_INTERVAL, WAIT_TIMEOUT, Node, cluster_on_disks, event, single_node

@@ -14,7 +14,7 @@ import pytest
 import trio
 from attrs import Factory, define
 
-from runtime.sql.write_lock import RESOLVE_S
+from runtime.gateway.database.write_lock import RESOLVE_S
 from tests.gateway.transaction import Transaction
 from tests.harness.network import Cable, cable, cut, switch
 from tests.launcher import Node, cluster

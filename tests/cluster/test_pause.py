@@ -16,9 +16,9 @@ import httpx
 import pytest
 import trio
 
+from runtime.gateway.database.leases import RENEW_S
 from runtime.machine.processes import stopped_threads
 from runtime.spawned.cluster import node_rpc
-from runtime.sql.leases import RENEW_S
 from tests.cluster.actions import messages_sent
 from tests.history.bucket.backups import eventually
 from tests.launcher import POLL_INTERVAL, WAIT_TIMEOUT, Node, event

@@ -9,7 +9,7 @@ import psutil
 import pytest
 import trio
 
-from runtime.gateway.node_side.process import UNRESPONSIVE_S
+from runtime.workers.process import UNRESPONSIVE_S
 from tests.history.bucket.backups import eventually
 from tests.launcher import WAIT_TIMEOUT, Node, event
 from tests.waits import until_paused, until_rows

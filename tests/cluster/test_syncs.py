@@ -24,8 +24,8 @@ from runtime.machine.directories import Directories, ReplicaFiles, write_atomic
 from runtime.network import identity
 from runtime.network.book import AddressBook
 from runtime.node.store import Store
+from runtime.pages import boltdb
 from runtime.requests.operations import OPERATOR
-from runtime.rqlited import boltdb
 from runtime.services.audit import AuditLog
 from runtime.settings.load import SAVED
 from runtime.spawned.node import write_settings

@@ -15,10 +15,10 @@ from attrs import define, field
 
 from protocol.wire import codec
 from runtime import __version__
-from runtime.gateway.callers.key_ring import new_key
 from runtime.node.store import FILE
 from runtime.spawned.cluster import node_rpc
 from runtime.spawned.node import Start, command, sections, write_settings
+from runtime.trust.key_ring import new_key
 from tests.fork_server import fork
 from tests.formats import next_release
 from tests.formats.next_release import PROTOCOL, RELEASE

@@ -14,7 +14,7 @@ from typing import Any
 import httpx
 import pytest
 
-from runtime.encoding.protobuf import delimited, integer
+from runtime.pages.protobuf import delimited, integer
 from runtime.spawned.cluster import node_rpc
 from specs.examples.memory_copy import MemoryCopy
 from tests.cluster.actions import die

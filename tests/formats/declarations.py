@@ -29,18 +29,22 @@ LOCAL: Final = (
     "runtime.channel",
     "runtime.cli",
     "runtime.client",
+    "runtime.confinement",
     "runtime.demo",
     "runtime.gateway",
-    "runtime.migrations.sandbox",
+    "runtime.pages.log_check",
     "runtime.requests.problems",
     "runtime.rqlited",
+    "runtime.sandbox",
     "runtime.settings",
     "runtime.sql",
+    "runtime.trust",
+    "runtime.workers",
 )
 """The structs of these modules stay within the processes of one node, or belong to other programs.
 So do the declarations of operations, unless another format contains one."""
 SHARED: Final = (
-    "runtime.gateway.routing.messages",
+    "runtime.sql.work",
     "runtime.sql.sets",
 )
 """Exceptions: these travel between gateways, or are stored."""

@@ -16,7 +16,7 @@ import trio
 from protocol.workers import DatabaseRequest, WorkerJoined
 from runtime.channel.frames import Answer, FromWorker, Gate
 from runtime.channel.worker_config import WorkerConfig
-from runtime.gateway.node_side.workers import GatewayHost
+from runtime.workers.workers import GatewayHost
 
 
 async def main(listen: str, lease_s: str, url: str, file: str, digest: str) -> None:

@@ -65,10 +65,6 @@ from runtime.gateway.api.past import Past
 from runtime.gateway.api.revert import Reverts
 from runtime.gateway.api.routes import endpoints_of
 from runtime.gateway.api.tokens import TokenEndpoints
-from runtime.gateway.callers.key_ring import new_key
-from runtime.gateway.node_side.bind import bound, reached_at
-from runtime.gateway.node_side.public_tls import PublicTls
-from runtime.gateway.node_side.workers import GatewayHost
 from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.network.certificates import Certificate
 from runtime.requests.calls import public_path
@@ -77,6 +73,10 @@ from runtime.rqlited.binary import find_binary
 from runtime.rqlited.preparation import StartSpec
 from runtime.spawned.node import children
 from runtime.trust.credentials import TokenKey
+from runtime.trust.key_ring import new_key
+from runtime.workers.bind import bound, reached_at
+from runtime.workers.public_tls import PublicTls
+from runtime.workers.workers import GatewayHost
 from tests.ports import free_port
 
 SLOW = (
@@ -416,8 +416,8 @@ class World:
         """The processes that run SQL for its workers, without the fork servers."""
         found: list[psutil.Process] = []
         for worker in self.workers():
-            for server in children(worker.pid, "runtime.programs.sql_sandbox"):
-                found += children(server.pid, "runtime.programs.sql_sandbox")
+            for server in children(worker.pid, "runtime.sandbox.sql_sandbox"):
+                found += children(server.pid, "runtime.sandbox.sql_sandbox")
         return found
 
     def workers(self) -> list[psutil.Process]:

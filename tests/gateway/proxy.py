@@ -14,7 +14,7 @@ import httpx
 import trio
 from attrs import Factory, define
 
-from runtime.sql.responses import NOT_LEADER
+from runtime.gateway.database.responses import NOT_LEADER
 from tests.gateway.gateway_world import (
     NO_TLS,
     Rqlited,

@@ -26,8 +26,8 @@ from pathlib import Path
 from runtime.history.segment import parse_all
 from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.node.recorder import DIRECTORY as RECORDINGS
-from runtime.rqlited import boltdb
-from runtime.rqlited.snapshot_files import snapshot_index
+from runtime.pages import boltdb
+from runtime.pages.snapshot_files import snapshot_index
 
 
 class DiskLimits:

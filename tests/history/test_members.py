@@ -18,9 +18,8 @@ from runtime.history.archiver import KEPT_AT_REST
 from runtime.history.directory import History, log_writes
 from runtime.history.errors import Gap
 from runtime.machine.directories import Directories, ReplicaFiles
-from runtime.pages import convert, outer
-from runtime.rqlited import boltdb
-from runtime.rqlited.snapshot_files import snapshot_index
+from runtime.pages import boltdb, convert, outer
+from runtime.pages.snapshot_files import snapshot_index
 from tests.cluster.actions import die
 from tests.launcher import Node, blocking
 from tests.sql.database import Database, Step, contents, plain, query

@@ -34,7 +34,8 @@ from runtime.history.segment import Segment
 from runtime.history.unarchived import Unarchived
 from runtime.machine import clock
 from runtime.machine.directories import Directories
-from runtime.rqlited import boltdb, bootstrap
+from runtime.pages import boltdb
+from runtime.rqlited import bootstrap
 from runtime.rqlited.preparation import StartSpec
 from runtime.sql import batch
 from runtime.sql.messages import WriterState

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from runtime.machine import confined_start
+from runtime.confinement import confined_start
 
 OWN = Path("/proc/self/timerslack_ns")
 

@@ -17,14 +17,14 @@ import apsw
 import msgspec
 
 from runtime.migrations import changes
-from runtime.migrations.sandbox import folders
-from runtime.migrations.sandbox.rehearsal import Rehearsal
 from runtime.migrations.tasks import Finding, Task
 from runtime.pages import convert, outer
 from runtime.pages.layout import AppliedMigration
+from runtime.sandbox.files import import_build
+from runtime.sandbox.migrations import folders
+from runtime.sandbox.migrations.rehearsal import Rehearsal
 from runtime.sql.messages import Outcome, Request, Statement
 from runtime.sql.plans import Plan
-from runtime.sql.sandbox import import_build
 from tests.pages.replica import LIMITS, Replica, replica_with_sandbox
 from torpor.managed import migration_files
 

@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from runtime.sandbox.files import import_build
 from runtime.sql import lexer
 from runtime.sql.messages import Outcome, Request, Statement
-from runtime.sql.sandbox import import_build
 from tests.migrations.sandbox import (
     DATABASE,
     FOLDERS,

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from runtime.pages.inner import cost
 from runtime.pages.layout import Edits
+from runtime.sandbox.inner import cost
 from runtime.sql.messages import Request, decode
 from tests.migrations.sandbox import (
     DATABASE,

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from runtime.migrations.sandbox.folders import FolderError, parse
+from runtime.sandbox.migrations.folders import FolderError, parse
 from tests.migrations.sandbox import FOLDERS, TOOLS
 from torpor.managed import migration_files
 

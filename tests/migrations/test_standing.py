@@ -14,10 +14,10 @@ from protocol.ids import DatabaseName
 from runtime.migrations import changes
 from runtime.migrations.commands import Migrations
 from runtime.migrations.operations import CheckImport
-from runtime.migrations.sandbox.folders import FolderError, parse
-from runtime.migrations.sandbox.rehearsal import Rehearsal
 from runtime.migrations.tasks import Finding, Task
 from runtime.requests.operations import Rejected
+from runtime.sandbox.migrations.folders import FolderError, parse
+from runtime.sandbox.migrations.rehearsal import Rehearsal
 from runtime.sql.plans import Plan, Squash
 from runtime.sql.sets import MigrationSet
 from tests.migrations.sandbox import (

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 import trio
 
-from runtime.machine import landlock
+from runtime.confinement import landlock
 from runtime.machine.directories import Directories
 from runtime.rqlited import credentials
 from tests.cli.command import answer, torpor

@@ -18,9 +18,9 @@ import apsw
 from msgspec.structs import replace
 
 from runtime.pages import layout, outer, vfs
+from runtime.sandbox.session import connection, runner
 from runtime.sql import batch
 from runtime.sql.messages import Reply, SandboxJob, WriterState
-from runtime.sql.session import connection, runner
 from tests.pages.replica import LIMITS, Replica, Sandbox, request, rows_of
 
 STEPS = 40

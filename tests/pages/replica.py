@@ -12,14 +12,14 @@ from typing import Any, Protocol
 import apsw
 import msgspec
 
-from runtime.channel.sql_limits import Limits
+from runtime.confinement.sql_limits import Limits
 from runtime.history import commands
-from runtime.migrations.sandbox.connection import MigratingConnection
 from runtime.pages import layout, outer
+from runtime.sandbox.files.export import export
+from runtime.sandbox.migrations.connection import MigratingConnection
+from runtime.sandbox.session.runner import Runner
 from runtime.sql import batch, lexer
 from runtime.sql.messages import Form, Reply, Request, SandboxJob, Statement, WriterState, encode
-from runtime.sql.sandbox.export import export
-from runtime.sql.session.runner import Runner
 
 LIMITS = Limits(
     rows=100_000,

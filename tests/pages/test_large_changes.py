@@ -14,13 +14,13 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from runtime.gateway.pool.stages import Stages
+from runtime.gateway.pool.storage import Storage
 from runtime.pages import convert, outer
 from runtime.pages.layout import PAGE, STORED, USABLE
 from runtime.requests.problems import ApiError
 from runtime.sql import batch
 from runtime.sql.messages import ChangeSet, SandboxJob, WriterState, encode
-from runtime.sql.stages import Stages
-from runtime.sql.storage import Storage
 from tests.pages.model import series
 from tests.pages.replica import LIMITS, replica_with_sandbox, request, rows_of
 
@@ -30,9 +30,9 @@ WITHIN_MEMORY = """
 import resource, sys
 from pathlib import Path
 from msgspec.structs import replace
-from runtime.sql.sandbox.limits import _address_space
-from runtime.sql.session.connection import Connection
-from runtime.sql.session.runner import Runner
+from runtime.confinement.limits import _address_space
+from runtime.sandbox.session.connection import Connection
+from runtime.sandbox.session.runner import Runner
 from runtime.sql.messages import SandboxJob, WriterState
 from tests.pages.replica import LIMITS, request
 

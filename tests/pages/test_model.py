@@ -15,9 +15,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from runtime.pages import inner, layout, outer, vfs, wal_view
+from runtime.pages import layout, outer, vfs, wal_view
+from runtime.sandbox import inner
+from runtime.sandbox.session import connection
 from runtime.sql import batch
-from runtime.sql.session import connection
 from tests.pages.model import play
 
 pytestmark = pytest.mark.slow

@@ -22,12 +22,10 @@ import zstandard
 
 from protocol.wire import codec
 from protocol.wire.structure import CodecError
-from runtime.encoding.protobuf import delimited
 from runtime.gateway.api import bodies, endpoint, statements
 from runtime.gateway.api.hrana import http, messages, stream
 from runtime.gateway.api.hrana import socket as hrana_socket
 from runtime.gateway.callers import authentication
-from runtime.gateway.callers.tokens import Tokens, UnknownSecret
 from runtime.gateway.routing import sessions
 from runtime.history import commands, segment
 from runtime.history.bucket import encryption, prefix
@@ -38,9 +36,10 @@ from runtime.machine import memory_files
 from runtime.network.cluster_ca import ClusterCa, ca_key
 from runtime.network.join.server import JoinServer
 from runtime.pages.layout import PAGE, AppliedMigration
+from runtime.pages.protobuf import delimited
 from runtime.requests.problems import ApiError
 from runtime.requests.registry import OPERATIONS
-from runtime.sql import batch, write_lock
+from runtime.sql import batch, outcomes
 from runtime.sql.messages import (
     ChangeSet,
     Failure,
@@ -53,8 +52,9 @@ from runtime.sql.messages import (
     decode,
     encode,
 )
-from runtime.statistics.normalization import normalized
+from runtime.sql.normalization import normalized
 from runtime.trust.credentials import TokenKey
+from runtime.trust.tokens import Tokens, UnknownSecret
 from tests.formats import samples
 from tests.parsers.cost import Parser
 from tests.parsers.worker import Worker
@@ -282,13 +282,13 @@ def _reply(data: bytes) -> None:
         batch.encoded(batch.Batch([], reply.changes).statements(WriterState()))
     for outcome in reply.outcomes:
         if outcome.stored is not None:
-            write_lock.stored(outcome.stored, "")
+            outcomes.stored(outcome.stored, "")
         statements.answers([Statement("", "", None, 0)] * len(outcome.results), outcome)
         stream.batch_result([*outcome.results])
 
 
 def _stored(data: bytes) -> None:
-    write_lock.stored(("", zlib.compress(data, 1)), "")
+    outcomes.stored(("", zlib.compress(data, 1)), "")
 
 
 _OUTCOME = Outcome([Result(b'"a":1', b'"rows":[]')], Failure("sql-error", "x"), State({"a": "b"}))
@@ -312,7 +312,7 @@ SANDBOXES = Parser(
         b"stored " + encode(_OUTCOME),
     ),
     (msgspec.MsgspecError, batch.Invalid),
-    expands_to=dict.fromkeys(("reply", "stored"), 10 * write_lock.OUTCOME_BYTES),
+    expands_to=dict.fromkeys(("reply", "stored"), 10 * outcomes.OUTCOME_BYTES),
 )
 
 

@@ -13,9 +13,9 @@ from typing import Any
 import pytest
 import zstandard
 
-from runtime.encoding.compression import decompress
 from runtime.gateway.api import bodies
 from runtime.gateway.callers import scheduler
+from runtime.pages.compression import decompress
 from runtime.pages.layout import PAGE
 from runtime.requests.problems import ApiError
 from runtime.sql import batch

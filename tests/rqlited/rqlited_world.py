@@ -19,6 +19,9 @@ import uvloop
 from attrs import define, evolve, field
 
 from runtime.channel.frames import RaftPort
+from runtime.gateway.database.responses import NOT_LEADER, results_of_batch
+from runtime.gateway.database.upstream.client import Upstream
+from runtime.gateway.database.upstream.connection import Broken, NotSent, RaftTarget, Response
 from runtime.history.replay import replay_log
 from runtime.machine import processes
 from runtime.machine.directories import Directories, ReplicaFiles
@@ -34,9 +37,6 @@ from runtime.rqlited.relay import Relay
 from runtime.rqlited.supervisor import LONG_LOG, Exit, Ready, StartSpec, Supervisor
 from runtime.sql import batch
 from runtime.sql.messages import WriterState
-from runtime.sql.responses import NOT_LEADER, results_of_batch
-from runtime.sql.upstream.client import Upstream
-from runtime.sql.upstream.connection import Broken, NotSent, RaftTarget, Response
 from tests.pages.replica import Sandbox, request, rows_of
 from tests.ports import free_port
 

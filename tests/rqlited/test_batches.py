@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
+from runtime.gateway.database.responses import NOT_LEADER, results_of_batch
+from runtime.pages import boltdb
 from runtime.pages.layout import PAGE
 from runtime.requests.problems import ApiError
-from runtime.rqlited import boltdb
 from runtime.sql import batch
 from runtime.sql.messages import WriterState, encode
-from runtime.sql.responses import NOT_LEADER, results_of_batch
 from tests.rqlited.rqlited_group import group
 from tests.rqlited.rqlited_world import Run, world
 

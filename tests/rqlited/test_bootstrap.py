@@ -7,10 +7,10 @@ import pytest
 import trio
 from attrs import evolve
 
-from runtime.rqlited.boltdb import backwards
+from runtime.pages.boltdb import backwards
+from runtime.pages.snapshot_files import snapshot_end
 from runtime.rqlited.bootstrap import Materialize
 from runtime.rqlited.outcomes import OriginMissing
-from runtime.rqlited.snapshot_files import snapshot_end
 from runtime.rqlited.supervisor import Exit, StartSpec
 from tests.pages.replica import stored
 from tests.rqlited.rqlited_group import Group, group

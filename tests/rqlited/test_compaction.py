@@ -12,8 +12,9 @@ import trio.testing
 from runtime.history.directory import log_writes
 from runtime.history.errors import Gap
 from runtime.machine.directories import write_atomic
-from runtime.rqlited import boltdb, raft_log
-from runtime.rqlited.snapshot_files import snapshot_end
+from runtime.pages import boltdb
+from runtime.pages.snapshot_files import snapshot_end
+from runtime.rqlited import raft_log
 from tests.rqlited.rqlited_world import INCARNATION, world
 
 pytestmark = pytest.mark.real

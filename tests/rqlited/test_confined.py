@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 import trio
 
-from runtime.machine import confined_start, landlock
-from runtime.machine.landlock import DEVICE, OWN, READ, RUN, Confinement, all_with
+from runtime.confinement import confined_start, landlock
+from runtime.confinement.landlock import DEVICE, OWN, READ, RUN, Confinement, all_with
 from runtime.rqlited import confinement as rqlited_confined
 from runtime.rqlited.confinement import CannotConfine, choose
 from runtime.settings.load import load

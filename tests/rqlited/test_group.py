@@ -13,7 +13,8 @@ import pytest
 import trio
 from attrs import evolve
 
-from runtime.rqlited import lifecycle, raft, raft_log, snapshot_files, tls
+from runtime.pages import snapshot_files
+from runtime.rqlited import lifecycle, raft, raft_log, tls
 from tests.rqlited.rqlited_group import WITHIN, Group, group
 
 pytestmark = pytest.mark.real

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from runtime.pages.snapshot_files import snapshot_index
 from runtime.rqlited.monitors import logs as rqlited_logs
 from runtime.rqlited.monitors.logs import LogMonitor
-from runtime.rqlited.snapshot_files import snapshot_index
 from runtime.rqlited.wal import readers
 from runtime.sql.batch import Batch
 from tests.rqlited.rqlited_group import group

@@ -15,13 +15,13 @@ import trio
 from attrs import Factory, define
 
 from runtime.machine.processes import stopped_threads
+from runtime.pages.snapshot_files import snapshot_index
 from runtime.rqlited import raft, raft_log
 from runtime.rqlited.monitors import logs
 from runtime.rqlited.monitors.damage import DamageMonitor
 from runtime.rqlited.monitors.stall import StallMonitor
 from runtime.rqlited.preparation import TEN_YEARS
 from runtime.rqlited.running import Run
-from runtime.rqlited.snapshot_files import snapshot_index
 from runtime.rqlited.usage import LINGER_S
 from tests.rqlited.rqlited_group import WITHIN, Group, group
 from tests.syscalls import frozen

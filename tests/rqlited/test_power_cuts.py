@@ -16,9 +16,9 @@ from runtime.history.directory import History
 from runtime.machine.directories import sync_directory
 from runtime.pages import outer
 from runtime.pages.layout import PAGE, STATE_ROOT
+from runtime.pages.snapshot_files import SNAPSHOTS, newest_snapshot
 from runtime.rqlited import running, verification
 from runtime.rqlited.http import RqliteError, RqliteHttp
-from runtime.rqlited.snapshot_files import SNAPSHOTS, newest_snapshot
 from tests.harness.disks import Disk, disk
 from tests.rqlited.rqlited_world import INCARNATION, Run, World, world
 

@@ -16,10 +16,10 @@ import trio
 
 from protocol.wire.records import Seal
 from runtime.machine.directories import Directories, ReplicaFiles
+from runtime.pages.snapshot_files import META, SNAPSHOTS
 from runtime.rqlited import sealed_files, verification
 from runtime.rqlited.monitors import scrub
 from runtime.rqlited.outcomes import OriginMissing
-from runtime.rqlited.snapshot_files import META, SNAPSHOTS
 from runtime.rqlited.supervisor import Supervisor
 from tests.pages.replica import stored
 from tests.rqlited.rqlited_world import SECRET, binary

@@ -11,8 +11,9 @@ from typing import Any
 import pytest
 
 from runtime.machine.quota import KEYED, Full, Quota
+from runtime.pages import boltdb
 from runtime.pages.layout import PAGE, USABLE
-from runtime.rqlited import boltdb, raft_log
+from runtime.rqlited import raft_log
 from runtime.rqlited.monitors.sizes import MIN_BYTES, SizeMonitor
 from runtime.rqlited.wal import size
 from runtime.sql import batch

@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 
 from runtime.machine.directories import Directories
-from runtime.rqlited import contents, preparation, snapshot_files
+from runtime.pages import snapshot_files
+from runtime.rqlited import contents, preparation
 from runtime.rqlited import running as rqlited_live
 from runtime.rqlited.http import RqliteError, RqliteHttp
 from tests.rqlited.rqlited_world import INCARNATION, Run, World, world

@@ -17,9 +17,9 @@ import trio
 from attrs import evolve
 
 from runtime.pages import outer
+from runtime.pages.snapshot_files import META, snapshot_file
 from runtime.rqlited import contents, verification
 from runtime.rqlited.outcomes import OriginMissing
-from runtime.rqlited.snapshot_files import META, snapshot_file
 from runtime.rqlited.supervisor import Exit, StartSpec
 from tests.pages.replica import stored
 from tests.rqlited.rqlited_world import World, world

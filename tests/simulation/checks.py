@@ -17,7 +17,7 @@ from runtime.cli.extracting import sources
 from runtime.history.bucket.prefix import Prefix
 from runtime.history.directory import History, write_of
 from runtime.history.segment import Segment
-from runtime.rqlited import boltdb
+from runtime.pages import boltdb
 from tests.pages.replica import Sandbox, rows_of
 from tests.simulation.bucket import Client
 from tests.simulation.cluster import APP, Cluster, objects

@@ -32,8 +32,6 @@ from runtime.channel.frames import pack
 from runtime.gateway.edge.listener import Listener
 from runtime.gateway.log import Log
 from runtime.gateway.main import Worker, WorkerPlatform
-from runtime.gateway.node_side.process import WorkerProcess
-from runtime.gateway.node_side.workers import GatewayHost
 from runtime.gateway.routing.siblings import Siblings
 from runtime.history.bucket.encryption import Secret
 from runtime.history.bucket.objects import Objects
@@ -59,6 +57,8 @@ from runtime.rqlited.raft import Removal
 from runtime.rqlited.running import Run
 from runtime.rqlited.supervisor import Supervisor
 from runtime.settings.load import Settings, load
+from runtime.workers.process import WorkerProcess
+from runtime.workers.workers import GatewayHost
 from tests.simulation import bucket
 from tests.simulation.rqlited import Failed, Group, Rqlited
 from tests.simulation.sandboxes import RehearsalSandbox, SqlSandbox, SqlSandboxes

@@ -24,14 +24,14 @@ import apsw
 import msgspec
 import trio
 
-from runtime.encoding.protobuf import delimited, fields, integer
+from runtime.gateway.database.responses import NOT_LEADER
 from runtime.history import commands
-from runtime.rqlited import boltdb
-from runtime.rqlited.boltdb import Entry
+from runtime.pages import boltdb
+from runtime.pages.boltdb import Entry
+from runtime.pages.protobuf import delimited, fields, integer
+from runtime.pages.snapshot_files import META, SNAPSHOTS, newest_snapshot, snapshot_end
 from runtime.rqlited.running import Run
-from runtime.rqlited.snapshot_files import META, SNAPSHOTS, newest_snapshot, snapshot_end
 from runtime.sql import batch
-from runtime.sql.responses import NOT_LEADER
 from tests.simulation.scheduling import Endpoint, Process
 
 if TYPE_CHECKING:

@@ -11,19 +11,19 @@ from typing import Any
 import msgspec
 import trio
 
-from runtime.channel.sql_limits import Limits
-from runtime.migrations.sandbox import rehearsal
-from runtime.migrations.sandbox.connection import MigratingConnection
+from runtime.confinement.sql_limits import Limits
+from runtime.gateway.pool.processes import Processes
 from runtime.migrations.tasks import Folder, Task
 from runtime.pages.wal_view import FilesReplaced
+from runtime.sandbox.migrations import rehearsal
+from runtime.sandbox.migrations.connection import MigratingConnection
+from runtime.sandbox.session.runner import Runner
 from runtime.scans.scanner import ScanSandbox
 from runtime.sql.messages import Reply, SandboxJob, decode, encode
-from runtime.sql.sandbox.processes import Processes
-from runtime.sql.session.runner import Runner
 
 
 class SqlSandbox:
-    """Stands for :mod:`runtime.sql.session.process`, and for the channel to it."""
+    """Stands for :mod:`runtime.sandbox.session.process`, and for the channel to it."""
 
     def __init__(self, limits: Limits) -> None:
         self.channel = self
@@ -112,7 +112,7 @@ class SqlSandboxes(Processes):
 
 
 class RehearsalSandbox(ScanSandbox[Any, Any]):
-    """Stands for the process of :mod:`runtime.migrations.sandbox.rehearsal`."""
+    """Stands for the process of :mod:`runtime.sandbox.migrations.rehearsal`."""
 
     @classmethod
     async def start(cls, program: Any, limits: Limits) -> RehearsalSandbox:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from runtime.sql.leases import Leases
+from runtime.gateway.database.leases import Leases
 from tests.ablations.runtime import BUGS
 from tests.simulation.search import Results, search
 from tests.simulation.story import play

@@ -19,8 +19,8 @@ import httpx
 from runtime.pages import convert, outer
 from runtime.pages.layout import State
 from runtime.pages.wal_view import FilesReplaced, ViewLost
+from runtime.sandbox.functions import add_functions
 from runtime.spawned.cluster import node_rpc
-from runtime.sql.functions import add_functions
 from runtime.sql.lexer import quoted
 from tests.launcher import Node, blocking, event
 from tests.waits import until_all, until_asleep

@@ -17,8 +17,8 @@ from typing import Any
 import pytest
 from wsproto import events
 
+from runtime.gateway.pool.sandboxes import SESSIONS
 from runtime.requests.shares import Shares
-from runtime.sql.sandboxes import SESSIONS
 from tests.cli.command import answer
 from tests.cluster.actions import die
 from tests.launcher import APP, Node, blocking, blocking_cluster

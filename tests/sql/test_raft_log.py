@@ -8,8 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from runtime.history import commands
+from runtime.pages.boltdb import between
 from runtime.pages.layout import PAGE
-from runtime.rqlited.boltdb import between
 from runtime.sql import batch
 from runtime.sql.messages import ChangeSet, WriterState, encode
 from tests.sql.database import Database, Session

@@ -14,9 +14,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from runtime.sandbox.session import pragmas
+from runtime.sandbox.session.connection import Connection
 from runtime.sql.messages import Failure, Request, Result, SandboxJob, State
-from runtime.sql.session import pragmas
-from runtime.sql.session.connection import Connection
 from tests.pages.replica import Replica, Sandbox, request, stored
 
 SCHEMA = (

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from runtime.sql import lexer
 from runtime.sql.messages import Statement
-from runtime.statistics.normalization import TEXT_BYTES, Normalized, normalized
+from runtime.sql.normalization import TEXT_BYTES, Normalized, normalized
 
 
 def of(sql: str) -> Normalized:

@@ -6,8 +6,8 @@ import time
 from collections import Counter
 
 from runtime.channel.frames import Served
+from runtime.channel.histogram import Histogram
 from runtime.channel.tally import NO_STATEMENT, DatabaseTallies, Tally
-from runtime.observability.histogram import Histogram
 from runtime.statistics.store import OF_DATABASE, OF_NODE, Store
 from runtime.statistics.usage import Usage
 from tests.protocol.solo import Solo

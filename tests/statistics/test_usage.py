@@ -9,7 +9,7 @@ from protocol.inputs import CreateFrom
 from protocol.limits import SECOND
 from protocol.wire.records import Origin, Position
 from runtime.channel.frames import Served
-from runtime.observability.histogram import Histogram
+from runtime.channel.histogram import Histogram
 from runtime.statistics.usage import HOUR, HOURS, Usage, Use
 from tests.protocol.setups import formed
 from tests.protocol.solo import Solo

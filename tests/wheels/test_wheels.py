@@ -24,9 +24,9 @@ from typing import Any
 import pytest
 
 from runtime import __version__
-from runtime.gateway.callers.key_ring import new_key
 from runtime.rqlited.binary import BUNDLED, PINNED, VARIABLE, find_binary
 from runtime.spawned.node import sections
+from runtime.trust.key_ring import new_key
 from tests.harness.network import unshare
 from tests.history.bucket.seaweed import seaweed
 from tests.ports import free_port

@@ -22,7 +22,7 @@ from prometheus_client.core import (
 from prometheus_client.registry import Collector
 
 from runtime import __version__
-from runtime.observability.histogram import BOUNDS
+from runtime.channel.histogram import BOUNDS
 
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 GAUGES: Final = {

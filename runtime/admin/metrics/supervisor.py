@@ -16,12 +16,12 @@ import structlog
 import trio
 from attrs import frozen
 
-from runtime.gateway.node_side.bind import reached_at
-from runtime.gateway.node_side.process import reap
 from runtime.machine import priority
 from runtime.machine.loading import same_release
-from runtime.observability import logs
 from runtime.services.service import Service
+from runtime.settings import logs
+from runtime.workers.bind import reached_at
+from runtime.workers.process import reap
 
 PAUSE_S: Final = 1.0
 """Seconds between the end of the process and its next start."""

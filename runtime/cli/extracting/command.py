@@ -18,6 +18,7 @@ import msgspec
 
 from runtime.cli.extracting import sources
 from runtime.cli.extracting.sources import Built, Failed, Source
+from runtime.gateway.pool.files import exported
 from runtime.history.bucket import audit, backup
 from runtime.history.bucket.encryption import Secret
 from runtime.history.bucket.objects import Objects
@@ -29,7 +30,6 @@ from runtime.pages.outer import Damaged
 from runtime.requests.operations import Rejected
 from runtime.requests.problems import ApiError
 from runtime.settings.kinds import InvalidValue, bucket_url
-from runtime.sql.sandbox.files import exported
 from torpor.cli.output import echo
 
 _ERRORS: Final = (Failed, HistoryError, apsw.Error, OSError)

@@ -28,8 +28,8 @@ from runtime.history.replay import replay
 from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.node import store, version_file
 from runtime.pages import outer
+from runtime.pages.snapshot_files import newest_snapshot, snapshot_index
 from runtime.pages.wal_view import FilesReplaced, ViewLost
-from runtime.rqlited.snapshot_files import newest_snapshot, snapshot_index
 from runtime.rqlited.verification import may_be_torn
 
 _ONE_REPLICA: Final = (

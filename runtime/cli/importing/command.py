@@ -21,8 +21,8 @@ from runtime.cli.importing.report import ENFORCED, report
 from runtime.cli.importing.sources import Source, Trust, digest, opened
 from runtime.pages.convert import read_trailer
 from runtime.rqlited.salvage import RAFT_LOG
-from runtime.sql.sandbox.import_build import build, copy
-from runtime.sql.sandbox.import_findings import Findings
+from runtime.sandbox.files.import_build import build, copy
+from runtime.sql.import_findings import Findings
 from torpor import Imported, TorporError
 from torpor.cli.admin import Admin, pass_admin
 from torpor.cli.errors import Failed

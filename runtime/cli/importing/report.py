@@ -7,8 +7,8 @@ from typing import Final
 from attrs import frozen
 
 from runtime.cli.importing.sources import Source
-from runtime.sql.sandbox.import_check import definitions
-from runtime.sql.sandbox.sqlite_file import count
+from runtime.sandbox.files.import_check import definitions
+from runtime.sandbox.files.sqlite_file import count
 
 _KEYS: Final = "SELECT count(*) FROM pragma_foreign_key_list(?) WHERE seq = 0"
 ENFORCED: Final = (
@@ -19,7 +19,7 @@ ENFORCED: Final = (
 @frozen
 class Report:
     """The lines that describe a source. What is found while the database is built comes from
-    :mod:`runtime.sql.sandbox.import_build`."""
+    :mod:`runtime.sandbox.files.import_build`."""
 
     contents: list[str]
     """Each table, index, view and trigger."""

@@ -19,10 +19,10 @@ from attrs import Factory, define
 
 from runtime.cli.importing.conversions import INSERT, Conversions
 from runtime.requests.problems import ApiError
+from runtime.sandbox.files import import_libsql
+from runtime.sandbox.files.sqlite_file import connected, count
 from runtime.sql import lexer
-from runtime.sql.sandbox import import_libsql
-from runtime.sql.sandbox.import_findings import converted
-from runtime.sql.sandbox.sqlite_file import connected, count
+from runtime.sql.import_findings import converted
 from torpor.cli.progress import progress
 
 _MAY_END: Final = re.compile(r";\s*(?:$|--|/\*)|\*/")

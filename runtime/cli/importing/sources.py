@@ -27,12 +27,12 @@ from runtime.pages.layout import is_outer_file
 from runtime.requests.problems import ApiError
 from runtime.rqlited.binary import RqlitedMissing, find_binary
 from runtime.rqlited.salvage import RAFT_LOG, SalvageFailed, replay, stopped
+from runtime.sandbox.files.export import export
+from runtime.sandbox.files.import_build import DAMAGED_TRAILER
+from runtime.sandbox.files.import_check import check_whole
+from runtime.sandbox.files.import_libsql import normalised
+from runtime.sandbox.files.sqlite_file import HEADER, MAGIC, Database, connected, count, immutable
 from runtime.sql.lexer import quoted
-from runtime.sql.sandbox.export import export
-from runtime.sql.sandbox.import_build import DAMAGED_TRAILER
-from runtime.sql.sandbox.import_check import check_whole
-from runtime.sql.sandbox.import_libsql import normalised
-from runtime.sql.sandbox.sqlite_file import HEADER, MAGIC, Database, connected, count, immutable
 from torpor.cli.errors import Failed
 
 _RQLITES: Final = "db.sqlite"

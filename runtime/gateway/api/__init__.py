@@ -7,7 +7,9 @@ Start with ``routes``, which is the table of endpoints.
   ``bodies`` has their JSON types. ``statements`` converts SQL text and results.
 - ``management`` makes an endpoint of each operation that a feature declares, which the node runs.
 - ``transfers`` exports a database, and ``imports`` imports one. ``past`` reads earlier states.
-- ``tokens`` issues and revokes tokens.
+- ``missing`` serves a database that does not exist yet, and ``revert`` undoes a request.
+- ``tokens`` issues and revokes tokens. ``auditing`` and ``polls`` pass audit entries and long polls
+  to the node.
 - ``hrana/`` is libSQL's protocol, and ``platform`` is Turso's Platform API.
 - ``copies/`` serves local copies: Turso Sync, and libSQL's embedded replicas.
 - ``openapi`` serves ``/docs``, ``console`` serves the web console, and ``metrics`` counts requests.

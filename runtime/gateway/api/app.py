@@ -42,6 +42,7 @@ from runtime.gateway.callers.admission import MANAGEMENT, Admission
 from runtime.gateway.callers.authentication import Callers, check_application
 from runtime.gateway.callers.rate_limits import RateLimits
 from runtime.gateway.callers.scheduler import ANONYMOUS
+from runtime.gateway.database.gates import Gates
 from runtime.gateway.edge import asgi
 from runtime.gateway.edge.exchange import (
     ClientRequest,
@@ -51,16 +52,14 @@ from runtime.gateway.edge.exchange import (
     new_request_id,
 )
 from runtime.gateway.log import Log
-from runtime.gateway.routing import schema_gate
-from runtime.gateway.routing.messages import Export, Migrate, Revert, RevertProgress, Work
 from runtime.machine import clock
 from runtime.requests import operations
 from runtime.requests.calls import NO_APP, Call, Caller, checked, public_path
 from runtime.requests.problems import LOST_NODE, PROBLEM, ApiError, status_and_title
 from runtime.requests.registry import OPERATIONS
 from runtime.requests.shares import Shares
-from runtime.sql.gates import Gates
 from runtime.sql.messages import EXPIRE_KEYS, ExpireKeys, Request, Statement
+from runtime.sql.work import MIGRATE_ENDPOINT, Export, Migrate, Revert, RevertProgress, Work
 
 _ANONYMOUS_CALLER: Final = Caller(ANONYMOUS)
 _SESSION: Final = public_path("session")
@@ -128,7 +127,7 @@ class Gateway:
         by_path = {endpoint.path: endpoint for endpoint in public}
         self._submittable = by_path | {
             path: Endpoint(path, (), "admin", self._own_work, bounds)
-            for path in (schema_gate.ENDPOINT, EXPIRE_KEYS)
+            for path in (MIGRATE_ENDPOINT, EXPIRE_KEYS)
         }
         self._submittable[PROBE] = Endpoint(PROBE, (), "admin", self._probe, bounds)
         self._platform = platform.Platform(config, callers, sql.queues, by_path)

@@ -21,16 +21,16 @@ from runtime.gateway.api.past import Past
 from runtime.gateway.api.revert import Reverts
 from runtime.gateway.api.transfers import Exports
 from runtime.gateway.callers.scheduler import Scheduler
-from runtime.gateway.callers.tokens import DROPPED, unauthorized
+from runtime.gateway.pool.storage import Storage
 from runtime.gateway.routing.executor import Executor
-from runtime.gateway.routing.messages import Ping, SetForeignKeys
 from runtime.gateway.routing.queues import Queues
 from runtime.requests.calls import Access, Call, checked
 from runtime.requests.operations import OneDatabase
 from runtime.requests.problems import ApiError
 from runtime.sql import lexer
 from runtime.sql.messages import Form, Outcome, Request, Statement, writes
-from runtime.sql.storage import Storage
+from runtime.sql.work import Ping, SetForeignKeys
+from runtime.trust.tokens import DROPPED, unauthorized
 
 _TABLES: Final = """
     SELECT m.name, m.sql, (SELECT json_group_array(name) FROM pragma_table_info(m.name))

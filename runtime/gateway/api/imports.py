@@ -28,14 +28,14 @@ from attrs import evolve, frozen
 
 from runtime.gateway.api import bodies
 from runtime.gateway.api.handlers import Handlers
+from runtime.gateway.pool import files
 from runtime.history import operations
 from runtime.machine import uploads
 from runtime.requests.calls import Call, Caller, checked
 from runtime.requests.operations import LOCAL, Operation
 from runtime.requests.problems import ApiError
+from runtime.sql.import_findings import Findings
 from runtime.sql.messages import BEHIND
-from runtime.sql.sandbox import files
-from runtime.sql.sandbox.import_findings import Findings
 
 _TRIES: Final = 3
 """How often the restore of an empty database is tried. It fails if the log has grown, which also

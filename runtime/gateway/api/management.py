@@ -19,14 +19,14 @@ from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.api import bodies
 from runtime.gateway.api.endpoint import DATABASE, Bounds, Endpoint
 from runtime.gateway.api.polls import Polls
-from runtime.gateway.callers.tokens import DROPPED, unauthorized
+from runtime.gateway.pool.storage import Storage
 from runtime.gateway.routing.queues import Queues
 from runtime.requests.calls import Call, checked
 from runtime.requests.operations import A, Named, Operation, Target
 from runtime.requests.problems import ApiError
 from runtime.requests.registry import OPERATIONS
 from runtime.requests.shares import Report, Shares
-from runtime.sql.storage import Storage
+from runtime.trust.tokens import DROPPED, unauthorized
 
 LONGEST_REST_S: Final = 0.25
 

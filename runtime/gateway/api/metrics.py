@@ -12,16 +12,16 @@ from collections.abc import Callable
 from typing import Final
 
 from runtime.channel.frames import Served
+from runtime.channel.histogram import Histogram
 from runtime.channel.tally import NO_STATEMENT, DatabaseTallies, Tally
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.log import Log
-from runtime.observability.histogram import Histogram
 from runtime.requests.calls import Call
 from runtime.requests.rates import Rates
 from runtime.requests.shares import Tenant
 from runtime.sql.messages import Statement
+from runtime.sql.normalization import UNKNOWN, normalized
 from runtime.sql.sets import SYSTEM_APP
-from runtime.statistics.normalization import UNKNOWN, normalized
 
 STATEMENTS_OF_DATABASE: Final = 64
 """The maximum number of distinct statements of one database in one report. Requests with further

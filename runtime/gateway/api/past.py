@@ -17,13 +17,13 @@ import msgspec
 from attrs import define, field
 
 from runtime.gateway.api.management import Management
+from runtime.gateway.pool import files
+from runtime.gateway.pool.sandboxes import Source
 from runtime.history import operations
 from runtime.requests.calls import Call
 from runtime.requests.operations import Named
 from runtime.requests.problems import ApiError
 from runtime.requests.shares import Tenant
-from runtime.sql.sandbox import files
-from runtime.sql.sandboxes import Source
 
 KEPT_S: Final = 10.0
 """How long a worker keeps the file of a query with ``at``, for further queries of that position."""

@@ -1,8 +1,8 @@
 """The endpoints of a revert, which undoes one request as an ordinary write.
 
 A revert runs in the worker that has its database's writer. That passes the log and past states from
-its own node (:mod:`runtime.changes.feed`) to a sandbox (:mod:`runtime.sql.session.revert`), so no
-rows travel between nodes. Other clients go on writing meanwhile. The write lock is taken only at
+its own node (:mod:`runtime.changes.feed`) to a sandbox (:mod:`runtime.sandbox.session.revert`), so
+no rows travel between nodes. Other clients go on writing meanwhile. The write lock is taken only at
 the end, for the last few entries of the log and the write itself.
 
 See ``specs/design/history.md#reverts``.
@@ -22,12 +22,13 @@ from runtime.changes import operations
 from runtime.changes.operations import LogPage, Reverted
 from runtime.gateway.api import bodies, statements
 from runtime.gateway.api.past import Past
-from runtime.gateway.routing.messages import Revert, RevertProgress
+from runtime.gateway.database.gates import Permit
+from runtime.gateway.database.write_lock import effect_of, origin
+from runtime.gateway.pool.sandboxes import Crashed, Sandbox, Sandboxes, Source, restrict
 from runtime.gateway.routing.router import Local, Router
 from runtime.requests.calls import Access, Call, checked
 from runtime.requests.problems import ApiError, Retry
 from runtime.sql import lexer, reverts
-from runtime.sql.gates import Permit
 from runtime.sql.messages import (
     Failure,
     Outcome,
@@ -38,8 +39,7 @@ from runtime.sql.messages import (
     Statement,
     WriterState,
 )
-from runtime.sql.sandboxes import Crashed, Sandbox, Sandboxes, Source, restrict
-from runtime.sql.write_lock import effect_of, origin
+from runtime.sql.work import Revert, RevertProgress
 
 T = TypeVar("T")
 

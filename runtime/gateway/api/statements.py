@@ -10,8 +10,8 @@ from typing import Any, Final
 
 import msgspec
 
-from runtime.channel.sql_limits import PARAMETERS
 from runtime.channel.worker_config import WorkerConfig
+from runtime.confinement.sql_limits import PARAMETERS
 from runtime.gateway.api import bodies
 from runtime.gateway.callers.scheduler import Scheduler
 from runtime.requests.calls import Call

@@ -1,6 +1,6 @@
 """Who is calling, and how much of a worker they may use.
 
-- ``authentication``: from headers to a caller, by ``key_ring`` (API keys) or ``tokens`` (JWT).
+- ``authentication``: from headers to a caller, by the keys and tokens of :mod:`runtime.trust`.
 - ``rate_limits``: limits for each key and application. ``scheduler``: turns on the event loop.
   ``admission``: the requests in flight.
 """

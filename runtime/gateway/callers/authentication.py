@@ -27,8 +27,13 @@ from msgspec.structs import replace
 from protocol.ids import DatabaseName, InvalidName
 from protocol.workers import Described, Keys
 from runtime.channel.worker_config import WorkerConfig
-from runtime.gateway.callers.key_ring import KeyRing, digest_of, id_of, local_key
-from runtime.gateway.callers.tokens import (
+from runtime.requests.calls import APPLICATION, NO_APP, ByName, Caller, Validity
+from runtime.requests.operations import LOCAL
+from runtime.requests.problems import ApiError
+from runtime.sql.sets import SYSTEM_APP
+from runtime.trust.credentials import TokenKey
+from runtime.trust.key_ring import KeyRing, digest_of, id_of, local_key
+from runtime.trust.tokens import (
     DROPPED,
     Tokens,
     UnknownSecret,
@@ -36,11 +41,6 @@ from runtime.gateway.callers.tokens import (
     is_token,
     unauthorized,
 )
-from runtime.requests.calls import APPLICATION, NO_APP, ByName, Caller, Validity
-from runtime.requests.operations import LOCAL
-from runtime.requests.problems import ApiError
-from runtime.sql.sets import SYSTEM_APP
-from runtime.trust.credentials import TokenKey
 
 KEYS_WITHIN_S: Final = 5.0
 """How long a new worker waits for its keys, on an unknown key or a readiness check."""

@@ -13,7 +13,7 @@ from typing import Final, cast
 
 from runtime.gateway.edge.accepted import Accepted, Owner
 from runtime.gateway.routing.link import IDLE_S, Answer, IncomingLink
-from runtime.gateway.tls import fingerprint_of
+from runtime.trust.tls import fingerprint_of
 
 KEEP_ALIVE_S: Final = 4 * IDLE_S
 """The other side closes an idle link long before this, unless its machine is down."""

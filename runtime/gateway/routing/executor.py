@@ -20,7 +20,8 @@ from attrs import frozen
 from msgspec.structs import replace
 
 from runtime.channel.worker_config import WorkerConfig
-from runtime.gateway.routing.messages import Migrate, Ping, SetForeignKeys
+from runtime.gateway.database.gates import Permit
+from runtime.gateway.pool.sandboxes import Sandboxes, Source
 from runtime.gateway.routing.queues import Queues
 from runtime.gateway.routing.router import Local, Router
 from runtime.gateway.routing.schema_gate import SchemaGate
@@ -29,10 +30,9 @@ from runtime.gateway.routing.sessions import Sessions
 from runtime.machine import clock
 from runtime.requests.calls import Access, Call
 from runtime.requests.problems import ApiError, Retry
-from runtime.sql.gates import Permit
 from runtime.sql.messages import ExpireKeys, Outcome, Request, Statement, writes
-from runtime.sql.sandboxes import Sandboxes, Source
-from runtime.statistics.normalization import normalized
+from runtime.sql.normalization import normalized
+from runtime.sql.work import Migrate, Ping, SetForeignKeys
 
 
 @frozen

@@ -26,13 +26,13 @@ from typing import Any, Final, cast
 import msgspec
 from attrs import define
 
-from runtime.gateway.routing import messages
-from runtime.gateway.routing.messages import Export, Problem, Work
+from runtime.gateway.database.upstream.connection import Broken, NotSent
 from runtime.requests.calls import CLIENT_LEFT, Call, Sink, Ticket
 from runtime.requests.problems import ApiError
 from runtime.requests.shares import Tenant
+from runtime.sql import work as messages
 from runtime.sql.messages import encode
-from runtime.sql.upstream.connection import Broken, NotSent
+from runtime.sql.work import Export, Problem, Work
 
 PIECE: Final = 64 << 10
 """The most bytes of a message in one frame."""

@@ -27,12 +27,12 @@ from runtime.channel.frames import (
     request_of,
 )
 from runtime.channel.worker_config import WorkerConfig
+from runtime.gateway.database.gates import Gates, Permit
 from runtime.gateway.routing.routes import Routes
 from runtime.machine import clock
 from runtime.requests.calls import Call
 from runtime.requests.operations import Operation
 from runtime.requests.problems import LOST_NODE, ApiError
-from runtime.sql.gates import Gates, Permit
 
 _UNKNOWN: Final = ("stopping", "query-timeout", "members-unheard")
 """After an error of these types, a change that was sent to the node may still have happened."""

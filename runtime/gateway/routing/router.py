@@ -31,21 +31,21 @@ from attrs import define, evolve, frozen
 from protocol.workers import Hop, LeaderSuspected
 from runtime.channel.frames import Gate, ReplicaDamaged
 from runtime.channel.worker_config import WorkerConfig
-from runtime.gateway.callers.tokens import DROPPED, unauthorized
+from runtime.gateway.database.gates import Permit
+from runtime.gateway.database.replica import Replica
+from runtime.gateway.database.upstream.client import Upstream
+from runtime.gateway.database.write_lock import FINAL, Services, Writer
 from runtime.gateway.routing.forwarding import NO_REPLICA, Forwarding, most_useful
 from runtime.gateway.routing.limiter import WRITES_PER_CORE, Limiter
-from runtime.gateway.routing.messages import Work
 from runtime.gateway.routing.queues import Queues
 from runtime.gateway.routing.routes import ROUTES, Routes
 from runtime.gateway.routing.siblings import Siblings
 from runtime.gateway.routing.suspicion import Suspicion
 from runtime.requests.calls import Call
 from runtime.requests.problems import NODE, ApiError, Retry
-from runtime.sql.gates import Permit
 from runtime.sql.messages import Outcome, Request
-from runtime.sql.replica import Replica
-from runtime.sql.upstream.client import Upstream
-from runtime.sql.write_lock import FINAL, Services, Writer
+from runtime.sql.work import Work
+from runtime.trust.tokens import DROPPED, unauthorized
 
 DETOUR_AFTER_S: Final = 0.5
 RELAY_S: Final = 30.0

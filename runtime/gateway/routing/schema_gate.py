@@ -24,7 +24,8 @@ from attrs import evolve
 from msgspec.structs import replace
 
 from runtime.channel.frames import MigrationSets
-from runtime.gateway.routing.messages import Migrate, Migrated
+from runtime.gateway.database.gates import Permit
+from runtime.gateway.pool.sandboxes import seconds_until
 from runtime.gateway.routing.queues import Queues
 from runtime.gateway.routing.router import Local, Router
 from runtime.migrations.operations import FAILED, Fault, MigrationFailed
@@ -32,13 +33,10 @@ from runtime.requests.calls import Call, Caller
 from runtime.requests.operations import LOCAL
 from runtime.requests.problems import ApiError
 from runtime.sql import sets
-from runtime.sql.gates import Permit
 from runtime.sql.messages import BEHIND, Outcome, Request, Statement
-from runtime.sql.sandboxes import seconds_until
 from runtime.sql.sets import MigrationSet
+from runtime.sql.work import Migrate, Migrated
 
-ENDPOINT: Final = "migrate"
-"""The name of the endpoint to which the node submits a :class:`Migrate`."""
 LOADING_S: Final = 5.0
 """How long the calls of a new worker wait for the sets. Then they run without them."""
 RETRY_S: Final = 10.0

@@ -24,13 +24,21 @@ import msgspec
 from attrs import define, evolve, field, frozen
 
 from runtime.channel.worker_config import WorkerConfig
+from runtime.gateway.database.gates import Permit
+from runtime.gateway.database.write_lock import (
+    ORIGIN_CHARACTERS,
+    ORIGIN_STATEMENTS,
+    Services,
+    effect_of,
+    origin,
+)
+from runtime.gateway.pool.sandboxes import Crashed, Sandbox, restrict
 from runtime.gateway.routing.router import Local, Router
 from runtime.gateway.routing.siblings import Siblings
 from runtime.machine import clock, randomness
 from runtime.requests.calls import Call
 from runtime.requests.problems import ApiError, Retry
 from runtime.sql import lexer
-from runtime.sql.gates import Permit
 from runtime.sql.messages import (
     Failure,
     Outcome,
@@ -43,8 +51,6 @@ from runtime.sql.messages import (
     encode,
     writes,
 )
-from runtime.sql.sandboxes import Crashed, Sandbox, restrict
-from runtime.sql.write_lock import ORIGIN_CHARACTERS, ORIGIN_STATEMENTS, Services, effect_of, origin
 
 HOLDING_S: Final = 5.0
 IDLE_S: Final = 30.0

@@ -19,10 +19,10 @@ import asyncio
 from typing import Final
 
 from runtime.channel.frames import Gate
+from runtime.gateway.database.gates import Gates
+from runtime.gateway.database.upstream.client import Upstream
+from runtime.gateway.database.upstream.connection import Broken, NotSent
 from runtime.gateway.routing.queues import Queues
-from runtime.sql.gates import Gates
-from runtime.sql.upstream.client import Upstream
-from runtime.sql.upstream.connection import Broken, NotSent
 
 SLOW_S: Final = 0.25
 """A query that has waited this long triggers a probe. Also the interval between probes."""

@@ -14,7 +14,7 @@ from typing import Final
 
 from protocol.workers import LeaderSuspected
 from runtime.channel.lag import Lag
-from runtime.sql.gates import Permit
+from runtime.gateway.database.gates import Permit
 
 SUSPECT_AFTER_S: Final = 0.1
 """A call is slow after this time, or after twice the time of the slowest recent success."""

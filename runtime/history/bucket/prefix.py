@@ -19,7 +19,6 @@ import msgspec
 import zstandard
 
 from protocol.wire.records import Origin, Position
-from runtime.encoding.compression import decompress
 from runtime.history.bucket.catalog import Catalog
 from runtime.history.bucket.encryption import BLOCK, Damaged, Secret, WrongSecret
 from runtime.history.bucket.objects import Missing, Objects, Stored, Unavailable, timestamp
@@ -27,6 +26,7 @@ from runtime.history.compaction import Growth
 from runtime.history.errors import Gap
 from runtime.history.segment import Segment, Write, pack_entries, parse_all, verify
 from runtime.history.timeline import Timeline
+from runtime.pages.compression import decompress
 
 BATCH: Final = 16 << 20
 """Bytes of writes that are in memory at one time, give or take one object of the journal."""

@@ -19,10 +19,10 @@ import trio
 
 from runtime.machine import timeouts
 from runtime.machine.directories import ReplicaFiles
+from runtime.pages.snapshot_files import snapshot_index
 from runtime.rqlited import raft_log
 from runtime.rqlited.monitors.pacing import visit
 from runtime.rqlited.running import Run
-from runtime.rqlited.snapshot_files import snapshot_index
 from runtime.rqlited.supervisor import Supervisor
 from runtime.rqlited.wal import Readers, readers
 

@@ -12,7 +12,8 @@ from typing import Final
 
 import trio
 
-from runtime.machine import confined_start, timeouts
+from runtime.confinement import confined_start
+from runtime.machine import timeouts
 from runtime.rqlited import confinement
 from runtime.rqlited.binary import Binary
 from runtime.rqlited.supervisor import Supervisor

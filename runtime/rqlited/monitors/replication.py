@@ -27,11 +27,11 @@ from attrs import define
 
 from runtime.machine import threads, timeouts
 from runtime.machine.directories import ReplicaFiles
+from runtime.pages.snapshot_files import incoming_bytes
 from runtime.rqlited import raft, raft_log
 from runtime.rqlited.http import RqliteError
 from runtime.rqlited.monitors.pacing import visit
 from runtime.rqlited.running import Run
-from runtime.rqlited.snapshot_files import incoming_bytes
 from runtime.rqlited.supervisor import Supervisor
 
 INTERVAL_S: Final = 5.0

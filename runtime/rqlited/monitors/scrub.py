@@ -31,9 +31,9 @@ from protocol.wire.records import Record
 from runtime.machine import clock, threads, timeouts
 from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.pages import outer
+from runtime.pages.snapshot_files import is_unfinished, newest_snapshot
 from runtime.pages.wal_view import FilesReplaced, ViewLost
 from runtime.rqlited import sealed_files, verification
-from runtime.rqlited.snapshot_files import is_unfinished, newest_snapshot
 from runtime.rqlited.supervisor import Supervisor
 
 PERIOD_S: Final = 86400.0

@@ -11,9 +11,9 @@ import httpx
 import pytest
 import trio
 
+from runtime.gateway.database.write_lock import STORED_BYTES
 from runtime.sql.batch import Batch, Key
 from runtime.sql.messages import GROUP
-from runtime.sql.write_lock import STORED_BYTES
 from tests.gateway.gateway_world import (
     World,
     gateway,

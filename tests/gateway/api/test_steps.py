@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 import trio
 
+from runtime.gateway.pool.sandboxes import SESSIONS
 from runtime.requests.shares import Shares
-from runtime.sql.sandboxes import SESSIONS
 from tests.gateway.gateway_world import World, one_database, prepare, rows
 from tests.gateway.transaction import Transaction, failure_of
 

@@ -24,17 +24,17 @@ from attrs import frozen
 from starlette.routing import Route
 
 from runtime.channel.worker_config import WorkerConfig
-from runtime.encoding.protobuf import delimited
 from runtime.gateway.api.hrana import http as hrana_http
-from runtime.gateway.callers.key_ring import new_key
 from runtime.gateway.log import Log
 from runtime.gateway.main import Components
+from runtime.gateway.pool.storage import Storage
 from runtime.gateway.routing.schema_gate import KnownSets
+from runtime.pages.protobuf import delimited
 from runtime.requests.calls import public_path
 from runtime.requests.operations import PREFIX
 from runtime.requests.registry import OPERATIONS
 from runtime.spawned.cluster import node_rpc
-from runtime.sql.storage import Storage
+from runtime.trust.key_ring import new_key
 from tests.gateway.gateway_world import endpoints
 from tests.launcher import APP, ELSE, Node, blocking, blocking_cluster
 from tests.sql import hrana

@@ -12,10 +12,10 @@ import trio
 from cryptography import x509
 from structlog.testing import capture_logs
 
-from runtime.gateway.node_side.public_tls import PublicTls
 from runtime.settings import tls_pair
 from runtime.settings.load import SettingsError, load
 from runtime.settings.tls_pair import InvalidPair
+from runtime.workers.public_tls import PublicTls
 from tests.gateway.gateway_world import World, gateway
 from tests.gateway.tls_world import Authority, Pem
 from tests.sql.hrana import Socket

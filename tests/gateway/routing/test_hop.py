@@ -17,12 +17,12 @@ from attrs import evolve
 
 from protocol.workers import DatabaseRequest, TrustGateways, Used, WorkerLeft
 from runtime.channel.frames import Gate, Lease
-from runtime.gateway import tls
 from runtime.gateway.edge.member_port import MemberConnection, MemberPort
-from runtime.gateway.routing.messages import Work
 from runtime.network import identity
 from runtime.network.certificates import Certificate
 from runtime.requests.calls import Call
+from runtime.sql.work import Work
+from runtime.trust import tls
 from tests.gateway.gateway_world import (
     SLOW,
     Problem,

@@ -20,14 +20,14 @@ import trio
 from protocol.workers import DatabaseRequest, ExtendWake, GateAck, WorkerJoined, WorkerLeft
 from runtime.channel.frames import Answer, MigrationSets
 from runtime.channel.worker_config import WorkerConfig
-from runtime.gateway.callers.key_ring import new_key
-from runtime.gateway.node_side import bind as bind_module
-from runtime.gateway.node_side import process
-from runtime.gateway.node_side.bind import GatewayFailed
-from runtime.gateway.node_side.workers import GatewayHost
-from runtime.gateway.routing.messages import Migrate
 from runtime.requests.problems import ApiError
 from runtime.sql.sets import MigrationSet
+from runtime.sql.work import Migrate
+from runtime.trust.key_ring import new_key
+from runtime.workers import bind as bind_module
+from runtime.workers import process
+from runtime.workers.bind import GatewayFailed
+from runtime.workers.workers import GatewayHost
 from tests.gateway.gateway_world import (
     ENDLESS,
     SLOW,

@@ -13,8 +13,10 @@ from protocol.limits import SECOND
 from protocol.workers import LeaseGranted, ReadSealed
 from runtime.channel.frames import Gate, RqlitedInUse
 from runtime.channel.worker_config import WorkerConfig
+from runtime.gateway.database.leases import WAIT_S, Leases
 from runtime.gateway.log import Log
 from runtime.gateway.main import Components
+from runtime.gateway.pool.storage import Storage
 from runtime.gateway.routing.limiter import (
     BURST_S,
     HALVING_LAG_S,
@@ -27,9 +29,7 @@ from runtime.gateway.routing.schema_gate import KnownSets
 from runtime.machine import clock, cores
 from runtime.requests.calls import Call, Caller
 from runtime.requests.problems import ApiError
-from runtime.sql.leases import WAIT_S, Leases
 from runtime.sql.messages import Request, Statement
-from runtime.sql.storage import Storage
 from tests.gateway.routing.slow_node import SlowNode
 
 PROMPT_S = 0.0002

@@ -7,8 +7,8 @@ import asyncio
 import pytest
 
 from protocol.workers import LeaderSuspected
+from runtime.gateway.database.gates import Permit
 from runtime.gateway.routing.suspicion import SUSPECT_AFTER_S, SUSPECT_BY_S, Suspicion
-from runtime.sql.gates import Permit
 from tests.gateway.routing.slow_node import SlowNode
 
 

@@ -20,11 +20,12 @@ from typing import Final
 
 import trio
 
-from runtime.gateway.callers.key_ring import new_key
 from runtime.machine.directories import ReplicaFiles, matching
-from runtime.rqlited import boltdb, raft_log
-from runtime.rqlited.snapshot_files import SNAPSHOTS, snapshot_file, snapshot_index
+from runtime.pages import boltdb
+from runtime.pages.snapshot_files import SNAPSHOTS, snapshot_file, snapshot_index
+from runtime.rqlited import raft_log
 from runtime.spawned.cluster import formed, node_rpc
+from runtime.trust.key_ring import new_key
 from tests.harness import network
 from tests.harness.machines import Machine
 from tests.harness.power.run import TABLE, TIMEOUT, Rows, Run, Step, wait_for

@@ -16,8 +16,8 @@ from runtime.history.bucket.encryption import BucketError, Secret
 from runtime.history.bucket.prefix import Prefix
 from runtime.history.directory import History
 from runtime.pages import outer
+from runtime.sandbox.files.export import export
 from runtime.spawned.cluster import node_rpc
-from runtime.sql.sandbox.export import export
 from tests.launcher import APP, Node
 from tests.waits import until_asleep
 

@@ -20,8 +20,8 @@ from attrs import frozen
 
 from runtime.history.directory import last_entry
 from runtime.machine.directories import Directories, ReplicaFiles
-from runtime.rqlited.boltdb import backwards
-from runtime.rqlited.snapshot_files import SNAPSHOTS, snapshot_file
+from runtime.pages.boltdb import backwards
+from runtime.pages.snapshot_files import SNAPSHOTS, snapshot_file
 from runtime.spawned.cluster import node_rpc
 from tests import formats
 from tests.cli.command import torpor

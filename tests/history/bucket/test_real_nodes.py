@@ -22,7 +22,6 @@ from attrs import Factory, define
 from msgspec.structs import replace
 
 from protocol.wire.records import Origin
-from runtime.gateway.callers.key_ring import new_key
 from runtime.history.bucket import backup, objects
 from runtime.history.bucket.catalog import Catalog
 from runtime.history.bucket.prefix import Prefix
@@ -31,6 +30,7 @@ from runtime.history.timeline import Timeline
 from runtime.machine.directories import Directories
 from runtime.spawned.cluster import formed, node_rpc
 from runtime.spawned.node import sections, write_settings
+from runtime.trust.key_ring import new_key
 from tests.cli.command import torpor
 from tests.cluster.actions import die
 from tests.docs.blocks import BUCKET_PAGE, ROOT, blocks

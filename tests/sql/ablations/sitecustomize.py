@@ -24,11 +24,11 @@ def without_fence(command: bytes, epoch: int, batches: int) -> bytes:
 
 
 def in_worker() -> None:
-    from runtime.rqlited.log_check import Comparison, LogCheck, row_of
+    from runtime.gateway.database.replica import Replica
+    from runtime.gateway.database.upstream.connection import Broken
+    from runtime.gateway.database.write_lock import Writer
+    from runtime.pages.log_check import Comparison, LogCheck, row_of
     from runtime.sql.batch import is_accepted
-    from runtime.sql.replica import Replica
-    from runtime.sql.upstream.connection import Broken
-    from runtime.sql.write_lock import Writer
 
     execute, resolve, outcome = Replica.execute, Writer._resolve, Writer._outcome
     compare = LogCheck.compare
@@ -80,8 +80,8 @@ def in_worker() -> None:
 
 def between_gateways() -> None:
     from runtime.gateway.routing.forwarding import Forwarding
-    from runtime.gateway.routing.messages import pack
     from runtime.requests.problems import ApiError, Retry
+    from runtime.sql.work import pack
 
     send, lost, late = Forwarding.send, set(), set()
 
@@ -113,7 +113,7 @@ def between_gateways() -> None:
 
 
 def in_queues() -> None:
-    from runtime.sql import write_lock
+    from runtime.gateway.database import write_lock
 
     is_wanted = write_lock._is_wanted
 
@@ -126,8 +126,8 @@ def in_queues() -> None:
 
 
 def in_sandbox() -> None:
-    from runtime.sql.session.connection import Connection
-    from runtime.sql.session.runner import Runner
+    from runtime.sandbox.session.connection import Connection
+    from runtime.sandbox.session.runner import Runner
 
     position = Runner._position
 
@@ -149,5 +149,5 @@ if "runtime.gateway.worker" in sys.orig_argv:
     in_worker()
     between_gateways()
     in_queues()
-if "runtime.programs.sql_sandbox" in sys.orig_argv:
+if "runtime.sandbox.sql_sandbox" in sys.orig_argv:
     in_sandbox()

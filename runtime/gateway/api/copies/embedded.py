@@ -14,7 +14,6 @@ from typing import Final
 
 from attrs import frozen
 
-from runtime.encoding.protobuf import delimited, integer, varint
 from runtime.gateway.api.copies import proxy
 from runtime.gateway.api.copies.pull import Pulls
 from runtime.gateway.api.copies.wire import Message, malformed
@@ -23,6 +22,7 @@ from runtime.gateway.api.hrana.http import GRPC, call_of
 from runtime.gateway.edge.exchange import Exchange
 from runtime.gateway.routing.queues import Queues
 from runtime.pages.layout import PAGE
+from runtime.pages.protobuf import delimited, integer, varint
 from runtime.requests.calls import checked
 from runtime.requests.problems import ApiError
 from runtime.sql.messages import Progress

@@ -16,14 +16,14 @@ from typing import Any, Final
 import msgspec
 from msgspec import Raw, Struct
 
-from runtime.channel.sql_limits import PARAMETERS
-from runtime.encoding.protobuf import delimited, integer
+from runtime.confinement.sql_limits import PARAMETERS
 from runtime.gateway.api.copies.wire import Message, decoded, malformed
 from runtime.gateway.api.hrana import messages
 from runtime.gateway.api.hrana.messages import BatchStep, Condition, Error, Stmt
 from runtime.gateway.api.hrana.runs import Runs
 from runtime.gateway.api.hrana.stream import Saved, Stream
 from runtime.gateway.api.statements import PER_TEXT
+from runtime.pages.protobuf import delimited, integer
 from runtime.requests.calls import Call
 from runtime.sql import lexer
 from runtime.sql.messages import Result

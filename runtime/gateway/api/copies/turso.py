@@ -14,7 +14,6 @@ import orjson
 from attrs import frozen
 
 from runtime.changes import operations as feed
-from runtime.encoding.protobuf import delimited, integer, varint
 from runtime.gateway.api.copies.pull import Pages, Pulls
 from runtime.gateway.api.copies.wire import Message
 from runtime.gateway.api.endpoint import begin_call
@@ -22,6 +21,7 @@ from runtime.gateway.api.management import Management
 from runtime.gateway.edge.exchange import Exchange
 from runtime.machine import clock
 from runtime.pages.layout import PAGE
+from runtime.pages.protobuf import delimited, integer, varint
 from runtime.requests.calls import Call, checked
 from runtime.requests.problems import ApiError
 from runtime.sql.messages import Progress

@@ -5,7 +5,7 @@ from __future__ import annotations
 from itertools import islice
 from typing import Any, Final
 
-from runtime.encoding import protobuf
+from runtime.pages import protobuf
 from runtime.requests.problems import ApiError
 
 _FIELDS: Final = 32

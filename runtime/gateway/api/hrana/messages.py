@@ -15,7 +15,7 @@ import msgspec
 import orjson
 from msgspec import Meta, Struct
 
-from runtime.channel.sql_limits import PARAMETERS
+from runtime.confinement.sql_limits import PARAMETERS
 from runtime.gateway.api.bodies import check_allocations
 from runtime.requests.problems import RESULT_LIMITS, ApiError, status_and_title
 

@@ -1,0 +1,13 @@
+"""A worker's reads and writes on the local replica of an awake database.
+
+This code knows nothing of the worker's clients or of routing. Read ``write_lock`` for a write, and
+``replica`` for a read. Both run their SQL through :mod:`runtime.gateway.pool`.
+
+- ``gates`` admits queries only to awake databases, and counts those in flight.
+- ``write_lock`` has a database's writer, with its fencing token and group commit.
+- ``replica`` makes reads consistent, with the ``leases`` of its node. ``reads`` sends them to a
+  sandbox in groups.
+- ``upstream/`` sends requests to rqlited, and ``responses`` reads the results.
+
+See ``specs/design/writes.md``.
+"""

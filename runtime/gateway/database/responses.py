@@ -1,0 +1,91 @@
+"""Reads the results and the failures in rqlited's responses.
+
+A response with HTTP 200 can still be a failure. This module decides whether a failed write may have
+committed; in doubt, it may have.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+import orjson
+
+from runtime.gateway.database.upstream.connection import Response
+from runtime.pages.protobuf import as_bytes, delimited, fields
+from runtime.requests.problems import ApiError
+
+_NOT_APPLIED: Final = (
+    "not leader",
+    "not ready",
+    "not open",
+    "unauthorized",
+)
+"""Failures that rqlited reports before it gives a statement to Raft. *Leadership lost* comes later
+than that, so it is not in this list."""
+NOT_LEADER: Final = delimited(1, b"not leader")
+"""The whole response of a Raft port to a batch that it has rejected because it does not lead."""
+_UNAUTHORIZED: Final = 401
+"""The HTTP status when rqlited, or the leader to which it has passed the request on, was shown a
+wrong password. Nothing of the request has run."""
+
+
+class StaleRead(ApiError):
+    """rqlited has rejected a read that only a leader passes."""
+
+
+def results_of(response: Response) -> list[dict[str, Any]]:
+    """Return the results in rqlited's response to an HTTP request, which is always safe to repeat.
+    They include errors of single statements. Raises :class:`ApiError` for rqlited's own
+    failures."""
+    if response.status == _UNAUTHORIZED:
+        raise ApiError("unavailable", "rqlited does not accept the password of this gateway")
+    if response.status != 200:
+        raise failure(response.body.decode("utf-8", "replace").strip(), write=False)
+    try:
+        answer = orjson.loads(response.body)
+        error = answer.get("error")
+        results: list[Any] = [] if error else answer["results"]
+        good = bool(results) and {*map(type, results)} <= {dict}
+    except (ValueError, LookupError, AttributeError, TypeError):
+        error, results, good = "", [], False
+    if error:
+        raise failure(str(error), write=False)
+    if not good:
+        raise failure("rqlited's answer is not understood", write=False)
+    return results
+
+
+def results_of_batch(response: Response) -> list[dict[str, Any]]:
+    """Return ``rows_affected`` and ``error`` for each statement of a batch that has run. Raises
+    :class:`ApiError` for rqlited's own failures."""
+    results: list[dict[str, Any]] = []
+    try:
+        for number, value in fields(response.body):
+            if number == 1:
+                raise failure(as_bytes(value).decode("utf-8", "replace"), write=True)
+            results.append(_result(as_bytes(value)))
+    except ValueError:
+        results = []
+    if not results:
+        raise failure("rqlited's answer is not understood", write=True)
+    return results
+
+
+def _result(message: bytes) -> dict[str, Any]:
+    """Decode an ``ExecuteQueryResponse`` of rqlite's ``command.proto``. Raises ValueError."""
+    either = dict(fields(message))
+    executed = dict(fields(as_bytes(either.get(2, b""))))
+    error = as_bytes(either.get(3) or executed.get(3, b""))
+    return {"rows_affected": executed.get(2, 0), "error": error.decode("utf-8", "replace")}
+
+
+def failure(text: str, *, write: bool) -> ApiError:
+    """Return the error for a failure of rqlited itself, not of a statement. A write may have
+    committed unless ``text`` is a known failure that precedes Raft."""
+    cause = "the database's leader has changed" if "leader" in text else "replication has failed"
+    detail = f"{cause} (rqlited: {text[:200]})"
+    if write and not any(known in text.lower() for known in _NOT_APPLIED):
+        return ApiError("may-have-committed", detail, may_have_committed=True)
+    if "stale read" in text:
+        return StaleRead("unavailable", detail)
+    return ApiError("unavailable", detail)

@@ -1,0 +1,666 @@
+"""The write lock of a database, with its fencing token and group commit.
+
+Each database has one :class:`Writer`, in one worker of the leader's node. A session takes the lock
+with :meth:`Writer.acquire`; other writes queue for it in :meth:`Writer.submit`.
+
+- Writes run under the lock, on a replica that has exactly this writer's fencing token and batch
+  count. Queued writes run in sequence, and their changes go to rqlited as one batch.
+  The stages of a large change set go before it, while readers see the old contents.
+- No client gets a response before that batch commits. An empty batch is sent too, since an error or
+  "no row" is true only if this writer was still the newest.
+- A writer begins with a takeover, which raises the token. A batch with a lower one has no effect.
+  (Its column is named ``epoch``. It is unrelated to the engine's epochs and to Raft's terms.)
+- A batch is never sent twice. After an unknown outcome the token is raised, and the count shows
+  whether it committed. That needs a leader, and this member may be cut off from the new one. So
+  only the writes that cannot be repeated wait for it; all others go to another member.
+- A response of rqlited only shows what one file has made of an entry, and that file may have missed
+  another. So a position or an outcome counts once the writer's own log confirms it
+  (``specs/design/writes.md#the-log-decides``).
+- An idempotency key is stored in the batch of its request, with the outcome.
+
+See ``specs/design/writes.md``.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import zlib
+from collections import deque
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final
+
+import msgspec
+import orjson
+from attrs import define, frozen
+
+from runtime.gateway.database.gates import Gates, Permit
+from runtime.gateway.database.replica import Differs, Replica, not_leading
+from runtime.gateway.database.upstream.connection import Broken, NotSent, TooLarge
+from runtime.gateway.pool.sandboxes import Crashed, Sandboxes, restrict, seconds_until
+from runtime.gateway.pool.stages import Stages
+from runtime.gateway.pool.storage import Storage, growth_of, only_deletes
+from runtime.machine import clock, randomness
+from runtime.pages.log_check import Row
+from runtime.requests.calls import Call
+from runtime.requests.problems import ApiError, Retry
+from runtime.sql import batch
+from runtime.sql.batch import Batch, Key, Sql
+from runtime.sql.messages import (
+    GROUP,
+    ChangeSet,
+    Effect,
+    Failure,
+    Outcome,
+    Reply,
+    Request,
+    Result,
+    SandboxJob,
+    Statement,
+    WriterState,
+    encode,
+)
+from runtime.sql.outcomes import OUTCOME_BYTES, stored
+
+FINAL: Final = ("sql-error", "sql-refused", "transaction-gone")
+"""Failures that use up an idempotency key. After any other one the request may be tried again."""
+STORED_BYTES: Final = 64 << 10
+"""Rows are stored with an idempotency key only up to this size."""
+RESOLVE_S: Final = 10.0
+"""How long a writer waits for a leader, to resolve an unknown outcome."""
+DIVERT_AFTER_S: Final = 0.5
+"""How long a write that another member could run waits for an unknown outcome to be resolved."""
+_DEFLATE_BYTES: Final = 512
+_POLL_S: Final = 0.05
+_GROUP_BYTES: Final = 1 << 20
+_GROUP_S: Final = 2.0
+"""If a sandbox has not answered for several requests by then, each is run alone."""
+_COMMIT_S: Final = 10.0
+"""rqlited gets at least this long for a batch, even if its clients have left by then."""
+_APPLY_STAGE_S: Final = 0.05
+"""The timeout of a batch grows by this much for each stage that the batch applies."""
+ORIGIN_CHARACTERS: Final = 200
+ORIGIN_STATEMENTS: Final = 64
+_MORE: Final = "… and more statements"
+_TAKEOVER: Final = "/db/request?noparse&retries=0&transaction"
+"""A takeover is no batch: it has no pages, and returns a row. So it is sent over HTTP, and with
+these options a follower forwards it only once."""
+
+
+class _NoRoom(Exception):
+    """A change set has no room in its quota or on the disks, and nothing has happened."""
+
+    def __init__(self, failure: Failure) -> None:
+        self.failure = failure
+
+
+class Fenced(Retry):
+    """Another writer has taken over, and nothing has happened."""
+
+    def __init__(self) -> None:
+        super().__init__(
+            ApiError("unavailable", "another node has taken over the database's writes")
+        )
+
+
+@frozen
+class Services:
+    """What all writers of a worker share."""
+
+    gates: Gates
+    sandboxes: Sandboxes
+    storage: Storage
+    others_take_writes: Callable[[str, str, float], Awaitable[bool]]
+    """See :meth:`runtime.gateway.routing.queues.Queues.others_take_writes`."""
+    key_ttl_s: int
+
+
+@define(eq=False)
+class _Write:
+    call: Call
+    request: Request
+    answer: asyncio.Future[Outcome]
+    alone: bool = False
+    """Commit this write in its own batch, because it may be the one that made a group fail."""
+    sent: bool = False
+
+
+def origin(call: Call, statements: Sequence[Statement], effect: Effect | None) -> dict[str, object]:
+    """Return what the Raft log records of a request: only the beginning of each text, no arguments,
+    and its effect, which is None if that is unknown."""
+    texts = dict.fromkeys(
+        statement.sql[:ORIGIN_CHARACTERS] for statement in statements if statement.entry >= 0
+    )
+    listed = [*texts]
+    if len(listed) > ORIGIN_STATEMENTS:
+        listed[ORIGIN_STATEMENTS:] = [_MORE]
+    return {
+        "request": call.request_id,
+        "key": call.caller.key_id,
+        "sql": listed,
+        "effect": msgspec.to_builtins(effect),
+    }
+
+
+def effect_of(reply: Reply, place: int) -> Effect | None:
+    """Return the effect of the request with this place in a reply."""
+    if reply.changes is None:
+        return Effect()
+    return reply.effects[place] if place < len(reply.effects) else None
+
+
+class Writer:
+    """Writes to one replica's database."""
+
+    def __init__(self, replica: Replica, services: Services) -> None:
+        self._replica, self._services = replica, services
+        self._position: WriterState | None = None
+        """The position after this writer's last batch, or None if the writer must take over
+        first."""
+        self._lock = asyncio.Lock()
+        self.stages = Stages(services.sandboxes.limits, services.storage)
+        """Where the holder of the lock keeps the stages of its change set."""
+        self._queue = deque[_Write]()
+        self._draining: asyncio.Task[None] | None = None
+        self._waiting: set[asyncio.Timeout] = set()
+        """The deadlines of the sessions that wait for the lock."""
+        self._group: list[_Write] = []
+        """The writes that run under the lock now."""
+        self._diverts = False
+        """The lock is held for a batch whose outcome cannot be resolved at present."""
+
+    # The write lock.
+
+    @property
+    def contended(self) -> bool:
+        """Whether somebody waits for the write lock."""
+        return bool(self._waiting or self._queue)
+
+    async def acquire(self, deadline: float) -> None:
+        """Take the write lock, in order of arrival. Raises :class:`ApiError` (``conflict``) at
+        ``deadline``, in loop time, and :class:`Retry` if this member has no leader."""
+        if self._diverts:
+            raise not_leading()
+        waiting = asyncio.timeout(seconds_until(deadline))
+        try:
+            async with waiting:
+                self._waiting.add(waiting)
+                await self._lock.acquire()
+        except TimeoutError:
+            raise (_locked() if waiting in self._waiting else not_leading()) from None
+        finally:
+            self._waiting.discard(waiting)
+
+    def release(self) -> None:
+        self.stages.clear()
+        self._lock.release()
+
+    async def run(
+        self, call: Call, permit: Permit, run: Callable[[WriterState], Awaitable[Reply]]
+    ) -> Reply:
+        """Call ``run`` with this writer's position, and take over again if the reply is ``fenced``.
+        The caller must hold the write lock. Raises :class:`Retry`, and whatever ``run`` raises."""
+        while True:
+            position = await self._ready(call, permit)
+            try:
+                reply = await self._replica.caught_up(permit, call.deadline, lambda: run(position))  # noqa: B023
+            except Retry:
+                self._position = None
+                raise
+            if reply.status != "fenced":
+                return reply
+            self._position = None
+
+    async def yield_to_healthy(self, deadline: float) -> None:
+        """Raise :class:`Retry` if this node takes no writes, and healthy members do (P78). Call
+        this right before :meth:`Storage.disk_failure`, so that no write fails with ``storage-low``
+        in the moment before they have taken over."""
+        services, gate = self._services, self._replica.gate
+        if services.storage.takes_writes or not gate.replicated:
+            return
+        if await services.others_take_writes(gate.app, gate.name, deadline):
+            raise not_leading()
+
+    # Requests without a session.
+
+    async def submit(
+        self, call: Call, permit: Permit, request: Request, *, alone: bool = False
+    ) -> Outcome:
+        """Queue a request for the write lock, run it, and commit it with its group, or ``alone``.
+
+        Returns its outcome, which may be an SQL error. Raises :class:`Retry` if nothing has
+        happened, and :class:`ApiError`.
+        """
+        if self._diverts:
+            raise not_leading()
+        write = _Write(call, request, asyncio.get_running_loop().create_future(), alone)
+        self._queue.append(write)
+        if self._draining is None:
+            self._draining = asyncio.create_task(self._drain(self._services.gates.again(permit)))
+        try:
+            async with asyncio.timeout_at(call.deadline):
+                return await write.answer
+        except TimeoutError:
+            if write in self._queue:
+                self._queue.remove(write)
+            raise ApiError("query-timeout", call.too_late, write.sent) from None
+
+    async def _drain(self, permit: Permit) -> None:
+        try:
+            while self._queue:
+                async with self._lock:
+                    if group := self._next_group():
+                        permit.url = self._replica.gate.url
+                        await self._run_group(group, permit)
+        finally:
+            self._draining = None
+            self._services.gates.leave(permit)
+
+    def _next_group(self) -> list[_Write]:
+        group: list[_Write] = []
+        size, keys = 0, set[str]()
+        while self._queue and len(group) < GROUP and size < _GROUP_BYTES:
+            write = self._queue[0]
+            if group and (write.alone or group[0].alone or write.request.key in keys):
+                break
+            if _is_wanted(self._queue.popleft()):
+                group.append(write)
+                size += len(write.call.body)
+                keys.update(filter(None, [write.request.key]))
+        return group
+
+    async def _run_group(self, group: list[_Write], permit: Permit) -> None:
+        """Run and commit a group. Afterwards each write either has its response or is back at the
+        head of the queue."""
+        self._group = group
+        try:
+            reply = await self.run(group[0].call, permit, lambda at: self._in_sandbox(group, at))
+            if reply.status == "done":
+                await self._commit_group(group, permit, reply)
+            elif (error := reply.outcomes[-1].error) is not None:
+                _answer(group[len(reply.outcomes) - 1], Outcome(error=error))
+            else:
+                group[len(reply.outcomes) - 1].alone = True
+        except Fenced as fenced:
+            # A stand-in gives way, and its calls search for the leader again. If both writers took
+            # over again at once, neither would ever finish a large write.
+            for write in group:
+                if write.call.stand_in:
+                    _answer(write, fenced)
+        except (Crashed, _NoRoom) as error:
+            for write in group:
+                write.alone = True
+            if len(group) == 1 and isinstance(error, Crashed):
+                _answer(group[0], error.problem(group[0].call))
+            elif len(group) == 1 and isinstance(error, _NoRoom):
+                _answer(group[0], Outcome(error=error.failure))
+        except Exception as error:  # noqa: BLE001 (each caller raises it)
+            doubtful = isinstance(error, ApiError) and error.may_have_committed
+            for write in group:
+                if write.sent or not doubtful:
+                    _answer(write, error)
+        self._group = []
+        self.stages.clear()
+        for write in reversed(group):
+            if not write.answer.done():
+                write.sent = False
+                self._queue.appendleft(write)
+
+    async def _in_sandbox(self, group: list[_Write], position: WriterState) -> Reply:
+        await self.yield_to_healthy(group[0].call.deadline)
+        gate, source = self._replica.gate, self._replica.source
+        for write in group:
+            restrict(write.request, write.call)
+        deadline = group[0].call.deadline
+        if len(group) > 1:
+            deadline = min(deadline, asyncio.get_running_loop().time() + _GROUP_S)
+        job = SandboxJob(source.name, [write.request for write in group], position)
+        tenant, calls = (gate.app, gate.name), [write.call for write in group]
+        return await self._services.sandboxes.run(tenant, source, job, calls, deadline, self.stages)
+
+    async def _commit_group(self, group: list[_Write], permit: Permit, reply: Reply) -> None:
+        ran = list(zip(group, reply.outcomes, strict=False))
+        keys: list[Key] = []
+        origins: list[object] = []
+        keyed = False
+        for place, (write, outcome) in enumerate(ran):
+            request, error = write.request, outcome.error
+            used_up = error is None or error.type in FINAL
+            partial = bool(outcome.results) and not request.implicit
+            if (
+                outcome.stored is None
+                and (used_up or error != request.rejected)
+                and not outcome.behind
+            ):
+                origins.append(origin(write.call, request.statements, effect_of(reply, place)))
+                if request.key and (used_up or partial):
+                    keys.append(self.key(request.key, write.request.digest, outcome))
+                    keyed = keyed or bool(request.statements and not request.serial)
+        # There are no origins if every request was stored already, or rejected before it ran.
+        if origins:
+            self._check_quota(reply.changes, keyed=keyed)
+            last = max((write.call for write, _ in ran), key=lambda call: call.deadline)
+            # A request without statements settles a lost commit, which no full disk may prevent.
+            if reply.changes or any(write.request.statements for write, _ in ran):
+                effects = [effect_of(reply, place) for place in range(len(ran))]
+                await self._stage(last, permit, reply.changes, effects)
+            if not all(_is_wanted(write) for write, _ in ran):
+                # A client has timed out, left or lost its credential, and its error promised that
+                # the write did not happen. So the batch must not be sent.
+                await self._unstage(permit, reply.changes)
+                return
+            for write, _ in ran:
+                write.sent = True
+            await self._send(permit, Batch(origins, reply.changes, keys), last.deadline)
+        for write, outcome in ran:
+            _answer(
+                write,
+                outcome if outcome.stored is None else stored(outcome.stored, write.request.digest),
+            )
+
+    # Batches.
+
+    def key(self, key: str, digest: str, outcome: Outcome) -> Key:
+        """Return the idempotency key to store in a batch. If the outcome is too large, its rows are
+        left out, and if necessary its counts too."""
+        if sum(len(result.rows) for result in outcome.results) > STORED_BYTES:
+            counts = [Result(result.counts, b"") for result in outcome.results]
+            outcome = msgspec.structs.replace(outcome, results=counts)
+        encoded = encode(outcome)
+        if len(encoded) > OUTCOME_BYTES:
+            empty = [Result(b"", b"")] * len(outcome.results)
+            encoded = encode(msgspec.structs.replace(outcome, results=empty))
+        elif len(encoded) > _DEFLATE_BYTES:  # the results of a batch are much alike
+            encoded = zlib.compress(encoded, 1)
+        expired = int(clock.earliest()) - self._services.key_ttl_s
+        return Key(key, digest, encoded, int(clock.latest()), expired)
+
+    async def commit(
+        self,
+        call: Call,
+        permit: Permit,
+        changes: ChangeSet | None,
+        keys: Sequence[Key],
+        origins: Sequence[object],
+        *,
+        effect: Effect | None,
+    ) -> None:
+        """Replicate a change set that :meth:`run` has produced. The caller must still hold the
+        write lock. Raises :class:`Retry` if nothing has happened, and otherwise :class:`Crashed` or
+        :class:`ApiError`."""
+        try:
+            self._check_quota(changes, keyed=bool(keys))
+            await self._stage(call, permit, changes, [effect])
+        except _NoRoom as error:
+            raise ApiError(error.failure.type, error.failure.detail) from None
+        try:
+            call.caller.check()
+        except ApiError:
+            await self._unstage(permit, changes)
+            raise
+        await self._send(permit, Batch(origins, changes, keys), call.deadline)
+
+    async def set_foreign_keys(self, call: Call, permit: Permit, enabled: bool) -> None:
+        """Change the database's setting. Raises :class:`Retry` and :class:`ApiError`."""
+        await self.acquire(call.deadline)
+        try:
+            await self._ready(call, permit)
+            call.caller.check()
+            about = origin(call, [Statement("-- settings", "", entry=0)], Effect())
+            await self._send(permit, Batch([about], foreign_keys=enabled), call.deadline)
+        finally:
+            self.release()
+
+    async def expire_keys(self, call: Call, permit: Permit) -> None:
+        """Delete expired idempotency keys. That is part of a takeover, because a batch would count
+        as a write that the cursors of the change feed must not miss. Raises :class:`Retry` and
+        :class:`ApiError`."""
+        await self.acquire(call.deadline)
+        try:
+            await self._ready(call, permit)
+            self._position = None
+            *takeover, position = batch.takeover(randomness.number())
+            expiry = batch.expiry(int(clock.earliest()) - self._services.key_ttl_s)
+            await self._state(permit, [*takeover, *expiry, position], call.deadline)
+        finally:
+            self.release()
+
+    def _check_quota(self, changes: ChangeSet | None, *, keyed: bool) -> None:
+        gate, growth = self._replica.gate, growth_of(changes, keyed=keyed)
+        storage = self._services.storage
+        failure = storage.over_quota(gate.app, gate.incarnation, growth)
+        if failure := failure or storage.over_max_size(gate.incarnation, changes):
+            raise _NoRoom(failure)
+
+    async def _check_disks(self, call: Call, *, deletes: bool) -> None:
+        await self.yield_to_healthy(call.deadline)
+        failure = self._services.storage.disk_failure(self._replica.gate.incarnation)
+        if failure is not None and not deletes:
+            raise _NoRoom(failure)
+
+    async def _stage(
+        self,
+        call: Call,
+        permit: Permit,
+        changes: ChangeSet | None,
+        effects: Sequence[Effect | None],
+    ) -> None:
+        """Check that the disks have room for a change set, and send its stages. They commit
+        nothing, whatever their outcome is."""
+        deletes = only_deletes(changes, effects)
+        await self._check_disks(call, deletes=deletes)
+        grows = changes is not None and changes.growth > 0
+        await self.stages.check_room(changes.pages if changes else 0, deletes=deletes, grows=grows)
+        count = changes.stages if changes else 0
+        if count > len(self.stages):
+            raise Crashed(late=False)
+        try:
+            for number in range(count):
+                if seconds_until(call.deadline) <= 0:
+                    raise ApiError("query-timeout", call.too_late)
+                await self._check_disks(call, deletes=deletes)
+                edits = await self.stages.read(len(self.stages) - count + number)
+                write = partial(batch.stage, number=number, edits=edits)
+                await self._apply(permit, write, call.deadline)
+        except _NoRoom:
+            await self._unstage(permit, changes)
+            raise
+        except ApiError as problem:
+            if problem.may_have_committed:
+                raise Retry(
+                    ApiError("unavailable", "a part of the large transaction was not replicated")
+                ) from None
+            await self._unstage(permit, changes)
+            raise
+
+    async def _unstage(self, permit: Permit, changes: ChangeSet | None) -> None:
+        """Free the space of stages that will not be applied. The next takeover does that too."""
+        if changes is not None and changes.stages:
+            with suppress(Retry, ApiError):
+                await self._apply(permit, partial(batch.stage, number=0, edits=None), 0.0)
+
+    async def _send(self, permit: Permit, what: Batch, deadline: float) -> None:
+        stages = what.changes.stages if what.changes else 0
+        applied = asyncio.get_running_loop().time() + _COMMIT_S + stages * _APPLY_STAGE_S
+        await self._apply(permit, what.statements, max(deadline, applied))
+
+    async def _apply(
+        self, permit: Permit, write: Callable[[WriterState], list[Sql]], deadline: float
+    ) -> None:
+        """Send the batch that ``write`` gives for this writer's position."""
+        position, self._position = self._position, None
+        if position is None:
+            raise Fenced
+        try:
+            command = batch.encoded(batch.dated(write(position), clock.now_ns()))
+        except batch.Invalid:
+            raise Crashed(late=False) from None
+        deadline = max(deadline, asyncio.get_running_loop().time() + _COMMIT_S)
+        try:
+            results = await self._replica.execute(permit, command, deadline)
+            committed = await self._outcome(permit, position, results, deadline)
+        except (NotSent, Broken, TooLarge, TimeoutError, ApiError) as error:
+            self._replica.distrust()
+            detail = error.detail if isinstance(error, ApiError) else str(error) or "no answer came"
+            sent = not isinstance(error, NotSent)
+            doubtful = error.may_have_committed if isinstance(error, ApiError) else sent
+            happened = await self._resolve(permit, position, deadline) if doubtful else False
+            if happened is None:
+                raise ApiError("may-have-committed", detail, may_have_committed=True) from None
+            if not happened:
+                raise Retry(ApiError("unavailable", detail)) from None
+            return
+        if not committed:
+            raise Fenced
+        self._position = WriterState(position.fencing_token, position.batches + 1)
+
+    async def _outcome(
+        self, permit: Permit, position: WriterState, results: list[dict[str, Any]], deadline: float
+    ) -> bool:
+        """Return whether the batch after this position has committed, given the leader's results
+        for it. Raises :class:`ApiError` if that still has to be resolved."""
+        if error := results[-1].get("error"):
+            # The batch is in the log, so the other members and a replay may apply it.
+            raise ApiError(
+                "may-have-committed",
+                f"the leader has failed to store it: {error}",
+                may_have_committed=True,
+            )
+        if not batch.is_accepted(results):
+            # A missed entry never gives a file a higher fencing token than its log.
+            return False
+        # But a leader that has missed a takeover accepts a batch which the log fences.
+        after = WriterState(position.fencing_token, position.batches + 1)
+        try:
+            row = await self._replica.reached(permit, after, deadline)
+        except Retry as retry:
+            raise ApiError(
+                "may-have-committed", retry.problem.detail, may_have_committed=True
+            ) from None
+        if (committed := _has_committed(position, row)) is None:
+            raise ApiError(
+                "may-have-committed", "other writers have taken over", may_have_committed=True
+            )
+        return committed
+
+    async def _resolve(self, permit: Permit, position: WriterState, deadline: float) -> bool | None:
+        """Return whether the batch after this position has committed. If it has not, it never will.
+        Returns None if the outcome is unknown, because rqlited is dead or has no leader, or because
+        several writers have taken over since."""
+        diverting = asyncio.get_running_loop().call_later(DIVERT_AFTER_S, self._divert)
+        try:
+            return await self._poll_outcome(permit, position, deadline)
+        finally:
+            diverting.cancel()
+            self._diverts = False
+
+    def _divert(self) -> None:
+        """Release the requests that wait for the unresolved batch and may be sent to another
+        member. A keyed write of that batch cannot take effect twice, because the next writer's
+        takeover either fences the batch or finds its key."""
+        self._diverts = True
+        detail = "its leader was lost"
+        for write in (*self._group, *self._queue):
+            if not write.sent:
+                _answer(write, not_leading())
+            elif write.call.repeatable:
+                _answer(write, ApiError("may-have-committed", detail, may_have_committed=True))
+        waiting, self._waiting = self._waiting, set()
+        for timeout in waiting:
+            if not timeout.expired():
+                timeout.reschedule(asyncio.get_running_loop().time())
+
+    async def _poll_outcome(
+        self, permit: Permit, position: WriterState, deadline: float
+    ) -> bool | None:
+        clock = asyncio.get_running_loop().time
+        waited = 0.0
+        while clock() < deadline and waited < RESOLVE_S:
+            try:
+                row = await self._state(permit, batch.end_of(position.fencing_token), deadline)
+            except Retry as retry:
+                if isinstance(retry, Differs) or isinstance(retry.__cause__, NotSent):
+                    return None
+                waited += _POLL_S
+                await asyncio.sleep(_POLL_S)
+            else:
+                return _has_committed(position, row)
+        return None
+
+    # Takeover.
+
+    async def _ready(self, call: Call, permit: Permit) -> WriterState:
+        await _await_cluster_time(call)
+        replica = self._replica
+        if not call.stand_in and (self._position is None or not replica.trusted):
+            # A follower must not take over from the leader's writer.
+            await replica.check_role(permit, call.deadline)
+            if self._position is not None:
+                await replica.confirm(call, permit)
+        if self._position is None:
+            self._position = await self._take_over(call, permit)
+        return self._position
+
+    async def _take_over(self, call: Call, permit: Permit) -> WriterState:
+        row = await self._state(permit, batch.takeover(randomness.number()), call.deadline)
+        return WriterState(row.fencing_token, row.began)
+
+    async def _state(self, permit: Permit, statements: list[Sql], deadline: float) -> Row:
+        """Run statements that raise the fencing token through the Raft log. Returns this replica's
+        row with the token that the leader has reported. Raises :class:`Retry`."""
+        body = orjson.dumps(batch.dated(statements, clock.now_ns()))
+        results, _ = await self._replica.through_log(permit, _TAKEOVER, body, deadline)
+        if error := next((result["error"] for result in results if "error" in result), None):
+            raise Retry(ApiError("storage-failed", str(error)))
+        token, batches, began, writer = results[-1]["values"][0]
+        row = await self._replica.reached(permit, WriterState(token, batches), deadline)
+        # Either another writer has taken over since, or the leader has missed an entry.
+        if (row.fencing_token, row.began, row.writer) != (token, began, writer):
+            raise Fenced
+        return row
+
+
+def _has_committed(position: WriterState, row: Row) -> bool | None:
+    """Return whether the batch after this position has committed, or None if a row that agrees
+    with the log does not show that."""
+    if row.fencing_token == position.fencing_token + 1:
+        return row.began > position.batches
+    return (
+        True
+        if row.fencing_token == position.fencing_token and row.batches > position.batches
+        else None
+    )
+
+
+async def _await_cluster_time(call: Call) -> None:
+    """Wait while a node that has just started reads the other nodes' clocks. Its rqlited may lead
+    before that, and the write would enter history with this machine's time."""
+    while clock.estimate().awaited:
+        if seconds_until(call.deadline) <= 0:
+            raise Retry(ApiError("unavailable", "the node has just started"))
+        await asyncio.sleep(_POLL_S)
+
+
+def _locked() -> ApiError:
+    detail = "database is locked: another transaction has kept the write lock for too long"
+    return ApiError("conflict", detail, code="SQLITE_BUSY")
+
+
+def _is_wanted(write: _Write) -> bool:
+    """Reject a write that was cancelled or whose credential has ended, and return whether the write
+    is unanswered."""
+    try:
+        write.call.check()
+    except ApiError as problem:
+        _answer(write, problem)
+    return not write.answer.done()
+
+
+def _answer(write: _Write, answer: Outcome | Exception) -> None:
+    if write.answer.done():
+        return
+    if isinstance(answer, Exception):
+        write.answer.set_exception(answer)
+    else:
+        write.answer.set_result(answer)

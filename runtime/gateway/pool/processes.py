@@ -1,0 +1,261 @@
+"""A pool of sandbox processes, each of which serves one database in its life.
+
+A fork and a first query cost several milliseconds. So a few spare processes are forked in advance,
+and a process is kept for a while after its work. The fork server is started again whenever it has
+exited.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import signal
+import socket
+import threading
+from collections import deque
+from collections.abc import Sequence
+from itertools import count
+from typing import Final
+
+from attrs import define, field
+
+from runtime.confinement.fork_server import ORDER
+from runtime.confinement.framing import READY, STARTS_S
+from runtime.gateway.pool.child import Channel, Ended, pair, spawn
+from runtime.machine import priority, processes
+
+IDLE_S: Final = 30.0
+"""How long a process waits for more work."""
+SPARES: Final = 4
+"""How many processes wait for their first database."""
+SURPLUS: Final = 32
+"""How many used processes wait for more work, besides one for each awake database."""
+_PID_BYTES: Final = 16
+_REFILL_S: Final = 0.02
+"""A spare is replaced this much later, so that the fork does not delay the request that took it."""
+
+
+@define(eq=False)
+class _ForkServer:
+    process: asyncio.subprocess.Process
+    control: socket.socket
+    _numbers: count[int] = field(factory=count, init=False)
+
+    @classmethod
+    async def start(cls, module: str, arguments: Sequence[str]) -> _ForkServer:
+        """Start a fork server, and wait until it is ready. Raises OSError."""
+        ours, theirs = pair()
+        try:
+            process = await spawn(theirs, module, *arguments, logs=True)
+        except BaseException:
+            ours.close()
+            raise
+        priority.lower_each(process.pid, priority.RQLITED)
+        server = cls(process, ours)
+        try:
+            async with asyncio.timeout(STARTS_S):
+                received = await asyncio.get_running_loop().sock_recv(server.control, len(READY))
+            if received != READY:
+                raise OSError(0, "it ended before it was ready")
+        except BaseException:
+            await server.end()
+            raise
+        return server
+
+    async def make(self) -> Confined:
+        """A new process. Raises OSError."""
+        ours, theirs = pair()
+        number = next(self._numbers) % 2**32
+        try:
+            socket.send_fds(self.control, [ORDER.pack(number, 0)], [theirs.fileno()])
+        except OSError:
+            ours.close()
+            raise
+        finally:
+            theirs.close()
+        files = ours.dup()
+        channel = None
+        try:
+            channel = await Channel.over(ours)
+            pid = int(await channel.answer(_PID_BYTES, STARTS_S))
+        except BaseException as error:
+            self.signal(number, signal.SIGKILL)
+            files.close()
+            if channel is not None:
+                channel.close()
+            if isinstance(error, Ended):
+                raise OSError(0, "it ended before it was ready") from None
+            raise
+        return Confined(self, number, files, channel, pid, processes.anonymous_bytes(pid))
+
+    def signal(self, number: int, signal_number: int) -> None:
+        """Have the fork server send a signal to the child with this number."""
+        # If sending fails, the fork server has ended, and all its children with it.
+        with contextlib.suppress(OSError):
+            self.control.send(ORDER.pack(number, signal_number))
+
+    async def end(self) -> None:
+        """Kill the fork server, which ends all its children too."""
+        self.control.close()
+        with contextlib.suppress(ProcessLookupError):
+            self.process.kill()
+        await self.process.wait()
+
+
+@define(eq=False)
+class Confined:
+    """A forked process."""
+
+    server: _ForkServer
+    number: int
+    files: socket.socket
+    """A duplicate of the channel's socket, over which file descriptors are sent."""
+    channel: Channel
+    pid: int
+    inherited_bytes: int
+    """The memory that it had from the fork server."""
+    stopped: bool = False
+    source: str = ""
+    """The name of the only source whose files this process may ever get. It is empty for a
+    spare."""
+    idle_timer: asyncio.TimerHandle | None = None
+    """The timer that ends the process if no more work comes."""
+    _giving: threading.Lock = field(factory=threading.Lock, init=False)
+    """Keeps the socket from being closed during :meth:`give`. Otherwise its descriptor could be
+    reused for another sandbox, which would then get the files."""
+
+    def give(self, files: Sequence[int]) -> None:
+        """Give it these open files. Any thread may call this. Raises OSError."""
+        with self._giving:
+            socket.send_fds(self.files, [b"f"], files)
+
+    def usage(self) -> tuple[int, int]:
+        """Return the bytes of memory that it has taken, and those of its temporary files."""
+        memory = processes.anonymous_bytes(self.pid) - self.inherited_bytes
+        return max(0, memory), processes.written_file_bytes(self.pid)
+
+    def stop(self) -> None:
+        """Take the CPU from it until :meth:`resume`."""
+        if not self.stopped:
+            self.stopped = True
+            self.server.signal(self.number, signal.SIGSTOP)
+
+    def resume(self) -> None:
+        if self.stopped:
+            self.stopped = False
+            self.server.signal(self.number, signal.SIGCONT)
+
+    def kill(self) -> None:
+        """End it, whatever it is doing, without waiting. A second call does nothing."""
+        self.stopped = False
+        self.server.signal(self.number, signal.SIGKILL)
+        with self._giving:
+            self.files.close()
+        self.channel.close()
+
+
+@define(eq=False)
+class Processes:
+    """The processes of one worker. ``module`` is what they run, with these ``arguments``."""
+
+    module: str
+    arguments: tuple[str, ...]
+    _server: asyncio.Task[_ForkServer] | None = field(default=None, init=False)
+    _spares: deque[Confined] = field(factory=deque[Confined], init=False)
+    _refill: asyncio.Task[None] | None = field(default=None, init=False)
+    _idle: dict[str, list[Confined]] = field(factory=dict[str, list[Confined]], init=False)
+    """The idle processes of each source. The most recently used process is last."""
+    _surplus: dict[Confined, None] = field(factory=dict[Confined, None], init=False)
+    """The idle processes that count towards :data:`SURPLUS`, in the same order."""
+
+    async def take(self, source: str, *, fresh: bool = False) -> Confined:
+        """Return a process that has served only this source, or no source yet. The caller passes it
+        to :meth:`keep`, or kills it. With ``fresh`` a new process is forked, since the waiting ones
+        may be about to end with their fork server. Raises OSError."""
+        process = None if fresh else self._waiting(source)
+        process = process or await self._made()
+        process.source = source
+        return process
+
+    def _waiting(self, source: str) -> Confined | None:
+        while source in self._idle or self._spares:
+            if source in self._idle:
+                self._remove(process := self._idle[source][-1])
+            else:
+                process = self._spares.popleft()
+                self.prepare()
+            if not process.channel.has_ended:
+                return process
+            process.kill()
+        self.prepare()
+        return None
+
+    def keep(self, process: Confined, *, awake: bool) -> None:
+        """Return a process to the pool. ``awake`` says whether its source is an awake database. One
+        process of each awake database is kept however many others there are, because a worker with
+        many busy databases would otherwise fork for each request."""
+        process.idle_timer = asyncio.get_running_loop().call_later(IDLE_S, self._evict, process)
+        if process.source in self._idle or not awake:
+            self._surplus[process] = None
+        self._idle.setdefault(process.source, []).append(process)
+        if len(self._surplus) > SURPLUS:
+            self._evict(next(iter(self._surplus)))
+
+    def forget(self, source: str) -> None:
+        """End the idle processes of this source."""
+        while source in self._idle:
+            self._evict(self._idle[source][-1])
+
+    def _evict(self, process: Confined) -> None:
+        self._remove(process)
+        process.kill()
+
+    def _remove(self, process: Confined) -> None:
+        assert process.idle_timer is not None
+        process.idle_timer.cancel()
+        self._surplus.pop(process, None)
+        self._idle[process.source].remove(process)
+        if not self._idle[process.source]:
+            del self._idle[process.source]
+
+    def prepare(self) -> None:
+        """Start the fork server, and fork the spares that are missing, in the background."""
+        if self._refill is None or self._refill.done():
+            self._refill = asyncio.create_task(self._fork_spares())
+
+    async def _fork_spares(self) -> None:
+        await asyncio.sleep(_REFILL_S)
+        with contextlib.suppress(OSError):  # the first request that needs a process tries again
+            while len(self._spares) < SPARES:
+                self._spares.append(await self._made())
+
+    def _started(self) -> asyncio.Task[_ForkServer]:
+        if self._server is None:
+            self._server = asyncio.create_task(_ForkServer.start(self.module, self.arguments))
+        return self._server
+
+    async def _made(self, again: bool = True) -> Confined:
+        """A new process. Raises OSError."""
+        server = self._started()
+        try:
+            return await (await asyncio.shield(server)).make()
+        # The fork server was killed, since it never ends by itself. Start another one.
+        except OSError:
+            if self._server is server:
+                self._server = None
+                if server.exception() is None:
+                    await server.result().end()
+            if not again:
+                raise
+        return await self._made(again=False)
+
+    async def end(self) -> None:
+        if self._refill is not None:
+            self._refill.cancel()
+        while self._spares:
+            self._spares.pop().kill()
+        for source in [*self._idle]:
+            self.forget(source)
+        if self._server is not None:
+            with contextlib.suppress(OSError):
+                await (await self._server).end()

@@ -1,0 +1,301 @@
+"""The pool of sandboxes: the processes in which a worker runs SQL.
+
+A sandbox serves one :class:`Source` in its life, so a tenant who takes it over never sees another
+database. It runs one group of requests or one session at a time. A statement that crashes it or
+never ends is found by running the requests of its group alone. The number of busy sandboxes is
+bounded and shared fairly. :mod:`runtime.gateway.pool.budgets` limits what they take.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Sequence
+from contextlib import ExitStack
+from typing import Final
+
+import msgspec
+from attrs import define
+from msgspec.structs import replace
+
+from runtime.confinement.sql_limits import Limits
+from runtime.gateway.pool.budgets import Account, Budgets, unwanted
+from runtime.gateway.pool.child import Ended
+from runtime.gateway.pool.processes import Processes
+from runtime.gateway.pool.stages import Stages
+from runtime.machine import clock, cores
+from runtime.requests.calls import Call
+from runtime.requests.problems import ApiError, Retry
+from runtime.requests.shares import Report, Shares, Tenant
+from runtime.sql.messages import Reply, Request, SandboxJob, decode, encode
+
+GROUPS: Final = 32
+"""How many sandboxes of a worker run groups of quick reads."""
+WRITERS: Final = 64
+"""How many run writes without a session. A database has at most one of them."""
+READS: Final = 128
+"""How many run other reads without a session. Each kind has its own pool, so that slow reads keep
+neither quick reads nor writes waiting."""
+READS_OF_DATABASE: Final = 16
+"""More of a database's reads would only wait for the CPU, unless the machine has more cores."""
+SESSIONS: Final = 256
+"""How many sandboxes of a worker may belong to sessions."""
+_GRACE_S: Final = 0.5
+"""SQLite notices a deadline only between two instructions. After this time its process is
+killed."""
+_MARGIN_S: Final = 0.02
+"""A statement is interrupted this long before its call's deadline, so that its error has a
+cause."""
+_PROCESS: Final = "runtime.sandbox.sql_sandbox"
+
+
+@define(eq=False)
+class Source:
+    """The files of a database. ``name`` is the same as long as they are, and no other database
+    ever has it."""
+
+    name: str
+    paths: tuple[str, ...]
+    cached: bool = True
+    """A sandbox may keep them open for the next request."""
+    is_replaced: bool = False
+    """The paths may name other files by now. An rqlited that starts puts its last snapshot there,
+    which lacks acknowledged writes."""
+
+    @classmethod
+    def running(cls, file: str, run: int) -> Source:
+        """Return the source for the database at this path, which this run of rqlited has open."""
+        return cls(f"{file} {run}", (file, f"{file}-wal", f"{file}-shm"))
+
+    @classmethod
+    def empty(cls, app: str, name: str) -> Source:
+        """Return the source that stands in for a database that does not exist."""
+        return cls(f"empty {app}/{name}", (), cached=False)
+
+
+def _restarted() -> Retry:
+    return Retry(ApiError("unavailable", "the database's replica has restarted: retry"))
+
+
+class Crashed(Exception):
+    """The sandbox has ended, or was killed because it took too long (``late``)."""
+
+    def __init__(self, *, late: bool) -> None:
+        self.late = late
+
+    def problem(self, call: Call) -> ApiError:
+        if self.late:
+            return ApiError("query-timeout", call.too_late)
+        return ApiError("limit-exceeded", "the statement has crashed SQLite; nothing was changed")
+
+
+@define(eq=False)
+class Sandbox:
+    """One process, as long as a request or a session has it."""
+
+    account: Account
+    budgets: Budgets
+    pool: Shares
+    """The pool of which it is a unit."""
+    limit: int
+    """The largest reply, in bytes."""
+    source: Source
+    reusable: bool = True
+    """This is False while a reply is outstanding, and after the process has taken much memory."""
+
+    async def run(
+        self,
+        job: SandboxJob,
+        calls: Sequence[Call],
+        deadline: float,
+        stages: Stages | None = None,
+        past: Sequence[str] = (),
+    ) -> Reply:
+        """Its reply, shortly after this loop time at the latest. A long job is ended when all of
+        ``calls`` were cancelled. The holder of the write lock gives
+        ``stages``, which gets those of the reply's change set. ``past`` has the paths of the files
+        for :attr:`SandboxJob.past`.
+
+        Raises :class:`Crashed`, :class:`Retry` if the files cannot be opened or were replaced,
+        :class:`ApiError` if the job was cancelled or has exceeded its database's budget, and what
+        :meth:`Stages.add` raises."""
+        account = self.account
+        loop, channel = asyncio.get_running_loop(), account.process.channel
+        self.reusable = False
+        if not job.quick:  # A group of quick reads limits its own CPU time.
+            account.calls, account.repeatable = calls, job.session == "resume"
+            account.began = account.wanted_at = clock.monotonic()
+            if self.budgets.timer is None:
+                self.budgets.watch()
+        try:
+            channel.send(encode(replace(job, requests=[*map(Request.packed, job.requests)])))
+            while True:
+                answer = await channel.answer(self.limit, deadline + _GRACE_S - loop.time())
+                reply = decode(answer, Reply)
+                if reply.status in ("files", "past"):
+                    paths = self.source.paths if reply.status == "files" else past
+                    # A disk that hangs must not stop the worker.
+                    async with asyncio.timeout_at(deadline):
+                        await loop.run_in_executor(None, self._give, paths)
+                    if self.source.is_replaced:
+                        raise _restarted()
+                elif reply.status == "lost":
+                    raise _restarted()
+                elif reply.status != "stage":
+                    if not 0 < len(reply.outcomes) <= len(job.requests):
+                        raise Ended
+                    break
+                elif stages is not None:
+                    async with asyncio.timeout_at(deadline):
+                        await stages.add(reply.stage)
+                else:
+                    raise Ended
+        except (Ended, msgspec.MsgspecError, TimeoutError):
+            raise account.problem or Crashed(late=loop.time() >= deadline) from None
+        except OSError as error:
+            unreadable = ApiError("unavailable", f"its files cannot be read: {error.strerror}")
+            raise account.problem or Retry(unreadable) from None
+        finally:
+            account.calls, account.began = (), None
+            if account.process.stopped:
+                account.process.resume()
+        if job.session:
+            self.budgets.replied(account, reply.cpu_s)
+            # A commit goes ahead even so, because its changes have left the process.
+            if account.problem is not None and reply.changes is None:
+                raise account.problem
+        self.reusable = not reply.grown
+        return reply
+
+    def _give(self, paths: Sequence[str]) -> None:
+        with ExitStack() as opened:
+            files: list[int] = []
+            for path in paths:
+                files.append(os.open(path, os.O_RDONLY | os.O_CLOEXEC))
+                opened.callback(os.close, files[-1])
+            self.account.process.give(files)
+
+
+def restrict(request: Request, call: Call) -> None:
+    """Give a request the time and the scope of its caller, right before it goes to a sandbox. This
+    cannot be forgotten, because a request has no time to run without it."""
+    request.seconds = seconds_until(call.deadline)
+    request.read_only = not call.caller.may("write")
+    request.row_limit = call.caller.row_limit
+
+
+def seconds_until(deadline: float) -> float:
+    """Return how many seconds a statement may take. ``deadline`` is the call's, in loop time."""
+    return deadline - clock.monotonic() - _MARGIN_S
+
+
+class Sandboxes:
+    """All sandboxes of a worker. ``pool`` makes the pool of their processes."""
+
+    def __init__(self, limits: Limits, report: Report, pool: type[Processes] = Processes) -> None:
+        self._processes = pool(_PROCESS, (msgspec.json.encode(limits).decode(),))
+        self.limits = limits
+        self._limit = 4 * limits.result_bytes + (16 << 20)
+        self._groups = Shares("running reads", GROUPS, report)
+        self._writers = Shares("running writes", WRITERS, report)
+        self._reads = Shares("running reads", READS, report, max(READS_OF_DATABASE, cores.usable()))
+        self._sessions = Shares("open transactions and sessions", SESSIONS, report)
+        self._budgets = Budgets(limits, report)
+        self._running: set[Sandbox] = set()
+        """The sandboxes that are running requests without a session."""
+
+    def prepare(self) -> None:
+        """Fork the spare processes, so that the first requests do not wait for that."""
+        self._processes.prepare()
+
+    async def run(
+        self,
+        tenant: Tenant,
+        source: Source,
+        job: SandboxJob,
+        calls: Sequence[Call],
+        deadline: float,
+        stages: Stages | None = None,
+    ) -> Reply:
+        """Run requests without a session, as :meth:`Sandbox.run` does. If this is cancelled, their
+        process is killed. Raises :class:`Crashed`, :class:`Retry` and :class:`ApiError`."""
+        pool = self._groups if job.quick else self._reads if job.lock is None else self._writers
+        for last in (False, True):
+            await pool.wait(tenant, deadline)
+            if pool is self._reads and (problem := unwanted(calls)) is not None:
+                pool.release(tenant)
+                raise problem
+            sandbox = await self._start(pool, tenant, source, fresh=last)
+            self._running.add(sandbox)
+            try:
+                return await sandbox.run(job, calls, deadline, stages)
+            # Retry once in a fresh process, because something else may have killed this one.
+            except Crashed as crashed:
+                if last or crashed.late or job.quick or len(job.requests) > 1:
+                    raise
+            finally:
+                self._running.remove(sandbox)
+                self.release(sandbox)
+        raise AssertionError
+
+    async def read(self, call: Call, request: Request, source: Source, batches: int = 0) -> Reply:
+        """Run one read alone in a process. For ``batches``, see :class:`SandboxJob`. Raises
+        :class:`Retry` and :class:`ApiError`."""
+        restrict(request, call)
+        job = SandboxJob(source.name, [request], None, batches)
+        try:
+            return await self.run((call.app, request.database), source, job, [call], call.deadline)
+        except Crashed as crashed:
+            raise crashed.problem(call) from None
+
+    def reads_long(self, file: str) -> bool:
+        """Whether a request without a session has been running for a while on this database."""
+        long = self._budgets.long()
+        return any(
+            file in sandbox.source.paths and sandbox.account in long for sandbox in self._running
+        )
+
+    async def for_session(self, app: str, name: str, source: Source) -> Sandbox:
+        """Reserve a sandbox for a session, until :meth:`release` is called. Raises
+        :class:`ApiError` (``busy``) if none is available."""
+        self._sessions.take((app, name))
+        return await self._start(self._sessions, (app, name), source)
+
+    async def _start(
+        self, pool: Shares, tenant: Tenant, source: Source, *, fresh: bool = False
+    ) -> Sandbox:
+        try:
+            process = await self._processes.take(source.name, fresh=fresh)
+        except BaseException as error:
+            pool.release(tenant)
+            if isinstance(error, OSError):
+                raise ApiError("busy", f"no process for SQL could be started: {error}") from None
+            raise
+        account = Account(process, tenant)
+        self._budgets.accounts.add(account)
+        return Sandbox(account, self._budgets, pool, self._limit, source)
+
+    def release(self, sandbox: Sandbox) -> None:
+        """Give back a sandbox whose request or session is over. Its process is kept for reuse if
+        possible, and killed otherwise."""
+        account, process, source = sandbox.account, sandbox.account.process, sandbox.source
+        self._budgets.accounts.remove(account)
+        if account.problem is not None or not sandbox.reusable or process.channel.has_ended:
+            process.kill()
+        else:
+            if sandbox.pool is self._sessions:
+                process.channel.send(b"")
+            if not source.cached:
+                process.channel.send(encode(SandboxJob(source.name, [])))
+            self._processes.keep(process, awake=source.cached)
+        sandbox.pool.release(account.tenant)
+
+    def forget(self, source: Source) -> None:
+        """Have all sandboxes close these files, and open them no more. Deleted ones would keep
+        their space on the disk."""
+        source.cached = False
+        source.is_replaced = True
+        self._processes.forget(source.name)
+
+    async def end(self) -> None:
+        await self._processes.end()

@@ -1,0 +1,81 @@
+"""The process that writes a database as a plain SQLite file or as SQL, for an export.
+
+The inner file is not sent as it is, because its pages reserve bytes, and may have remains of
+deleted rows. Copying it makes SQLite evaluate the tenant's definitions, so this process reads only
+its files and writes in one folder.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+import sys
+from pathlib import Path
+from typing import Final
+
+from runtime.confinement import limits
+from runtime.confinement.framing import READY, TOO_LARGE, send
+from runtime.pages import convert
+from runtime.pages.outer import Damaged, OuterFile, opened
+from runtime.sandbox.files.dump import dump
+from runtime.sandbox.files.sqlite_file import connected, uri
+
+_MEMORY: Final = 1 << 30
+
+
+def export(outer: OuterFile, into: Path) -> None:
+    """Write the tenant's database to the new file ``into``. A second copy is beside it meanwhile.
+    Raises apsw.Error, OSError, and what the reads of ``outer`` raise."""
+    # From a file that it may not write, SQLite copies a table with a CHECK in another way: its rows
+    # get new ids, and a generated column is an error.
+    inner = into.with_name(f".{into.name}.inner")
+    try:
+        metadata = convert.unwrap(outer, inner)
+        with connected(inner) as database:
+            database.execute("PRAGMA trusted_schema = OFF; PRAGMA synchronous = OFF")
+            # Unlike VACUUM, this keeps all row ids.
+            database.execute("VACUUM INTO ?", [f"{uri(into)}?reserve=0"])
+    finally:
+        inner.unlink(missing_ok=True)
+    convert.append_trailer(into, metadata)
+
+
+def export_sql(outer: OuterFile, into: Path, max_bytes: int) -> bool:
+    """Write the tenant's database as SQL, with the errors of :func:`export`. Returns False if it
+    has stopped because the text exceeds ``max_bytes``."""
+    inner = into.with_name(f".{into.name}.inner")
+    try:
+        convert.unwrap(outer, inner)
+        with connected(inner) as database, into.open("xb") as output:
+            for line in dump(database):
+                max_bytes -= output.write(line)
+                if max_bytes < 0:
+                    return False
+    finally:
+        inner.unlink(missing_ok=True)
+    return True
+
+
+def main(into: Path, sql_bytes: int, files: list[Path]) -> None:
+    """Export the :class:`OuterFile` at the paths ``files``: as SQL of at most ``sql_bytes``, or as
+    a database if that is 0. The process sends one message when it is confined. Its second message
+    is empty if the copy is whole. Otherwise it is :data:`TOO_LARGE`, or says how the replica is
+    damaged."""
+    channel = socket.socket(fileno=sys.stdin.fileno())
+    limits.end_with(os.getppid())
+    limits.confine(limits.Allowance(_MEMORY, directory=into.parent, readable=tuple(files)))
+    send(channel, READY)
+    answer = b""
+    try:
+        with opened(*files) as outer:
+            if not sql_bytes:
+                export(outer, into)
+            elif not export_sql(outer, into, sql_bytes):
+                answer = TOO_LARGE
+    except Damaged as damage:
+        answer = str(damage).encode()
+    send(channel, answer)
+
+
+if __name__ == "__main__":
+    main(Path(sys.argv[1]), int(sys.argv[2]), [*map(Path, sys.argv[3:])])

@@ -1,0 +1,263 @@
+"""The process that builds the inner file of a database from an upload.
+
+No page of an upload ever reaches a replica. Its definitions are validated and executed again, and
+its rows are inserted, so the new file has only what statements could have made. A row may violate a
+CHECK, as it may after ``PRAGMA ignore_check_constraints``. ``import_verify`` reports that, and
+whatever else does not work in the new file.
+
+The contents of a virtual table are in its *shadow* tables, which are copied like any
+others. Statements could not have written arbitrary bytes there, and native code parses them. So
+only an admin may import a virtual table. The table itself is only a row of ``sqlite_schema``.
+
+See ``specs/design/history.md#forks-imports-and-drops``.
+"""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from typing import Final
+
+import apsw
+import msgspec
+
+from runtime.confinement.framing import FINDINGS, send
+from runtime.machine.uploads import INNER, UPLOADED
+from runtime.pages import convert, outer
+from runtime.pages.layout import PAGE, is_outer_file
+from runtime.requests.problems import ApiError
+from runtime.sandbox.files import import_libsql, import_wrap
+from runtime.sandbox.files.import_check import LEFT_OUT, Definition, Kinds, check_whole, definitions
+from runtime.sandbox.files.import_verify import verify
+from runtime.sandbox.files.sqlite_file import (
+    HEADER,
+    VIRTUAL,
+    Database,
+    connected,
+    generated_columns,
+    immutable,
+    stored_columns,
+)
+from runtime.sandbox.vectors import index as vector_index
+from runtime.sql.import_findings import Findings, converted
+from runtime.sql.lexer import literal, quoted
+
+_WRITABLE: Final = "PRAGMA writable_schema = ON"
+_RELOAD: Final = "PRAGMA writable_schema = RESET"
+"""Makes SQLite read the schema again, after direct writes to ``sqlite_schema``."""
+DAMAGED_TRAILER: Final = (
+    "its settings and its record of migrations, which follow its last page, are damaged: export it "
+    "again, or run VACUUM on it to import it without them"
+)
+
+
+def build(source: Path, into: Path, *, foreign_keys: bool = True) -> Findings:
+    """Run both steps of an admin's import in this process, for a file of the person who runs it.
+    ``into`` becomes an outer file. Returns and raises as :func:`copy` does."""
+    inner = Path(f"{into}-inner")
+    try:
+        findings = copy(source, inner, 0, foreign_keys=foreign_keys, admin=True)
+        import_wrap.wrap(inner, into)
+    finally:
+        inner.unlink(missing_ok=True)
+    return findings
+
+
+def copy(source: Path, into: Path, max_bytes: int, *, foreign_keys: bool, admin: bool) -> Findings:
+    """Write a new inner file with the contents of ``source``, and with its metadata as a trailer.
+
+    Values, rowids, sequences, statistics, ``user_version`` and ``application_id`` are kept.
+
+    Args:
+        source: An untrusted SQLite file, or the outer file of a replica. A write-ahead log beside
+            it is ignored.
+        into: The new file, which must not exist. Temporary files are written beside it.
+        max_bytes: The largest size of the new database; 0: no limit.
+        foreign_keys: The database's setting, unless the source brings its own.
+        admin: The caller has that scope. Otherwise the source brings neither settings nor a record
+            of migrations, and may not have virtual tables.
+
+    Returns:
+        What was checked in the new file, what does not work, and what differs from the source.
+
+    Raises:
+        ApiError: ``invalid-file``, ``too-large`` or ``forbidden``.
+    """
+    check_whole(source)
+    plain = Path(f"{into}-source")
+    findings = Findings()
+    with source.open("rb") as file:
+        is_outer = is_outer_file(file.read(HEADER))
+    try:
+        if is_outer:
+            with outer.opened(source) as replica:
+                if 0 < 2 * max_bytes < replica.page_count * PAGE:  # free pages have no rows
+                    raise ApiError(
+                        "too-large", f"it has more than {max_bytes} bytes of pages", limit="file"
+                    )
+                brought = convert.unwrap(replica, plain)
+            readable = plain
+        else:
+            brought = convert.read_trailer(source)
+            readable, findings.notes = import_libsql.normalised(source, plain)
+        metadata = brought if brought and admin else convert.Metadata(foreign_keys)
+        with connected(immutable(readable)) as old:
+            kinds = _validate(old, findings, admin=admin)
+            with connected(into) as new:
+                _configure(new, max_bytes)
+                _tables(old, new, readable, kinds, findings)
+                _after_the_rows(old, new, kinds)
+            verify(old, into, kinds, findings, foreign_keys=metadata.foreign_keys)
+        convert.append_trailer(into, metadata)
+    except apsw.FullError:
+        raise ApiError(
+            "too-large", f"its contents need more than {max_bytes} bytes", limit="file"
+        ) from None
+    except apsw.ConstraintError as error:
+        raise ApiError("invalid-file", f"{error}: {import_libsql.VIOLATION}") from None
+    except (apsw.Error, UnicodeError, OverflowError) as error:
+        raise ApiError("invalid-file", f"SQLite cannot copy it: {error}") from None
+    except outer.Damaged as damage:
+        raise ApiError("invalid-file", f"it is the file of a damaged replica: {damage}") from None
+    except convert.DamagedTrailer:
+        raise ApiError("invalid-file", DAMAGED_TRAILER) from None
+    finally:
+        plain.unlink(missing_ok=True)
+    return findings.shortened()
+
+
+def _validate(old: Database, findings: Findings, *, admin: bool) -> Kinds:
+    """Return the source's definitions, and add a note for what the copy will not keep as it is."""
+    mistyped = set[str]()
+    kinds = definitions(old, admin=admin, mistyped=mistyped.add)
+    findings.notes += [
+        f"left out the table {table}, which has {contents}"
+        for table, contents in LEFT_OUT.items()
+        if _has(old, table)
+    ]
+    findings.notes += [converted(column) for column in sorted(mistyped)]
+    return kinds
+
+
+def _configure(new: Database, max_bytes: int) -> None:
+    convert.reserve_bytes(new)
+    new.execute(
+        "PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; PRAGMA secure_delete = ON; "
+        f"PRAGMA ignore_check_constraints = ON; PRAGMA max_page_count = {-(-max_bytes // PAGE)}"
+    ).fetchall()
+
+
+def _create(new: Database, definition: Definition) -> None:
+    """Run a definition. Raises :class:`ApiError` if it needs something that Torpor lacks, such as a
+    function in a CHECK or a collation."""
+    try:
+        new.execute(vector_index.as_stored(new, definition.sql))
+    except apsw.SQLError as error:
+        raise ApiError(
+            "invalid-file",
+            f"its {definition.kind} {definition.name!r} cannot be created: {error}; change that "
+            "definition in the source, and import it again",
+        ) from None
+
+
+def _drop_failing_columns(old: Database, new: Database, table: str, findings: Findings) -> bool:
+    """Drop the virtual columns of a new table that cannot be computed for some row, and return
+    whether there were any. ADD COLUMN accepts such a column, but the INSERT of that row would fail.
+    A virtual column is not stored, so the caller can restore the definition after the copy."""
+    has_dropped = False
+    for column in reversed(generated_columns(new, table, VIRTUAL)):
+        try:
+            old.execute(f"SELECT count({quoted(column)}) FROM {quoted(table)} NOT INDEXED")
+        except apsw.SQLError as error:
+            findings.warnings.append(
+                f"the generated column {table}.{column} cannot be computed for some rows, so "
+                f"reads and updates of those rows fail: {error}"
+            )
+            new.execute(f"ALTER TABLE {quoted(table)} DROP COLUMN {quoted(column)}")
+            has_dropped = True
+    return has_dropped
+
+
+def _tables(old: Database, new: Database, source: Path, kinds: Kinds, findings: Findings) -> None:
+    """Create the tables and copy their rows. OR ABORT overrides a table's own conflict clause,
+    which could skip or replace rows."""
+    # SQLite attaches only a file of the same encoding. The rows of others pass through Python.
+    attached = old.execute("PRAGMA encoding").fetchall() == [("UTF-8",)]
+    tables = [*kinds["table"], *kinds["shadow"]]
+    for table in tables:
+        _create(new, table)
+    altered = [table for table in tables if _drop_failing_columns(old, new, table.name, findings)]
+    if attached:
+        new.execute("PRAGMA trusted_schema = OFF; ATTACH ? AS upload", [immutable(source)])
+    new.execute("BEGIN")
+    for name in [table.name for table in tables]:
+        columns = [*map(quoted, stored_columns(old, name))]
+        insert = f"INSERT OR ABORT INTO main.{quoted(name)}({', '.join(columns)})"
+        origin = f"upload.{quoted(name)}" if attached else quoted(name)
+        select = f"SELECT {', '.join(columns)} FROM {origin} NOT INDEXED"
+        if attached:
+            new.execute(f"{insert} {select}")
+        else:
+            new.executemany(
+                f"{insert} VALUES ({','.join('?' * len(columns))})", old.execute(select)
+            )
+    new.execute("COMMIT")
+    if attached:
+        new.execute("DETACH upload; PRAGMA trusted_schema = ON")
+    for table in altered:
+        restore = "UPDATE sqlite_schema SET sql = ? WHERE type = 'table' AND name = ?"
+        new.execute(f"{_WRITABLE}; {restore}; {_RELOAD}", [table.sql, table.name])
+
+
+def _after_the_rows(old: Database, new: Database, kinds: Kinds) -> None:
+    """Copy everything that comes after the rows: sequences, virtual tables, indexes, views,
+    triggers, statistics, and the header's fields."""
+    new.limit(apsw.SQLITE_LIMIT_ATTACHED, 0)  # no definition can reach another file then
+    if _has(old, "sqlite_sequence") and _has(new, "sqlite_sequence"):
+        counted = {table.name for table in kinds["table"] + kinds["shadow"]}
+        for name, last in old.execute("SELECT name, seq FROM sqlite_sequence").fetchall():
+            if name in counted and isinstance(last, int):
+                new.execute("DELETE FROM sqlite_sequence WHERE name = ?", [name])
+                new.execute("INSERT INTO sqlite_sequence VALUES (?, ?)", [name, last])
+    new.execute(_WRITABLE)
+    for definition in kinds["virtual"]:
+        new.execute(
+            "INSERT INTO sqlite_schema VALUES ('table', ?1, ?1, 0, ?2)",
+            [definition.name, definition.sql],
+        )
+    new.execute(_RELOAD)
+    for definition in (*kinds["index"], *kinds["view"], *kinds["trigger"]):
+        _create(new, definition)
+    if _has(old, "sqlite_stat1"):
+        new.execute(f"{_WRITABLE}; CREATE TABLE sqlite_stat1(tbl,idx,stat)")
+        rows = old.execute("SELECT rowid, tbl, idx, stat FROM sqlite_stat1")
+        new.executemany("INSERT INTO sqlite_stat1(rowid, tbl, idx, stat) VALUES (?,?,?,?)", rows)
+    for pragma in ("user_version", "application_id"):
+        ((value,),) = old.execute(f"PRAGMA {pragma}")
+        new.execute(f"PRAGMA {pragma} = {value}")
+
+
+def _has(database: Database, table: str) -> bool:
+    sql = "SELECT 1 FROM main.sqlite_schema WHERE name = ?"
+    return bool(database.execute(sql, [table]).fetchall())
+
+
+def main(place: Path, max_bytes: int, *, foreign_keys: bool, admin: bool) -> None:
+    """Build the inner file of the import in ``place``. The process sends one message when it is
+    confined. Its second message has two parts with a space between them: :data:`FINDINGS` and their
+    JSON after a success, or else the type and the detail of an error."""
+    inner = place / INNER
+    with connected() as database:  # for sorting
+        database.execute(f"PRAGMA temp_store_directory = {literal(str(inner.parent))}")
+    channel = import_wrap.confine(place, inner.parent, max_bytes)
+    try:
+        findings = copy(place / UPLOADED, inner, max_bytes, foreign_keys=foreign_keys, admin=admin)
+    except ApiError as problem:
+        send(channel, f"{problem.type} {problem.detail[:1000]}".encode(errors="replace"))
+    else:
+        send(channel, b"%b %b" % (FINDINGS, msgspec.json.encode(findings)))
+
+
+if __name__ == "__main__":
+    keys, is_admin = (flag == "1" for flag in sys.argv[3:])
+    main(Path(sys.argv[1]), int(sys.argv[2]), foreign_keys=keys, admin=is_admin)

@@ -1,0 +1,57 @@
+"""The second process of an import, which stores the pages of the inner file in a new outer file.
+
+The node and rqlited open outer files outside a sandbox, and rely on their schema being ours. So the
+process in which SQLite has read the upload must not write one: the upload may have taken it over.
+Here the tenant's pages are only blobs.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+import sys
+from pathlib import Path
+from typing import Final
+
+from runtime.confinement import limits
+from runtime.confinement.framing import READY, send
+from runtime.machine.uploads import BUILT, INNER, UPLOADED
+from runtime.pages import convert
+
+_MEMORY: Final = 1 << 30
+_SECONDS: Final = 5
+_BYTES_A_SECOND: Final = 1 << 20
+"""How many bytes a slow CPU checks and writes in a second. The limit on CPU time is derived from
+this."""
+
+
+def confine(place: Path, directory: Path, max_bytes: int) -> socket.socket:
+    """Confine either process of the import in ``place``, so that it writes only in ``directory``.
+    Returns the socket to its worker, which has been notified."""
+    channel = socket.socket(fileno=sys.stdin.fileno())
+    limits.end_with(os.getppid())
+    upload = place / UPLOADED
+    seconds = _SECONDS + upload.stat().st_size // _BYTES_A_SECOND
+    limits.confine(
+        limits.Allowance(_MEMORY, 2 * max_bytes, seconds, directory=directory, readable=(upload,))
+    )
+    send(channel, READY)
+    return channel
+
+
+def wrap(inner: Path, into: Path) -> None:
+    """Write a new outer file from the result of :func:`runtime.sandbox.files.import_build.copy`.
+    Raises apsw.Error and OSError."""
+    convert.wrap(inner, into, convert.read_trailer(inner) or convert.Metadata())
+
+
+def main(place: Path, max_bytes: int) -> None:
+    """Write the outer file of the import in ``place``. The process sends one message when it is
+    confined, and an empty one when the file is whole."""
+    channel = confine(place, place, max_bytes)
+    wrap(place / INNER, place / BUILT)
+    send(channel, b"")
+
+
+if __name__ == "__main__":
+    main(Path(sys.argv[1]), int(sys.argv[2]))

@@ -1,0 +1,53 @@
+"""Adds migrations to the connection of the SQL engine, which only keeps their record."""
+
+from __future__ import annotations
+
+from collections.abc import Generator
+from contextlib import closing, contextmanager
+from typing import Any
+
+import msgspec
+
+from runtime.sandbox.migrations.migrator import Migrator
+from runtime.sandbox.session.connection import Connection
+from runtime.sandbox.session.errors import Failed, NeedsLock
+from runtime.sql import lexer
+from runtime.sql.messages import Form, Statement
+from runtime.sql.plans import Plan
+
+
+class MigratingConnection(Connection):
+    """A connection that also runs the statement of a :class:`Plan`."""
+
+    def _migrate(self, statement: Statement) -> int:
+        """Run a :meth:`Plan.statement`, with errors as in :meth:`run`."""
+        if not self.file.writable:
+            raise NeedsLock
+        if self._db.in_transaction:
+            raise Failed("sql-refused", "a migration cannot be part of another transaction")
+        plan, number, database = msgspec.convert(statement.args, tuple[Plan, int, str])
+        return self.migrator().apply(plan, number, database)
+
+    def migrator(self) -> Migrator:
+        limits = self._limits
+
+        def run(sql: str, args: Any = None) -> None:
+            self.run(
+                Statement(sql, lexer.verb(sql), args), Form(), limits.rows, limits.result_bytes
+            )
+
+        def reset() -> None:
+            self.rollback()
+            self.adopt(self._state)  # the next migration does not inherit its pragmas
+            self._apply_foreign_keys()
+
+        @contextmanager
+        def on_empty() -> Generator[Migrator]:
+            with closing(MigratingConnection((), limits)) as empty:
+                empty.deadline = self.deadline
+                empty.refresh()
+                empty.adopt(None)
+                empty.file.writable = True
+                yield empty.migrator()
+
+        return Migrator(self._db, self._record, self._changed, run, reset, on_empty)

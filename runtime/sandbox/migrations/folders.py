@@ -1,0 +1,456 @@
+"""Reads the folders of migration tools. A folder is understood wholly, or rejected.
+
+Each migration also gets the keys by which the tools' own tables identify it
+(:mod:`runtime.sandbox.migrations.tool_tables`).
+
+Only the sandbox of a rehearsal runs this, because some folders take quadratic time and memory.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import re
+import sys
+import uuid
+from bisect import bisect
+from collections.abc import Iterable, Iterator, Mapping
+from datetime import datetime
+from fnmatch import fnmatchcase
+from itertools import pairwise
+from typing import Final
+
+import msgspec
+from attrs import frozen
+from msgspec.structs import replace
+
+from runtime.sql import lexer
+from runtime.sql.plans import Migration
+
+_BREAKPOINT: Final = "--> statement-breakpoint"
+_JOURNAL: Final = "meta/_journal.json"
+_ALEMBIC_STEP: Final = re.compile(r"^-- Running upgrade (.*) -> (\S+)\r?$", re.MULTILINE)
+_ALEMBIC_VERSION: Final = re.compile(
+    r"(?:INSERT INTO|UPDATE|DELETE FROM) (\S+) (?:\(|SET |WHERE \1\.)version_num\b"
+)
+_WRANGLER_HEADER: Final = "-- Migration number: "
+_NUMBERED: Final = re.compile(r"[Vv]?(\d+(?:[._-]\d+(?=[._-]))*)")
+_VERSIONED: Final = re.compile(r"(\d{1,18})_(.*?)(\.up)?\.sql")
+"""A file as goose, golang-migrate and sqlx name it."""
+_NO_MIGRATIONS: Final = ("*.md", "*.txt", "*.json", "*.toml")
+
+
+@frozen
+class _Markers:
+    """The lines with which a tool divides a file into an up and a down section."""
+
+    tool: str
+    shown: str
+    up: re.Pattern[str]
+    down: re.Pattern[str]
+    separator: re.Pattern[str] | None = None
+    """A line that ends a statement."""
+
+
+def _line(pattern: str) -> re.Pattern[str]:
+    line = rf"^\ufeff?[ \t]*--[ \t]*(?:{pattern})[ \t\r]*$"
+    return re.compile(line, re.MULTILINE | re.IGNORECASE)
+
+
+_MARKERS: Final = (
+    _Markers("dbmate", "migrate:up", _line(r"migrate:up(?: .*)?"), _line(r"migrate:down(?: .*)?")),
+    _Markers(
+        "goose",
+        "+goose Up",
+        _line(r"\+goose +up"),
+        _line(r"\+goose +down"),
+        _line(r"\+goose +(?:statement(?:begin|end)|no transaction|envsub off)"),
+    ),
+    _Markers(  # sql-migrate
+        "",
+        "+migrate Up",
+        _line(r"\+migrate +up(?: .*)?"),
+        _line(r"\+migrate +down(?: .*)?"),
+        _line(r"\+migrate +statement(?:begin|end)"),
+    ),
+)
+_PLAIN: Final = _Markers("", "Up", _line("up(?: migration)?"), _line("down(?: migration)?"))
+"""The markers that npm's ``sqlite`` package uses. They are optional in each file."""
+
+_DIRECTIVE: Final = re.compile(
+    r"\+goose|\+migrate|migrate: *(?:up|down)\b|atlas:(?:txtar|checkpoint|delimiter)"
+    r"|.*/ drop below",
+    re.IGNORECASE,
+)
+"""Comments that would change what a tool runs, if they are left after its sections were read."""
+_PREFIX: Final = re.compile(r"[+@]\w+ +(?=\w)|[\w-]+ ?: ?(?=\w+\W*$)|[Vv]?\d[\w-]*[ .:]+")
+"""The name of a tool or of a migration, before a marker."""
+_TWO_WORDS: Final = re.compile(r"\b(roll|tear|back)(?:ing)?[ -]+(back|down|out)\b")
+_IDIOMS: Final = re.compile(r"\b(?:backwards?|reverse|down)[ -](?=compat|lookup|payment|vote)")
+"""Ordinary terms that begin with the word of a marker."""
+_FILLERS: Final = frozenset(
+    {"migrate", "migration", "schema", "sql", "begin", "start", "running", "the", "of"}
+    | {"section", "script", "part", "step", "here", "below"}
+)
+_LEAD_INS: Final = frozenset({"to", "how", "for", "on", "in", "case", "if", "when", "manual"})
+_FIRST_WORDS: Final = ("drop", "delete", "alter", "create", "update", "insert")
+_DOWN: Final = ("down", "downs", "downgrade")
+_UNDO: Final = frozenset(
+    {"undo", "rollback", "revert", "reverse", "reversal", "backward", "backwards", "backout"}
+    | {"teardown", "uninstall", "unapply"}
+)
+
+
+class FolderError(Exception):
+    """The migrations cannot be read. The message names the file, and says what to do."""
+
+
+class _Entry(msgspec.Struct):
+    tag: str
+    when: int
+
+
+class _Journal(msgspec.Struct):
+    dialect: str
+    entries: list[_Entry]
+
+
+_Files = Mapping[str, str]
+_Read = Iterator[tuple[str, Migration]]
+"""The migrations in their order, each with the path of its file."""
+
+
+def parse(files: _Files) -> list[Migration]:
+    """The migrations of a folder, in their order and without numbers. There is at least one.
+
+    Args:
+        files: The texts by their relative POSIX paths, with their line endings as they are. Only
+            ``.sql`` files and drizzle-kit's journal need their texts. The forms that are understood
+            are in ``specs/reference/migration-folders.md``.
+
+    Raises:
+        FolderError: The files are in none of these forms, or one of them would be left out.
+    """
+    read = [*_by_tool(files)]
+    _check_nothing_is_left_out(files, {path for path, _ in read})
+    if not read:
+        raise FolderError("there are no migrations: name the folder that your tool writes")
+    _check_unique(migration.name for _, migration in read)
+    # Wrangler applies the files of other tools too. Alembic's revisions have no files of their own.
+    return [
+        migration
+        if migration.tool == "alembic"
+        else replace(migration, keys=migration.keys | {"wrangler": {"file": path}})
+        for path, migration in read
+    ]
+
+
+def _check_unique(names: Iterable[str]) -> None:
+    if twice := next((a for a, b in pairwise(sorted(names)) if a == b), None):
+        raise FolderError(f"the migration {twice} occurs twice")
+
+
+def _by_tool(files: _Files) -> _Read:
+    texts = {
+        path: files[path]
+        for path in sorted(files)
+        if path.endswith(".sql") and "/" not in path and not path.endswith(".down.sql")
+    }
+    if _JOURNAL in files:
+        return _drizzle(files[_JOURNAL], texts)
+    if nested := _nested(files, "migration.sql"):
+        breakpoints = any(_BREAKPOINT in text for text in nested.values())
+        is_drizzle = breakpoints or _nested(files, "snapshot.json")
+        return _drizzle_1(nested) if is_drizzle else _prisma(nested)
+    if nested := _nested(files, "up.sql"):
+        return _diesel(nested)
+    if any(map(_ALEMBIC_STEP.search, texts.values())):
+        return _alembic(texts)
+    for markers in _MARKERS:
+        if any(map(markers.up.search, texts.values())):
+            return _with_sections(texts, markers)
+    return _numbered(texts)
+
+
+def _nested(files: _Files, name: str) -> dict[str, str]:
+    """The texts of the files with this name, by their subfolders in the order of those names."""
+    parts = sorted(path.partition("/") for path in files)
+    return {folder: files[f"{folder}/{name}"] for folder, _, rest in parts if rest == name}
+
+
+def _check_nothing_is_left_out(files: _Files, read: set[str]) -> None:
+    """Raise :class:`FolderError` if a file that was not read may be a migration. That is so if it
+    is an SQL file, or if its path begins with a number."""
+    downs = {re.sub(r"(?<=[./])up\.sql$", "down.sql", path) for path in read}
+    downs |= {f"{path[:-4]}.down.sql" for path in read}
+    downs |= {path.replace("/migration.sql", "/down.sql") for path in read}
+    for path in sorted(files.keys() - read - downs - {"schema.sql"}):  # dbmate's dump
+        if path.lower().endswith(".sql"):
+            raise FolderError(f"{path} is not one of the folder's migrations: move it away")
+        if _NUMBERED.match(path) and not any(fnmatchcase(path, kind) for kind in _NO_MIGRATIONS):
+            raise FolderError(f"{path} may be a migration, but is not SQL: convert or move it")
+
+
+# The statements of a file.
+
+
+def _migration(name: str, path: str, text: str) -> Migration:
+    """Parse a file's text into a migration. The checksum covers only the statements, so a comment
+    between them, or the line endings of a checkout on Windows, do not make it another migration."""
+    if "\0" in text:
+        raise FolderError(f"{path} has a NUL character: save it as UTF-8")
+    _check_comments(path, text)
+    statements: list[str] = []
+    in_transaction = False
+    for sql, verb in lexer.split(text, sys.maxsize - 1):
+        if verb in ("rollback", "attach", "detach"):
+            raise FolderError(f"{path}: a migration cannot have {verb.upper()}: remove it")
+        if verb in (*lexer.BEGINS, "commit"):
+            in_transaction = verb != "commit"
+            continue
+        pragma, value = lexer.pragma(sql) if verb == "pragma" else ("", None)
+        # SQLite ignores this pragma within a transaction.
+        if pragma == "foreign_keys" and (in_transaction or value is None):
+            continue
+        if pragma != "foreign_key_check" and verb not in ("vacuum", lexer.EMPTY):
+            *_, (_, end) = lexer.spans(sql)
+            statements.append(sql[:end])
+    checksum = hashlib.sha256(";\n".join(statements).replace("\r\n", "\n").encode()).hexdigest()
+    return Migration(name, checksum, tuple(statements))
+
+
+def _has_statements(text: str) -> bool:
+    return any(token != ";" for token in lexer.tokens(text))
+
+
+def _check_comments(path: str, text: str) -> None:
+    """Reject a comment that some tool may take for the start of a down section. Both sections would
+    run, and the second would drop what the first has made."""
+    tokens = [*lexer.spans(text)]
+    for begin, end in lexer.comments(text):
+        comment = text[begin:end].strip("-/*=# \t\r\n")
+        shown = comment.partition("\n")[0][:60]
+        if _DIRECTIVE.match(comment):
+            raise FolderError(f"{path}: the directive `{shown}` is not supported here: remove it")
+        # A marker stands before a statement, and not within one.
+        n = bisect(tokens, (begin, end))
+        before = text[slice(*tokens[n - 1])] if n else ";"
+        begins_statement = lexer.words(text, 1, end)[0] in _FIRST_WORDS
+        if n == len(tokens) or not (before == ";" or begins_statement):
+            continue
+        # Any wording counts between a statement and one that removes something.
+        mentions = n > 0 and before == ";" and not _UNDO.union(_DOWN).isdisjoint(_words(comment))
+        if _is_marker(comment, is_first=n == 0) or (mentions and _removes(text[end:])):
+            raise FolderError(
+                f"{path}: `{shown}` looks like the start of a down section, which would run "
+                "too: mark the sections with `-- Up` and `-- Down`, or reword the comment"
+            )
+
+
+def _words(comment: str) -> list[str]:
+    return re.findall(r"[a-z]+", _TWO_WORDS.sub(r"\1\2", _IDIOMS.sub("", comment.lower())))
+
+
+def _is_marker(comment: str, *, is_first: bool) -> bool:
+    """Whether a comment begins with a word for a down section. A file may well begin with a
+    sentence such as "Undo the last change" or "To undo this, drop the table"."""
+    prefix, skipped = _PREFIX.match(comment), _FILLERS if is_first else _FILLERS | _LEAD_INS
+    for rest in (comment, comment[prefix.end() if prefix else 0 :]):
+        first, *more = [word for word in _words(rest) if word not in skipped] or [""]
+        if first in _DOWN or (first in _UNDO and not (is_first and more)):
+            return True
+    return False
+
+
+def _removes(text: str) -> bool:
+    """Whether the first statement that changes anything drops or deletes something."""
+    for sql, verb in lexer.split(text, sys.maxsize - 1):
+        if verb in _FIRST_WORDS:
+            return verb in ("drop", "delete") or (verb == "alter" and "drop" in lexer.words(sql, 6))
+    return False
+
+
+def _up_sections(path: str, text: str, markers: _Markers) -> str:
+    before, *sections = markers.up.split(text)
+    if not sections or _has_statements(before):
+        raise FolderError(f"{path} has to begin with `-- {markers.shown}`")
+    ups = "\n;".join(markers.down.split(section)[0] for section in sections)
+    if markers.separator:
+        before, ups = markers.separator.sub("", before), markers.separator.sub(";", ups)
+    _check_comments(path, before)
+    return ups
+
+
+def _hashes(text: str, algorithm: str = "sha256") -> dict[str, str]:
+    """Return the key ``hash`` for the text as it is, and the key ``hashes`` for both kinds of line
+    endings."""
+    unix = text.replace("\r\n", "\n")
+    variants = dict.fromkeys((text, unix, unix.replace("\n", "\r\n")))
+    hashes = [hashlib.new(algorithm, variant.encode()).hexdigest() for variant in variants]
+    return {"hash": hashes[0], "hashes": json.dumps(hashes)}
+
+
+# The tools.
+
+
+def _drizzle(listing: str, texts: dict[str, str]) -> _Read:
+    """Read migrations as ``drizzle-orm/migrator.js`` 0.x does, in the journal's order."""
+    try:
+        journal = msgspec.json.decode(listing, type=_Journal)
+    except msgspec.MsgspecError as error:
+        raise FolderError(f"{_JOURNAL}: {error}") from None
+    if journal.dialect not in ("sqlite", "turso"):
+        raise FolderError(f"{_JOURNAL} is for {journal.dialect}: generate it for sqlite or turso")
+    _check_unique(entry.tag for entry in journal.entries)
+    paths = [f"{entry.tag}.sql" for entry in journal.entries]
+    if stray := sorted(texts.keys() - paths):
+        raise FolderError(f"{stray[0]} is not in the journal: use `drizzle-kit generate --custom`")
+    if missing := sorted(paths - texts.keys()):
+        raise FolderError(f"{missing[0]} is in the journal, and not in the folder")
+    entries = [
+        (entry.tag, path, texts[path], entry.when)
+        for entry, path in zip(journal.entries, paths, strict=True)
+    ]
+    return _of_drizzle(entries, unit=1)
+
+
+def _drizzle_1(texts: dict[str, str]) -> _Read:
+    """Read migrations as ``drizzle-orm/migrator.js`` 1 does, from folders in the order of their
+    names, which begin with a time. A database that 0.x has migrated records no names, and its times
+    have milliseconds."""
+    entries: list[tuple[str, str, str, int]] = []
+    for folder, text in texts.items():
+        try:
+            time = datetime.fromisoformat(f"{folder[:8]}T{folder[8:14]:_<6}Z")
+        except ValueError:
+            raise FolderError(
+                f"{folder} has to begin with a time, as drizzle-kit names it"
+            ) from None
+        entries.append((folder, f"{folder}/migration.sql", text, int(time.timestamp()) * 1000))
+    for path, migration in _of_drizzle(entries, unit=1000):
+        named = {key: migration.keys["drizzle"][key] for key in ("hash", "hashes", "time")}
+        keys = migration.keys | {"drizzle 1": named | {"name": migration.name}}
+        yield path, replace(migration, tool="drizzle 1", keys=keys)
+
+
+def _of_drizzle(entries: list[tuple[str, str, str, int]], unit: int) -> _Read:
+    """Yield Drizzle's migrations with their keys. Each entry has a name, a path, a text, and a time
+    in milliseconds whose precision is ``unit``."""
+    hashes = [_hashes(text) for _, _, text, _ in entries]
+    for n, (name, path, text, time) in enumerate(entries):
+        twins: list[str] = []
+        for other, (_, other_path, _, other_time) in enumerate(entries):
+            same = (other_time == time) + (hashes[other]["hash"] == hashes[n]["hash"])
+            if other != n and same == 2:
+                raise FolderError(
+                    f"{path} and {other_path} have the same time and text: change one"
+                )
+            if other != n and same:
+                twins += [f"{other_time // unit} {h}" for h in json.loads(hashes[other]["hashes"])]
+        keys = hashes[n] | {"time": str(time), "unit": str(unit), "twins": json.dumps(twins)}
+        # A breakpoint ends a statement, also one without a semicolon.
+        migration = _migration(name, path, text.replace(_BREAKPOINT, "\n;"))
+        yield path, replace(migration, tool="drizzle", keys={"drizzle": keys})
+
+
+def _prisma(texts: dict[str, str]) -> _Read:
+    """Read migrations as ``prisma migrate deploy`` does, from folders in the order of their
+    names."""
+    for folder, text in texts.items():
+        path, key = f"{folder}/migration.sql", str(uuid.uuid5(uuid.NAMESPACE_OID, folder))
+        keys = {"name": folder, "id": key, "hash": _hashes(text)["hash"]}
+        yield path, replace(_migration(folder, path, text), tool="prisma", keys={"prisma": keys})
+
+
+def _diesel(texts: dict[str, str]) -> _Read:
+    """Read migrations as ``diesel migration run`` does. A version is the part of a folder's name
+    before ``_``, without dashes."""
+    versions = [(folder.partition("_")[0].replace("-", ""), folder) for folder in texts]
+    for version, folder in _in_order(versions):
+        path, keys = f"{folder}/up.sql", {"diesel": {"version": version}}
+        yield path, replace(_migration(folder, path, texts[folder]), tool="diesel", keys=keys)
+
+
+def _alembic(texts: dict[str, str]) -> _Read:
+    """Yield one migration for each revision, without the statements that keep Alembic's table."""
+    (path, whole), *others = texts.items()
+    if others:
+        raise FolderError(f"{path} and {others[0][0]}: Alembic's output has to be the only file")
+    preamble, *parts = _ALEMBIC_STEP.split(whole)
+    creates = _migration("", path, preamble).statements
+    if parts[0].strip() or len(creates) != 1 or "(" not in creates[0]:
+        raise FolderError(f"{path} has to be the whole output of `alembic upgrade head --sql`")
+    table, definition = [*lexer.tokens(creates[0])][2], creates[0][creates[0].index("(") :]
+    steps = [*zip(parts[::3], parts[1::3], parts[2::3], strict=True)]
+    parents = {new: old.replace(",", " ").split() for old, new, _ in steps}
+    later = {revision: {revision} for revision in parents}
+    for revision in reversed(parents):
+        for parent in parents[revision]:
+            if parent not in parents:
+                raise FolderError(f"{path} lacks the revision {parent}: generate it from the base")
+            later[parent] |= later[revision]
+    for _, revision, text in steps:
+        own = _migration(revision, path, text).statements
+        kept = [sql for sql in own if not (m := _ALEMBIC_VERSION.match(sql)) or m[1] != table]
+        keys = {
+            "table": lexer.unquoted(table),
+            "definition": definition,
+            "version": revision,
+            "parents": json.dumps(parents[revision]),
+            "later": json.dumps(sorted(later[revision])),
+        }
+        migration = _migration(revision, path, "\n;".join(kept))
+        yield path, replace(migration, tool="alembic", keys={"alembic": keys})
+
+
+def _with_sections(texts: dict[str, str], markers: _Markers) -> _Read:
+    """Read files that have up and down sections. Dbmate orders files by their names, and its
+    versions are texts. The others use numbers."""
+    by_name = markers.tool == "dbmate"
+    digits = {path: found[0] for path in texts if (found := re.match(r"\d{1,200}", path))}
+    ordered = _in_order(
+        [(text if by_name else str(int(text)), path) for path, text in digits.items()]
+    )
+    ordered.sort(key=lambda pair: (0 if by_name else int(pair[0]), pair[1]))
+    for version, path in ordered:
+        migration = _migration(path[:-4], path, _up_sections(path, texts[path], markers))
+        keys = {markers.tool: {"version": version}} if markers.tool else {}
+        yield path, replace(migration, tool=markers.tool, keys=keys)
+
+
+def _in_order(versions: list[tuple[str, str]]) -> list[tuple[str, str]]:
+    """Sort pairs of a version and a path."""
+    for (version, path), (next_version, next_path) in pairwise(sorted(versions)):
+        if version == next_version:
+            raise FolderError(f"{path} and {next_path} have the same version: rename one")
+    return sorted(versions)
+
+
+def _numbered(texts: dict[str, str]) -> _Read:
+    """Files in the order of their numbers, so that 10 follows 9.
+
+    The folders of sqlx, golang-migrate and Wrangler look like this too, and only Wrangler marks its
+    files. So a migration gets the keys of each tool that would accept its name."""
+    is_wrangler = any(text.startswith(_WRANGLER_HEADER) for text in texts.values())
+    numbers: list[tuple[tuple[int, ...], str]] = []
+    for path in texts:
+        if (found := _NUMBERED.match(path[:200])) is None:
+            raise FolderError(f"{path} has no number: begin its name with one, or move it away")
+        numbers.append((tuple(map(int, re.findall(r"\d+", found[1]))), path))
+    # Wrangler knows a file by its whole name, so two branches may well use the same number.
+    for (number, path), (next_number, next_path) in pairwise(sorted(numbers)):
+        if number == next_number and not is_wrangler:
+            raise FolderError(f"{path} and {next_path} have the same number: rename one")
+    for _, path in sorted(numbers):
+        text = texts[path]
+        keys: dict[str, dict[str, str]] = {}
+        if (named := _VERSIONED.fullmatch(path)) and not is_wrangler:
+            version = {"version": str(int(named[1]))}
+            description = {"description": named[2].replace("_", " ")}
+            keys["sqlx"] = version | description | _hashes(text, "sha384")
+            if named[3]:
+                keys["golang-migrate"] = version
+        if _PLAIN.up.search(text) and _PLAIN.down.search(text):
+            text = _up_sections(path, text, _PLAIN)
+        migration = _migration(path[:-4].removesuffix(".up"), path, text)
+        yield path, replace(migration, tool="wrangler" if is_wrangler else "", keys=keys)

@@ -1,0 +1,353 @@
+"""Applies each migration that a database lacks in one transaction, exactly once.
+
+It follows steps 1, 2, 10 and 11 of https://sqlite.org/lang_altertable.html#otheralter: foreign keys
+are off, so that dropping a rebuilt table deletes no child rows, and are checked before the commit.
+The migration's record is part of the same change set, so a repeat finds it.
+
+See ``specs/design/migrations.md#applying-a-migration``.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import deque
+from collections.abc import Callable, Generator, Sequence
+from contextlib import AbstractContextManager, contextmanager, suppress
+from functools import partial
+from typing import Any, Final
+
+import apsw
+from msgspec.structs import replace
+
+from runtime.sandbox.migrations import tool_tables
+from runtime.sandbox.migrations.standing import Schema, Standing, schema_of, standing_of
+from runtime.sandbox.session import pragmas
+from runtime.sandbox.session.changed_rows import ChangedRows
+from runtime.sandbox.session.errors import Aborted, Failed, failed
+from runtime.sandbox.session.migration_record import MigrationRecord
+from runtime.sandbox.session.orphans import Orphans, abbreviated, key_expression
+from runtime.sql import lexer
+from runtime.sql.lexer import quoted
+from runtime.sql.plans import Migration, Plan, numbered
+
+_COPY: Final = re.compile(r"""INSERT INTO ["`]?(?:__new_|new_|_alembic_tmp_)""")
+"""How drizzle-kit, Prisma and Alembic begin to copy the rows of a table that they rebuild."""
+_BY_ROW: Final = tuple(
+    f"SQLITE_CONSTRAINT_{kind}" for kind in ("NOTNULL", "CHECK", "UNIQUE", "PRIMARYKEY")
+)
+_NOTE: Final = "_torpor_note"
+_NO_FUNCTION: Final = "no such function: "
+
+
+class Migrator:
+    """Reads and migrates one database. Public methods raise :class:`Failed` or :class:`Aborted`.
+
+    Args:
+        db: A connection outside a transaction. To migrate, it needs the write lock.
+        record: The connection's record of migrations.
+        changed: What the connection's last statement has changed.
+        run: Runs a statement as a client's, with optional arguments.
+        reset: Rolls back, and resets the connection's pragmas.
+        on_empty: Gives the migrator of a new database that is discarded afterwards.
+    """
+
+    def __init__(
+        self,
+        db: Any,
+        record: MigrationRecord,
+        changed: ChangedRows,
+        run: Callable[..., None],
+        reset: Callable[[], None],
+        on_empty: Callable[[], AbstractContextManager[Migrator]],
+    ) -> None:
+        self._db, self._record, self._changed, self._run = db, record, changed, run
+        self._reset, self._on_empty = reset, on_empty
+        self.schemas: dict[tuple[str, ...], Schema] = {}
+        """The results of :meth:`expected`. Migrators of one plan may share this."""
+
+    def standing(self, plan: Plan, database: str) -> Standing:
+        with _named(""):
+            record, expected = self._record.read(), partial(self.expected, plan)
+            return standing_of(self._db, record, plan, database, expected)
+
+    def schema(self, plan: Plan) -> Schema:
+        with _named(""):
+            return schema_of(self._db, plan)
+
+    def expected(self, plan: Plan, names: Sequence[str]) -> Schema:
+        """The schema that these migrations of a plan give in this order, on an empty database."""
+        if names and tuple(names) not in self.schemas:
+            by_name = {migration.name: migration for migration in plan.migrations}
+            old = set(plan.through(plan.baseline))
+            part = Plan(numbered(by_name[name] for name in names))
+            part = replace(part, baseline=next((n for n in reversed(names) if n in old), ""))
+            with self._on_empty() as migrator:
+                migrator.apply(part, part.last, "")
+                self.schemas[tuple(names)] = migrator.schema(part)
+        return self.schemas[tuple(names)] if names else {}
+
+    def apply(self, plan: Plan, number: int, database: str) -> int:
+        """See :meth:`Plan.statement`. Returns how many migrations have run."""
+        standing = self.standing(plan, database)
+        if standing.error:
+            raise Failed("sql-refused", standing.error)
+        if standing.recorded >= number:
+            return 0
+        wanted = [migration for migration in plan.migrations if migration.number <= number]
+        if standing.has or standing.replaced:
+            self._adopt(plan, wanted, standing)
+        has, old = set(standing.has), plan.through(plan.baseline)
+        pending = [migration for migration in wanted if migration.name not in has]
+        is_new = not self.schema(plan)
+        for migration in pending:
+            with _named(f"migration {migration.name}: "), self._transaction():
+                tool_tables.create(self._run, plan)
+                # Only a DROP loses a column, and a new database has none that somebody has added.
+                drops = not is_new and "drop" in map(lexer.verb, migration.statements)
+                before = self.schema(plan) if drops else {}
+                self._migrate(migration, is_old=migration.name in old)
+                if drops:
+                    self._check_columns(plan, [name for name in plan.names if name in has], before)
+                for table in tool_tables.find(self._db, plan):
+                    table.add(self._run, migration)
+            self._record.write(plan, {migration.name: "torpor"})
+            has.add(migration.name)
+        return len(pending)
+
+    @contextmanager
+    def _transaction(self) -> Generator[None]:
+        try:
+            self._enforce_keys(False)
+            self._run("BEGIN")
+            yield
+            self._run("COMMIT")
+        finally:
+            self._reset()
+
+    def _value(self, sql: str, *args: Any) -> Any:
+        rows = self._db.execute(sql, args).fetchall()
+        return rows[0][0] if rows else None
+
+    # Exactly once.
+
+    def _adopt(self, plan: Plan, wanted: list[Migration], standing: Standing) -> None:
+        """Make Torpor's record and the tools' tables list what the database has."""
+        with _named(""), self._transaction():
+            tool_tables.create(self._run, plan)
+            for table in tool_tables.find(self._db, plan):
+                if standing.replaced:  # a later migration may get the version of a replaced one
+                    table.clear(self._run)
+                for migration in plan.migrations:
+                    if migration.name in standing.has:
+                        table.add(self._run, migration)
+        # A baseline counts only once, so all of it is recorded now. What a tool has applied waits
+        # for its own statement, which is the one that an undo looks for.
+        due = {migration.name for migration in wanted}
+        added = {name: by for name, by in standing.has.items() if by == "baseline" or name in due}
+        self._record.write(plan, added)
+
+    # Statements.
+
+    def _migrate(self, migration: Migration, *, is_old: bool) -> None:
+        orphans = Orphans(self._db)
+        keys: bool | None = None  # as the migration has set them
+        neglected: set[str] = set()  # tables whose rows a foreign key would have changed
+        for n, sql in enumerate(migration.statements, 1):
+            verb = lexer.verb(sql)
+            if verb == "pragma" and (pragma := lexer.pragma(sql))[0] == "foreign_keys":
+                keys = pragmas.is_on(pragma[1] or "")
+                continue
+            with self._explained(n, sql), self._stand_ins(sql if is_old else ""):
+                undecided = keys is None and verb in lexer.DML
+                with_keys = self._changed_with_keys(sql) if undecided else set[str]()
+                self._enforce_keys(bool(keys) and verb in lexer.DML)
+                self._run(sql)
+            neglected |= with_keys - self._changed.tables
+            if verb in ("delete", "update"):  # the migration looks after those rows itself
+                neglected -= self._changed.tables
+        self._enforce_keys(False)
+        orphans.check("ON DELETE and ON UPDATE act only after PRAGMA foreign_keys = ON")
+        for table in sorted(neglected):
+            if self._value("SELECT 1 FROM main.sqlite_schema WHERE name = ?", table):
+                raise Failed(
+                    "sql-refused",
+                    f"it changes rows of {table} only if foreign keys are on, and migration tools "
+                    "differ in that: begin it with PRAGMA foreign_keys = ON or OFF",
+                )
+        self._drop_temporary()
+
+    @contextmanager
+    def _explained(self, n: int, sql: str) -> Generator[None]:
+        """Add the statement and the row to an error."""
+        # SQLite reads an unknown "column" as a string, and would fill the new table with its name.
+        strings = self._db.config(apsw.SQLITE_DBCONFIG_DQS_DML, -1)
+        self._db.config(apsw.SQLITE_DBCONFIG_DQS_DML, int(strings and not _COPY.match(sql)))
+        try:
+            yield
+        except Failed as error:
+            detail = str(error)
+            if error.failure.code in _BY_ROW and self._db.in_transaction:
+                # If the row cannot be found, the error names only the constraint.
+                with suppress(apsw.Error, ValueError, IndexError):
+                    creates = lexer.verb(sql) == "create"
+                    detail += self._duplicates(sql) if creates else self._failing_row(sql)
+            shown = abbreviated(" ".join(sql.split()))
+            raise _reworded(error, f"{detail} (statement {n}: {shown})") from None
+        finally:
+            self._db.config(apsw.SQLITE_DBCONFIG_DQS_DML, int(strings))
+
+    @contextmanager
+    def _stand_ins(self, sql: str) -> Generator[None]:
+        """Define the application's functions that an old migration calls, so that it compiles.
+
+        A new database has to run it, but usually has no row to call them for. If it has, the
+        statement fails. A definition gets no stand-in, since it would need the function later."""
+        names: list[str] = []
+
+        def define(name: str) -> None:
+            def fail(*_: object) -> None:
+                detail = f"{_NO_FUNCTION}{name}, and a row needs it: squash the migrations"
+                raise Failed("sql-error", detail, "SQLITE_ERROR")
+
+            names.append(name)
+            self._db.create_scalar_function(name, fail)
+
+        try:
+            while lexer.verb(sql) in lexer.DML:
+                try:
+                    self._opcodes(sql)
+                except apsw.Error as error:
+                    _, missing, name = str(error).partition(_NO_FUNCTION)
+                    if missing and name not in names:
+                        define(name)
+                        continue
+                break
+            yield
+        finally:
+            for name in names:
+                self._db.create_scalar_function(name, None)
+
+    def _opcodes(self, sql: str) -> list[str]:
+        """Compile a statement without running it. Raises apsw.Error."""
+        return [row[1] for row in self._db.execute(f"EXPLAIN {sql}", can_cache=False)]
+
+    def _check_columns(self, plan: Plan, applied: list[str], before: Schema) -> None:
+        """Raise :class:`Failed` if the migration has dropped a column that no migration created. A
+        rebuild copies only the columns that its author knew of."""
+        after = self.schema(plan)
+        for key in sorted(before.keys() & after.keys()):
+            if lost := before[key].columns - after[key].columns:
+                known = self.expected(plan, applied).get(key, before[key]).columns
+                if lost - known:
+                    raise Failed(
+                        "sql-refused",
+                        f"it would delete the column {min(lost - known)} of the {key}, which no "
+                        "migration has created: drop it, or move its values elsewhere first",
+                    )
+
+    def _drop_temporary(self) -> None:
+        """Drop all temporary objects. The next migration must not depend on whether it runs in the
+        same request."""
+        sql = "SELECT type, name FROM temp.sqlite_schema WHERE type <> 'index' AND sql NOT NULL"
+        for kind, name in self._db.execute(sql).fetchall():
+            if not name.startswith("sqlite_"):
+                self._run(f"DROP {kind} IF EXISTS temp.{quoted(name)}")
+
+    # Foreign keys.
+
+    def _enforce_keys(self, on: bool) -> None:
+        """Switch foreign keys on or off. Unlike the pragma, this works within a transaction."""
+        self._db.config(apsw.SQLITE_DBCONFIG_ENABLE_FKEY, int(on))
+
+    def _changed_with_keys(self, sql: str) -> set[str]:
+        """The tables that a statement would change with foreign keys on, if it can fire an ON
+        DELETE or ON UPDATE action. It is tried and rolled back.
+
+        Without the actions, the children of a deleted row would belong to the next row that gets
+        its id. No row lacks a parent then, so the check at the end would not notice."""
+        try:
+            self._enforce_keys(False)
+            triggers = self._opcodes(sql).count("Program")  # SQLite compiles an action as a trigger
+            self._enforce_keys(True)
+            if self._opcodes(sql).count("Program") == triggers:
+                return set()
+        except apsw.Error:  # running it gives the error, unless only foreign keys cause it
+            return set()
+        last_id = self._db.last_insert_rowid()
+        self._run(f"SAVEPOINT {_NOTE}")
+        try:
+            self._run(sql)
+        except Failed as error:
+            if error.failure.type != "sql-error" or not self._db.in_transaction:
+                raise
+        tables = self._changed.tables
+        self._run(f"ROLLBACK TO {_NOTE}")
+        self._run(f"RELEASE {_NOTE}")
+        self._db.set_last_insert_rowid(last_id)
+        return tables
+
+    # Naming the row.
+
+    def _failing_row(self, sql: str) -> str:
+        """Run an INSERT or UPDATE again, with a trigger that notes each row before its checks."""
+        verb, words = lexer.verb(sql), [*lexer.tokens(sql)]
+        lowered = [*map(str.lower, words)]
+        at = lowered.index("into" if verb == "insert" else "update") + 1
+        if lowered[at] == "or":  # Skip the conflict clause of UPDATE OR REPLACE and the like.
+            at += 2
+        if words[at + 1] == ".":  # Skip the name of the schema.
+            at += 2
+        table = lexer.unquoted(words[at])
+        key = key_expression(self._db, table, "new." if verb == "insert" else "old.")
+        last = deque[str](maxlen=1)
+        self._db.create_scalar_function(_NOTE, last.append, 1)
+        try:
+            self._db.execute(
+                f"CREATE TEMP TRIGGER {_NOTE} BEFORE {verb} ON main.{quoted(table)} "
+                f"BEGIN SELECT {_NOTE}({key}); END"
+            )
+            self._db.execute(sql).fetchall()
+        except apsw.ConstraintError:
+            return f", in the row ({abbreviated(last[0])})"
+        finally:
+            self._db.create_scalar_function(_NOTE, None, 1)
+        return ""
+
+    def _duplicates(self, sql: str) -> str:
+        """Return text that names two rows that keep a CREATE UNIQUE INDEX from succeeding."""
+        spans = [*lexer.spans(sql)]
+        words = [sql[slice(*span)].lower() for span in spans]
+        at = words.index("(")
+        table = lexer.unquoted(sql[slice(*spans[at - 1])])
+        terms, depth = [list[tuple[int, int]]()], 1
+        while depth := depth + (words[at := at + 1] == "(") - (words[at] == ")"):
+            if (words[at], depth) == (",", 1):
+                terms.append([])
+            elif depth > 1 or words[at] not in ("asc", "desc"):
+                terms[-1].append(spans[at])
+        values = [sql[term[0][0] : term[-1][1]] for term in terms]
+        partial = [sql[spans[at + 2][0] : spans[-1][1]]] if spans[at + 2 :] else []
+        where = " AND ".join([*(f"({v}) NOT NULL" for v in values), *(f"({p})" for p in partial)])
+        key = key_expression(self._db, table)
+        first, last = self._db.execute(
+            f"SELECT min({key}), max({key}) FROM main.{quoted(table)} WHERE {where} "
+            f"GROUP BY {', '.join(values)} HAVING count(*) > 1 LIMIT 1"
+        ).fetchall()[0]
+        return f", in the rows ({abbreviated(first)}) and ({abbreviated(last)})"
+
+
+@contextmanager
+def _named(prefix: str) -> Generator[None]:
+    """Raise all errors as :class:`Failed`, with this before their text."""
+    try:
+        try:
+            yield
+        except apsw.Error as error:
+            raise failed(error) from None
+    except Failed as error:
+        raise _reworded(error, f"{prefix}{error}") from None
+
+
+def _reworded(error: Failed, detail: str) -> Failed:
+    kind = Aborted if isinstance(error, Aborted) else Failed
+    return kind(error.failure.type, detail, error.failure.code, error.failure.limit)

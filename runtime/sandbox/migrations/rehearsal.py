@@ -1,0 +1,127 @@
+"""The sandbox process of a rehearsal; see :mod:`runtime.sandbox.scan`.
+
+It applies migrations as a writer's session would, to a database that it can only read, and discards
+the change set. It also parses a :class:`Folder`.
+"""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final
+
+import msgspec
+
+from runtime.confinement.framing import receive, send
+from runtime.confinement.sql_limits import Limits
+from runtime.migrations.tasks import Finding, Folder, Parsed, Task
+from runtime.sandbox import scan as sandbox
+from runtime.sandbox.inner import cost
+from runtime.sandbox.migrations import folders
+from runtime.sandbox.migrations.connection import MigratingConnection
+from runtime.sandbox.migrations.migrator import Migrator
+from runtime.sandbox.migrations.standing import Schema, differences
+from runtime.sandbox.session.errors import Failed
+from runtime.sql.messages import encode
+from runtime.sql.plans import LARGEST, Plan
+
+_DRIFTS: Final = 5
+"""The most differences that are listed for one database."""
+
+
+class Rehearsal:
+    """One task, for any number of databases."""
+
+    def __init__(self, task: Task, bounds: Limits) -> None:
+        self._task, self._limits = task, bounds
+        self._schemas: dict[tuple[str, ...], Schema] = {}
+
+    def run(self, database: str, files: Sequence[int]) -> Finding:
+        """Do the task for ``database`` (``APP/NAME``), and close the descriptors ``files``. Without
+        any files, the task runs on a new database."""
+        began = time.monotonic()
+        connection = MigratingConnection(files, self._limits)
+
+        def work(finding: Finding) -> None:
+            migrator = connection.migrator()
+            migrator.schemas = self._schemas
+            if files:
+                self._rehearse(migrator, database, finding)
+                finding.changed_bytes = sum(map(cost, connection.file.edits()))
+            elif self._task.runs:
+                self._rehearse_new(migrator)
+
+        finding = sandbox.examine(connection, self._task.seconds, Finding, work)
+        finding.seconds = time.monotonic() - began
+        return finding
+
+    def _rehearse(self, migrator: Migrator, database: str, finding: Finding) -> None:
+        plan = self._task.plan
+        standing = migrator.standing(plan, database)
+        finding.readable = True
+        finding.number = standing.number(plan)
+        finding.recorded = standing.recorded
+        if standing.unknown:
+            finding.unknown = standing.unknown[-1].number, standing.unknown[-1].digest[:64]
+        if standing.error:
+            raise Failed("sql-refused", standing.error)
+        if not self._task.runs:
+            return
+        # An error here is reported by the finding about a new database.
+        with suppress(Failed):
+            expected = migrator.expected(
+                plan, [name for name in plan.names if name in standing.has]
+            )
+            drift = [
+                text[: sandbox.CHARACTERS]
+                for _, text in differences(expected, migrator.schema(plan))
+            ]
+            finding.drift = drift[:_DRIFTS]
+            if len(drift) > _DRIFTS:
+                finding.drift.append(f"and {len(drift) - _DRIFTS} more")
+        migrator.apply(plan, plan.last, database)
+
+    def _rehearse_new(self, migrator: Migrator) -> None:
+        """Run the plan on a new database, and compare the result with that of the folder's order. A
+        merged migration runs after those that were pushed before it. If one of them rebuilds a
+        table that another has changed, the result depends on their order."""
+        plan, folder_order = self._task.plan, self._task.folder_order
+        found = migrator.expected(plan, plan.names)
+        for kind, text in differences(migrator.expected(plan, folder_order or plan.names), found):
+            if kind != "changed":  # such as by the order of columns
+                raise Failed(
+                    "sql-refused",
+                    "a migration sorts before one that was pushed, and has to run after it. But "
+                    f"then the database {text}: generate that migration again, as the last one",
+                )
+
+
+def parse(folder: Folder) -> bytes:
+    """Parse a folder, and return an encoded :class:`Parsed` of at most :data:`LARGEST` bytes."""
+    try:
+        reply = encode(Parsed(folders.parse(folder.files)))
+    except folders.FolderError as error:
+        return encode(Parsed(error=str(error)[: sandbox.CHARACTERS]))
+    except MemoryError:
+        reply = None
+    return reply if reply and len(reply) <= LARGEST else encode(Parsed(too_large=True))
+
+
+def main(bounds: Limits) -> None:
+    channel = sandbox.start(bounds)
+    rehearsal = Rehearsal(Task(Plan(), runs=False), bounds)
+    while (message := receive(channel)) is not None:
+        given = msgspec.msgpack.decode(message, type=Folder | Task | str)
+        if isinstance(given, Folder):
+            send(channel, parse(given))
+        elif isinstance(given, Task):
+            rehearsal = Rehearsal(given, bounds)
+            send(channel, encode(rehearsal.run("", [])))
+        else:
+            send(channel, encode(rehearsal.run(given, sandbox.receive_files(channel))))
+
+
+if __name__ == "__main__":
+    main(msgspec.json.decode(sys.argv[1], type=Limits))

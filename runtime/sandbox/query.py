@@ -1,0 +1,149 @@
+"""The sandbox process of a query across databases; see :mod:`runtime.sandbox.scan`.
+
+It first applies the migrations that a database's next statement would apply, and then discards
+them, so that the query sees the same schema as a client would.
+"""
+
+from __future__ import annotations
+
+import sys
+from functools import partial
+from typing import Any
+
+import apsw
+import msgspec
+
+from runtime.confinement.framing import receive, send
+from runtime.confinement.sql_limits import Limits
+from runtime.fleet.tasks import Query, QueryFinding
+from runtime.sandbox import scan as sandbox
+from runtime.sandbox.migrations.connection import MigratingConnection
+from runtime.sandbox.migrations.standing import Schema
+from runtime.sandbox.session.effects import from_json
+from runtime.sandbox.session.errors import Failed, NeedsLock
+from runtime.sql import lexer
+from runtime.sql.messages import Form, Statement, encode
+
+_Schemas = dict[tuple[str, ...], Schema]
+"""The schemas that the migrators of one query have computed, which they share."""
+
+
+class _Connection(MigratingConnection):
+    """A connection that also knows where the columns of a result come from."""
+
+    _origins: tuple[tuple[Any, ...], ...] = ()
+    """For each column of the last statement: its name and type, and the database, table and column
+    that it comes from. The last three are None for an expression."""
+
+    def _on_prepared(self, cursor: Any, _sql: str, _args: Any) -> bool:
+        self._origins = cursor.description_full
+        return super()._on_prepared(cursor, _sql, _args)
+
+    def collations(self) -> list[str]:
+        """Return the declared collation of each column of the last statement, in lower case."""
+        return [self._collation(*origin[2:]) for origin in self._origins]
+
+    def _collation(self, database: str | None, table: str | None, column: str | None) -> str:
+        if table is None:
+            return "binary"
+        try:
+            return self._db.column_metadata(database, table, column)[1].lower()
+        except apsw.SQLError:  # A function such as json_each() is not a table of the schema.
+            return "binary"
+
+
+def _run(
+    query: Query,
+    schemas: _Schemas,
+    connection: _Connection,
+    database: str,
+    finding: QueryFinding,
+) -> None:
+    """Put the result of a query into ``finding``. Raises :class:`Failed`."""
+    finding.readable = True
+    parts = lexer.split(query.sql, 2)
+    if [verb for _, verb in parts] != ["select"]:
+        raise Failed("sql-refused", "a query across databases is one SELECT")
+    if query.schema:
+        migrator = connection.migrator()
+        migrator.schemas = schemas
+        migrator.apply(query.plan, query.schema, database)
+    connection.read_only = True
+    try:
+        finding.result = _result(connection, parts[0][0], query)
+    except NeedsLock:
+        raise Failed("sql-refused", "this statement writes") from None
+    except Failed as error:
+        finding.too_large = error.failure.limit == "result"
+        raise _explained(error, query.seconds) from None
+
+
+def _result(connection: _Connection, sql: str, query: Query) -> bytes:
+    """Run the SELECT of a query, and return :attr:`QueryFinding.result`. Raises :class:`Failed`
+    and :class:`NeedsLock`."""
+    _check_quoted_names(connection, sql)
+    statement = Statement(sql, "select", _arguments(query.args))
+    form = Form(rows=True, big_integers_as_text=query.big_integers_as_text)
+    _, _, rows = connection.run(statement, form, sys.maxsize, query.result_bytes)
+    result = b'{%b,"collations":%b}' % (rows, msgspec.json.encode(connection.collations()))
+    if len(result) > query.result_bytes:
+        raise Failed("too-large", "the result is too large with its columns", limit="result")
+    return result
+
+
+def _check_quoted_names(connection: _Connection, sql: str) -> None:
+    """Raise :class:`Failed` if a name in double quotes is not a column.
+
+    SQLite reads such a name as a string, so ``sum("amount")`` would be 0 for a database that lacks
+    the column. The option that switches this off would also break the database's views that rely
+    on it. So the query is compiled with its names in backticks, which never make a string. It is
+    not run in that form, because the names of its columns would change."""
+    if '"' not in sql:
+        return
+    parts: list[str] = []
+    copied = 0
+    for start, end in lexer.spans(sql):
+        if sql[start] == '"':
+            name = lexer.unquoted(sql[start:end]).replace("`", "``")
+            parts += [sql[copied:start], f" `{name}` "]
+            copied = end
+    parts.append(sql[copied:])
+    connection.run(Statement("".join(parts), lexer.DESCRIBE), Form(), 0, 0)
+
+
+def _arguments(given: list[Any] | dict[str, Any]) -> list[Any] | dict[str, Any]:
+    if isinstance(given, dict):
+        return {name: from_json(value) for name, value in given.items()}
+    return [*map(from_json, given)]
+
+
+def _explained(error: Failed, seconds: float) -> Failed:
+    """Give the advice that suits a query across databases, which has no cursors and a timeout of
+    its own."""
+    if error.failure.limit == "result":
+        detail = "its result exceeds gateway.max_result: aggregate it, or export this database"
+        return Failed("too-large", detail, limit="result")
+    if error.failure.type == "query-timeout":
+        return Failed(error.failure.type, f"the query takes longer than its timeout, {seconds:g} s")
+    return error
+
+
+def main(bounds: Limits) -> None:
+    channel = sandbox.start(bounds)
+    query: Query | None = None
+    schemas: _Schemas = {}
+    while (message := receive(channel)) is not None:
+        given = msgspec.msgpack.decode(message, type=Query | str)
+        if isinstance(given, Query):
+            query = given
+            schemas = {}
+            send(channel, encode(QueryFinding()))
+        else:
+            assert query is not None
+            connection = _Connection(sandbox.receive_files(channel), bounds)
+            work = partial(_run, query, schemas, connection, given)
+            send(channel, encode(sandbox.examine(connection, query.seconds, QueryFinding, work)))
+
+
+if __name__ == "__main__":
+    main(msgspec.json.decode(sys.argv[1], type=Limits))

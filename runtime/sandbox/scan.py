@@ -1,0 +1,70 @@
+"""What the sandbox programs of all scans share. Each process serves one application.
+
+Its node sends a task, or the name and then the descriptors of a database. The program responds to
+each with a finding; that of a task is about an empty database.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+import sys
+import time
+from collections.abc import Callable
+from contextlib import closing
+from typing import Final
+
+import apsw
+
+from runtime.confinement import limits
+from runtime.confinement.framing import READY, send
+from runtime.confinement.sql_limits import Limits
+from runtime.pages.outer import Damaged
+from runtime.pages.vfs import NoRoom
+from runtime.pages.wal_view import FilesReplaced, ViewLost
+from runtime.sandbox.session.connection import Connection
+from runtime.sandbox.session.errors import NO_MEMORY, Failed, no_room
+from runtime.scans.tasks import F
+
+CHARACTERS: Final = 600
+"""The longest text in a finding."""
+_FILES: Final = 3
+
+
+def start(bounds: Limits) -> socket.socket:
+    """Confine this process, and return the channel to its node."""
+    channel = socket.socket(fileno=sys.stdin.fileno())
+    limits.end_with(os.getppid())
+    apsw.randomness(1)
+    limits.confine(limits.Allowance.for_sql(bounds))
+    send(channel, READY)
+    return channel
+
+
+def receive_files(channel: socket.socket) -> list[int]:
+    """Return the descriptors that follow the name of a database."""
+    return socket.recv_fds(channel, 1, _FILES)[1]
+
+
+def examine(connection: Connection, seconds: float, kind: type[F], work: Callable[[F], None]) -> F:
+    """Have ``work`` fill in a finding within ``seconds``, and close the connection. What it writes
+    is discarded, and its failure becomes the finding's error."""
+    finding = kind()
+    with closing(connection):
+        connection.deadline = time.monotonic() + seconds
+        try:
+            connection.refresh()
+            connection.adopt(None)
+            connection.file.writable = True
+            work(finding)
+        except Failed as error:
+            finding.error = str(error)[:CHARACTERS]
+        except MemoryError:
+            finding.error = NO_MEMORY.detail
+        except NoRoom as error:
+            finding.error = no_room(error).detail
+        except Damaged as damage:
+            return kind(error=f"its replica is damaged: {damage}")
+        except (ViewLost, FilesReplaced):
+            return kind(error="its files changed while they were read")
+    return finding

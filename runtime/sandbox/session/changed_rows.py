@@ -1,0 +1,59 @@
+"""Notes what the current statement has changed, for the counters that clients see, and passes each
+changed row on to :class:`Effects`."""
+
+from __future__ import annotations
+
+from collections.abc import Generator
+from contextlib import contextmanager
+from typing import Any
+
+import apsw
+
+from runtime.sandbox.session.effects import Effects
+
+
+class ChangedRows:
+    """Takes the preupdate hook of a connection. Only the main schema counts."""
+
+    def __init__(self, db: Any, effects: Effects) -> None:
+        self._db = db
+        self.recorders = [effects]
+        """Each of these gets all changes."""
+        self.reset()
+        db.preupdate_hook(self._on_change)
+
+    def reset(self) -> None:
+        """Forget the previous statement's changes, before the next statement runs."""
+        self.tables: set[str] = set()
+        """The tables in which the statement has changed rows."""
+        self.targets: set[str] = set()
+        """Those in which it has done so without a trigger or a foreign key. An empty name stands
+        for the temporary tables."""
+        self.nested = False
+        """A trigger or a foreign key has changed some rows."""
+        self.inserted: int | None = None
+        """The last row id that the statement has inserted itself."""
+
+    @contextmanager
+    def ignored(self) -> Generator[None]:
+        """Remove the hook for a while, which makes large writes to temporary tables faster."""
+        self._db.preupdate_hook(None)
+        try:
+            yield
+        finally:
+            self._db.preupdate_hook(self._on_change)
+
+    def _on_change(self, change: Any) -> None:
+        if change.database_name != "main":
+            self.targets.add("")
+            return
+        for recorder in self.recorders:
+            recorder.note(change)
+        table = change.table_name
+        self.tables.add(table)
+        if change.depth:
+            self.nested = True
+            return
+        self.targets.add(table)
+        if change.opcode == apsw.SQLITE_INSERT:
+            self.inserted = change.rowid_new

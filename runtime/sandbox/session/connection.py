@@ -1,0 +1,896 @@
+"""One SQLite connection to a replica's files, and one statement on it.
+
+A statement does what it does in SQLite, except that it reaches nothing outside its database
+(``specs/reference/sql.md``).
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable, Generator, Sequence
+from contextlib import contextmanager
+from typing import Any, Final, NamedTuple, TypeVar
+
+import apsw
+import msgspec
+import orjson
+from msgspec.structs import astuple
+
+from runtime.confinement.sql_limits import DEPTH, PARAMETERS, Limits
+from runtime.pages import layout, trail
+from runtime.pages.convert import reserve_bytes
+from runtime.pages.outer import Damaged, OuterFile
+from runtime.pages.vfs import File, Scratch, connect
+from runtime.pages.wal_view import ViewLost
+from runtime.sandbox.functions import FORBIDDEN_FUNCTIONS, QUERYABLE_MODULES, add_functions
+from runtime.sandbox.inner import InnerFile, cost
+from runtime.sandbox.session import copies, parameters, pragmas, row_limit
+from runtime.sandbox.session.alter_column import AlterColumn
+from runtime.sandbox.session.changed_rows import ChangedRows
+from runtime.sandbox.session.effects import DEFINING, DROPPING, Effects
+from runtime.sandbox.session.errors import TIMEOUT, Aborted, Failed, NeedsLock, failed
+from runtime.sandbox.session.migration_record import MigrationRecord
+from runtime.sandbox.session.orphans import Orphans, is_parent
+from runtime.sandbox.session.results import Cursor, Description, hrana_columns
+from runtime.sandbox.session.revert.steps import Revert
+from runtime.sandbox.session.tables import VECTOR_CHUNKS
+from runtime.sandbox.vectors import index as vector_index
+from runtime.sql import lexer, reverts
+from runtime.sql.lexer import literal
+from runtime.sql.messages import (
+    BEHIND,
+    PRAGMA_CHARACTERS,
+    STAGE_BYTES,
+    ChangeSet,
+    Effect,
+    Failure,
+    Form,
+    Progress,
+    State,
+    Statement,
+    WriterState,
+    encode,
+)
+
+T = TypeVar("T")
+
+_WRITING: Final = (apsw.SQLITE_INSERT, apsw.SQLITE_UPDATE, apsw.SQLITE_DELETE)
+_REDEFINING: Final = (
+    apsw.SQLITE_ALTER_TABLE,
+    apsw.SQLITE_CREATE_TRIGGER,
+    apsw.SQLITE_CREATE_TEMP_TRIGGER,
+)
+"""Actions that lead to a write of the table in their second argument."""
+_CACHED: Final = lexer.DML | {"select"}
+_ANALYZING: Final = ("analyze", "pragma optimize")
+_CACHE_KIB: Final = 1000
+_PROGRESS: Final = 20_000
+"""Instructions of SQLite between two checks of the deadline: about half a millisecond."""
+_LEGACY_ALTER: Final = apsw.SQLITE_DBCONFIG_LEGACY_ALTER_TABLE
+_REBUILD_ADVICE: Final = "nothing was changed: copy their parents too, or delete these rows first"
+
+
+class _Mark(NamedTuple):
+    """The properties of :class:`InnerFile` at the beginning of an effect."""
+
+    schema_cookie: int = 0
+    written_bytes: int = 0
+    change_counter: int = 0
+
+
+class Connection:
+    """``files``: see :class:`OuterFile`. Call :meth:`refresh` and :meth:`adopt` before the first
+    statement.
+
+    Every method that reads the database may raise :class:`ViewLost`. It may also raise
+    :class:`Damaged` and :class:`NoRoom`, after which the connection has to be closed."""
+
+    def __init__(self, files: Sequence[int], limits: Limits) -> None:
+        scratch = self._scratch = Scratch(limits.scratch, limits.scratch_bytes, limits.keep_free)
+        self._outer = OuterFile(files)
+        self.file = InnerFile(self._outer, scratch)
+        self._record = MigrationRecord(self._outer)
+        self._limits = limits
+        self._attached: dict[str, File] = {}
+        self._db: Any = connect(self.file, scratch, self._attached)
+        db = self._db
+        reserve_bytes(db)
+        add_functions(db)
+        db.drop_modules(QUERYABLE_MODULES)
+        db.config(apsw.SQLITE_DBCONFIG_DEFENSIVE, 1)
+        db.limit(apsw.SQLITE_LIMIT_EXPR_DEPTH, DEPTH)
+        db.limit(apsw.SQLITE_LIMIT_VARIABLE_NUMBER, PARAMETERS)
+        db.limit(apsw.SQLITE_LIMIT_WORKER_THREADS, 0)
+        for counter in (self.last_insert_rowid, self.changes, self.total_changes):
+            db.create_scalar_function(counter.__name__, counter, 0, flags=apsw.SQLITE_INNOCUOUS)
+        db.set_progress_handler(self._is_late, _PROGRESS)
+        self._effects = Effects(db)
+        self._changed = ChangedRows(db, self._effects)
+        self._row_limit = 0
+        self._limited = Effects(db)
+        """The changes of the present transaction, while there is a row limit."""
+        self._before_transaction = _Mark()
+        """Like ``_before_effect``, for ``_limited``."""
+        self._revert: Revert | None = None
+        self.past_files: Sequence[int] = ()
+        """The files for the next :class:`runtime.sql.reverts.Compare`, which closes them."""
+        self._write_verbs: set[str] = set()
+        """The verbs of the writes that have run under the present write lock."""
+        self._has_vacuumed = False
+        """A VACUUM has succeeded under the present write lock."""
+        self._before_effect = _Mark()
+        self._is_dry_run = False
+        self._dropping: str | None = None
+        """The table that the statement which is being prepared would drop."""
+        self._suspends_keys = False
+        """Foreign keys are off only for the present statement, which is a DROP TABLE."""
+        self._before_drop: tuple[Orphans, int] | None = None
+        """The orphans and the file's change counter before this request first dropped a parent."""
+        self._orphans_checked_at: int | None = None
+        """The change counter at the last check since then. The same rows need no second scan."""
+        self.deadline = math.inf
+        """The time after which a statement is interrupted, in monotonic seconds."""
+        self.cpu_deadline = math.inf
+        """A second deadline, in seconds of this thread's CPU time."""
+        self.foreign_keys = True
+        """Whether foreign keys are enforced in a session that has not set the pragma."""
+        self.implicit = False
+        """The gateway has begun the transaction, not the client."""
+        self.read_only = False
+        """The client may not write, not even to a temporary table."""
+        self._configured = False
+        self._cookie: int | None = None
+        """The schema cookie for which SQLite has read the schema, if that is known."""
+        self._age = 0
+        """A counter that becomes part of the text of each cached statement, so that raising it
+        bypasses the cache. apsw would otherwise describe a statement's columns by the schema that
+        it was first prepared with."""
+        self._has_schema: tuple[int | None, tuple[int, str]] | None = None
+        """The last successful check of :meth:`lacks`: a head, and the migration that was found
+        there."""
+        self._created = False
+        self._has_irreversible_pragma = False
+        self._pragmas: dict[str, str] = {}
+        self._defaults: dict[str, str] = {}
+        self._state: State | None = None
+        self._counted = False
+        self._counters_known = False
+        self._total = 0
+        self._client = self._preparing = False
+        self._permitted = self._denied = ""
+        self._description: Description = ()
+        self._compiled = 0
+        self._interrupted = False
+        db.authorizer = self._authorize
+
+    def _is_late(self) -> bool:
+        if self.deadline == math.inf:  # a statement of ours, such as a rollback
+            return False
+        late = time.monotonic() > self.deadline or time.thread_time() > self.cpu_deadline
+        self._interrupted = self._interrupted or late
+        return late
+
+    def close(self) -> None:
+        self.deadline = math.inf
+        self._db.close(True)
+
+    @property
+    def in_transaction(self) -> bool:
+        return self._db.in_transaction
+
+    @property
+    def has_temporary(self) -> bool:
+        """Whether it has temporary tables, views or triggers."""
+        if not self._has_opened_temp:  # The query below would open it.
+            self._created = self._created and self._db.in_transaction
+            return False
+        try:
+            found = self._created and bool(self._query("SELECT 1 FROM temp.sqlite_schema LIMIT 1"))
+        except (ViewLost, Damaged):  # SQLite has tried to read the main schema again
+            return True
+        if not (found or self._db.in_transaction):
+            self._created = False  # so later requests need not look again
+        return found
+
+    @property
+    def _has_opened_temp(self) -> bool:
+        """Whether SQLite has opened the database ``temp``, which it does at its first use."""
+        return self._db.db_filename("temp") is not None
+
+    @property
+    def is_reusable(self) -> bool:
+        """Whether :meth:`adopt` can make it behave like a new connection. Even without a table,
+        ``temp`` has a header and settings that the next client would see."""
+        return not (self._has_irreversible_pragma or self._has_opened_temp)
+
+    @property
+    def position(self) -> WriterState:
+        return WriterState(self._outer.state.fencing_token, self._outer.state.batches)
+
+    def _query(self, sql: str, args: Sequence[Any] = ()) -> list[tuple[Any, ...]]:
+        return self._db.execute(sql, args).fetchall()
+
+    # The snapshot and the write lock.
+
+    def refresh(self) -> None:
+        """Move to the newest state of the replica. The file must not be pinned. Raises
+        :class:`FilesReplaced` and :class:`Failed`."""
+        self.file.refresh()
+        self.foreign_keys = bool(self._outer.state.foreign_keys)
+        self._apply_foreign_keys()
+        self._before_effect = self._before_transaction = self._mark()
+        cookie = self._before_effect.schema_cookie
+        if cookie == self._cookie:
+            return
+        self._age += 1
+        try:
+            self._query("PRAGMA writable_schema = RESET")
+            if not self._configured:
+                # With FAST, a freed page would keep deleted values when it becomes a trunk of the
+                # freelist or an overflow page. History and local copies would get them.
+                self._query(
+                    f"PRAGMA cache_size = -{_CACHE_KIB}; PRAGMA secure_delete = ON; "
+                    f"PRAGMA max_page_count = {self._limits.database_bytes // layout.PAGE}"
+                )
+        except apsw.Error as error:
+            raise failed(error) from None
+        self._cookie, self._configured = cookie, True
+
+    @contextmanager
+    def read_lock(self) -> Generator[None]:
+        """Hold SQLite's read lock, which each statement would otherwise take and release by a dozen
+        calls of the file. Only SELECT may run meanwhile. Raises :class:`Failed`."""
+        try:
+            cursor = self._db.execute("PRAGMA main.schema_version")  # its row is never fetched
+        except apsw.Error as error:
+            raise failed(error) from None
+        try:
+            yield
+        finally:
+            cursor.close(True)
+
+    def rollback(self) -> None:
+        """End the transaction, if there is one."""
+        deadline, self.deadline = self.deadline, math.inf
+        if self._db.in_transaction:
+            self.run(Statement("ROLLBACK", "rollback"), Form(), 0, 0)
+        self.deadline = deadline
+
+    def effect(self) -> Effect:
+        """Return what was committed under the write lock since the last call. No transaction may be
+        open. Raises :class:`Failed`."""
+        now = self._mark()
+        effect = self._take(self._effects, self._before_effect, now, complete=self._is_dry_run)
+        self._before_effect = now
+        self._before_drop = None
+        return effect
+
+    def _mark(self) -> _Mark:
+        return _Mark(self.file.schema_cookie, self.file.written_bytes, self.file.change_counter)
+
+    def _take(self, recorder: Effects, before: _Mark, now: _Mark, *, complete: bool) -> Effect:
+        """Take the effect between two marks. See :meth:`Effects.take`."""
+        if complete and now.change_counter == before.change_counter:
+            recorder.clear()  # Its counts are those of rows that were rolled back.
+            return Effect()
+        deadline = self.deadline
+        self.deadline = math.inf  # The work is bounded, and the request has succeeded already.
+        try:
+            with self.read_lock():
+                return recorder.take(
+                    self._age,
+                    schema_changed=now.schema_cookie != before.schema_cookie,
+                    written_bytes=now.written_bytes - before.written_bytes,
+                    complete=complete,
+                )
+        finally:
+            self.deadline = deadline
+
+    def change_set(self, send_stage: Callable[[layout.Edits], None]) -> ChangeSet | None:
+        """Return what it has committed under the write lock, if anything, and give up the lock.
+        ``send_stage`` gets the edits that do not fit into the change set itself."""
+        edits, size, stages, pages = layout.Edits(), 0, 0, 0
+        touched = [*self.file.appended]
+        for of_page in self.file.edits():
+            touched.append(next(iter(of_page)) // layout.PAGE)
+            if size >= STAGE_BYTES:
+                send_stage(edits)
+                edits, size, stages = layout.Edits(), 0, stages + 1
+            edits |= of_page
+            size, pages = size + cost(of_page), pages + 1
+        base, changes = self.file.head, None
+        assert base is not None
+        if edits or self._record.changed is not None:
+            head = layout.new_head() if self.file.xFileSize() else layout.EMPTY_HEAD
+            changes = ChangeSet(
+                base,
+                head,
+                stages,
+                edits,
+                self.file.growth,
+                self._record.changed,
+                pages,
+                by_deletes=self._write_verbs == {"delete"},
+                in_use=self.file.pages_in_use,
+                touched=trail.packed(touched),
+                is_whole=base == layout.EMPTY_HEAD or self._has_vacuumed,
+            )
+        self.unlock(changes and changes.head)
+        return changes
+
+    def unlock(self, head: int | None = None) -> None:
+        """Give up the write lock and discard this connection's writes. From now on they are visible
+        only if the replica has them. If they are being replicated, ``head`` is their new head."""
+        if self.file.writable:
+            self._effects.clear()
+            self._limited.clear()
+            self._write_verbs.clear()
+            self._before_drop = None
+            self._has_vacuumed = False
+            self._is_dry_run = False
+            self._scratch.reserve_bytes = 0
+        if self.file.has_changed_schema(self._cookie):
+            # If the writes are lost, another schema will get the same cookie.
+            self._cookie = None
+        self._record.changed, self.file.writable = None, False
+        self.file.discard(head)
+
+    def begin_dry_run(self) -> None:
+        """Let the next statements write without the write lock, until :meth:`end_dry_run` or
+        :meth:`unlock`. Their effect may be as large as a result."""
+        self.file.writable = True
+        self._is_dry_run = True
+        self._effects.enlarge(self._limits.rows, self._limits.result_bytes)
+
+    def end_dry_run(self) -> Effect:
+        """Discard what was committed since :meth:`begin_dry_run`, and return its effect. Raises
+        :class:`Failed`."""
+        effect = self.effect()
+        if not any(self.file.edits()):  # A savepoint may have undone rows that were not recorded.
+            effect = Effect()
+        self.unlock()
+        self.refresh()
+        return effect
+
+    def limit_rows(self, limit: int) -> None:
+        """Set the row limit of the client whose statements come next; 0 means none."""
+        if limit != self._row_limit:
+            self._row_limit = limit
+            self._changed.recorders = [self._effects, self._limited] if limit else [self._effects]
+            self._before_transaction = self._before_effect
+
+    def check_row_limit(self) -> None:
+        """Check the transaction that the last statement has ended, if any. Raises :class:`Aborted`
+        and :class:`Failed`."""
+        if self._row_limit and self.file.writable and not self._db.in_transaction:
+            now = self._mark()
+            effect = self._take(self._limited, self._before_transaction, now, complete=True)
+            self._before_transaction = now
+            row_limit.check(self._row_limit, effect)
+
+    def check_rebuilds(self) -> None:
+        """Raise :class:`Aborted` if the request has rebuilt a table with foreign keys on, and has
+        lost the parents of some rows. This does nothing while a transaction is open."""
+        if self._before_drop is None or self._db.in_transaction:
+            return
+        orphans, change_counter = self._before_drop
+        if change_counter == self.file.change_counter:  # The drop was rolled back.
+            self._before_drop = None
+            return
+        if self._orphans_checked_at == self.file.change_counter:
+            return
+        try:
+            orphans.check(_REBUILD_ADVICE, self._effects.dropped_tables())
+        except apsw.Error as error:
+            raise Aborted(*astuple(failed(error).failure)) from None
+        except Failed as error:
+            raise Aborted(*astuple(error.failure)) from None
+        self._orphans_checked_at = self.file.change_counter
+
+    def stored(self, key: str) -> tuple[str, bytes] | None:
+        """The digest and the outcome that are stored for an idempotency key."""
+        found = self._outer.query("SELECT digest, outcome FROM keys WHERE key = ?", key)
+        return found[0] if found else None
+
+    def lacks(self, schema: tuple[int, str]) -> Failure | None:
+        """Return an error if the database lacks this migration, or else None. See
+        :attr:`Request.schema`."""
+        head = self.file.head
+        if (head, schema) == self._has_schema:
+            return None
+        number, found = self._record.schema(schema[1])
+        if found if schema[1] else number >= schema[0]:
+            self._has_schema = head, schema
+            return None
+        has = "other migrations" if number >= schema[0] else f"schema {number}"
+        detail = f"the request needs schema {schema[0]}, and the database has {has}"
+        return Failure(BEHIND, f"{detail}: see `torpor migrate status`")
+
+    # What a session remembers.
+
+    def adopt(self, state: State | None, *, counters_known: bool = True) -> None:
+        """Prepare the connection for the next client, with that client's pragmas and counters.
+        ``state`` is None if the client has no session. For ``counters_known``, see
+        :attr:`Request.counters_known`."""
+        self._counters_known = counters_known
+        wanted = {} if state is None else state.pragmas
+        # Any statement of ours may have switched defer_foreign_keys off since it was set.
+        if wanted != self._pragmas or "defer_foreign_keys" in wanted:
+            for name in [*self._pragmas]:
+                self._set(name, self._defaults[name])
+            self._pragmas = {}
+            for name in pragmas.SETTINGS.intersection(wanted):
+                self._set(name, wanted[name])
+            self._apply_foreign_keys()
+        self._state, self._counted, self._total = state, False, self._db.total_changes()
+        self._db.set_last_insert_rowid(0 if state is None else state.last_insert_rowid)
+
+    def state(self) -> State | None:
+        """Return the state that the client must send with its next request, or None if it has no
+        session."""
+        if self._state is None:
+            return None
+        counters = self.last_insert_rowid(), self.changes(), self.total_changes()
+        return State(dict(self._pragmas), *counters)
+
+    def _set(self, name: str, value: str) -> None:
+        self._remember(name, value)
+        if name != "foreign_keys":
+            self._query(f"PRAGMA {name} = {literal(value.replace(chr(0), ''))}")
+
+    def _remember(self, name: str, value: str) -> None:
+        if len(value) > PRAGMA_CHARACTERS:
+            detail = f"the value of PRAGMA {name} may have {PRAGMA_CHARACTERS} characters"
+            raise Failed("sql-refused", detail)
+        if name not in self._defaults:
+            found = self._query(f"PRAGMA {name}")
+            self._defaults[name] = str(found[0][0]) if found else "0"
+        self._pragmas[name] = value
+        self._has_irreversible_pragma |= name in pragmas.IRREVERSIBLE
+
+    def _apply_foreign_keys(self) -> None:
+        value = self._pragmas.get("foreign_keys")
+        enabled = self.foreign_keys if value is None else pragmas.is_on(value)
+        self._db.config(apsw.SQLITE_DBCONFIG_ENABLE_FKEY, int(enabled))
+
+    # Clients share a connection in sequence, so SQLite's own counters would leak between them.
+
+    def last_insert_rowid(self) -> int:
+        found: int = self._db.last_insert_rowid()
+        if not (found or self._counted or self._changed.tables):
+            self._remembered("last_insert_rowid")
+        return found
+
+    def changes(self) -> int:
+        if self._counted or self._changed.nested:
+            return self._db.changes()
+        return self._remembered("changes").changes
+
+    def total_changes(self) -> int:
+        state = self._state if self._counted else self._remembered("total_changes")
+        return self._db.total_changes() - self._total + (state.total_changes if state else 0)
+
+    def _remembered(self, function: str) -> State:
+        if self._state is None or (self._client and not self._counters_known):
+            raise Failed(
+                "sql-refused",
+                f"{function}() does not know of earlier requests: send it in the same request or "
+                "transaction as the write, or use the count and the row id in the write's result",
+            )
+        return self._state
+
+    # Statements.
+
+    def run(
+        self, statement: Statement, form: Form, max_rows: int, max_bytes: int, *, page: bool = False
+    ) -> tuple[tuple[int, int] | None, Cursor | None, bytes]:
+        """Run one statement.
+
+        Returns the number of changed rows and the id of the inserted one, unless it only reads; and
+        its cursor with what :meth:`Cursor.read` gives, if it has columns. With ``page`` the cursor
+        may stay open. Raises :class:`Failed`, :class:`Aborted`, :class:`NeedsLock` and
+        MemoryError."""
+        db, verb = self._db, statement.verb
+        if self._row_limit and verb in lexer.DDL:
+            row_limit.check_definition(self._row_limit, statement.sql)
+        if verb == lexer.REVERT:
+            return None, None, self._revert_step(statement)
+        if verb in lexer.WRITES and verb not in lexer.BEGINS and self.file.writable:
+            self._write_verbs.add(verb)
+            # SQLite journals and overwrites each page that it frees. A delete may change an eighth
+            # of the disk reserve, so its temporary files may take half of that reserve.
+            frees = verb in ("delete", "drop")
+            self._scratch.reserve_bytes = self._limits.keep_free // 4 if frees else 0
+            self._will_write(statement)
+        if verb == lexer.DESCRIBE:
+            return None, None, self._describe(statement.sql)
+        if verb == lexer.PAGES:
+            return None, None, self._pages(statement)
+        if verb == lexer.MIGRATE:
+            return (self._migrate(statement), 0), None, b""
+        if verb == "alter" and (alter := AlterColumn.read(statement.sql)):
+            self._alter_column(alter)
+            return (0, 0), None, b""
+        sql = self._rewritten(statement)
+        last_id, total, writes = db.last_insert_rowid(), db.total_changes(), self.file.writes
+        self.file.wants_lock = False
+        cursor, rows, error = None, b"", None
+        # With foreign keys on, DROP TABLE would run the ON DELETE actions of all its rows, and the
+        # usual rebuild of a table would delete its children (specs/design/writes.md).
+        self._suspends_keys = (
+            verb == "drop"
+            and lexer.words(sql, 2) == ["drop", "table"]
+            and db.config(apsw.SQLITE_DBCONFIG_ENABLE_FKEY, -1)
+        )
+        try:
+            if self._suspends_keys:
+                db.config(apsw.SQLITE_DBCONFIG_ENABLE_FKEY, 0)
+            self._changed.reset()
+            try:
+                if sql:
+                    cursor = self.open(statement, form, sql)
+                if cursor is not None:
+                    rows = self.read(cursor, max_rows, max_bytes, page=page)
+            except Aborted:
+                raise
+            except Failed as failure:
+                if self.file.wants_lock:
+                    raise NeedsLock from None
+                # Closing a statement with RETURNING keeps its rows, which its client will not get.
+                if verb in lexer.WRITES and cursor is not None and not failure.failure.code:
+                    raise Aborted(*astuple(failure.failure)) from None
+                error = failure
+            self._counted = self._counted or verb in lexer.DML or db.total_changes() != total
+            self._created = self._created or verb in lexer.DDL
+            if (verb not in _CACHED and verb not in lexer.CONTROL) or (
+                self._created and (error is not None or verb.startswith("rollback"))
+            ):
+                self._age += 1
+            counts = self._counts(verb, last_id, cursor)
+            # A statement that fails may keep some of its rows, and then has counted them.
+            if verb in lexer.DML and db.total_changes() != total and db.changes():
+                for recorder in self._changed.recorders:
+                    recorder.has_written(self._changed.targets)
+            has_written = self.file.writes > writes or self._changed.tables
+            if verb in _ANALYZING and error is None and has_written:
+                self._publish_statistics()
+            if "defer_foreign_keys" in self._pragmas and not db.in_transaction:
+                self._forget_deferral()
+        except apsw.Error as ours:  # of a statement that was not the client's
+            failure = failed(ours).failure
+            raise Aborted(*astuple(failure)) from None
+        finally:
+            if self._suspends_keys:
+                db.config(apsw.SQLITE_DBCONFIG_ENABLE_FKEY, 1)
+        if error is not None:
+            raise error
+        return counts, cursor, rows
+
+    def _will_write(self, statement: Statement) -> None:
+        try:
+            for recorder in self._changed.recorders:
+                if statement.verb not in lexer.DML:
+                    recorder.will_define(statement)
+                if self._is_dry_run or recorder is self._limited:
+                    recorder.note_counters()
+        except apsw.Error as error:
+            raise failed(error) from None
+
+    def _will_drop(self, name: str) -> None:
+        """Note what cannot be read any more once a table is dropped. Raises apsw.Error."""
+        if self._is_dry_run:
+            self._effects.will_drop(name)
+        if self._suspends_keys and self._before_drop is None and is_parent(self._db, name):
+            self._before_drop = Orphans(self._db), self.file.change_counter
+            self._orphans_checked_at = None
+
+    def _forget_deferral(self) -> None:
+        """Forget ``defer_foreign_keys`` if SQLite has switched it off. It does so at each commit,
+        but a statement that touches no table commits nothing."""
+        if self._query("PRAGMA defer_foreign_keys") == [(0,)]:
+            del self._pragmas["defer_foreign_keys"]
+
+    def _publish_statistics(self) -> None:
+        """Raise the schema cookie after ANALYZE. SQLite reads statistics together with the schema.
+        Without a new schema cookie, a query's plan would depend on which of the cached connections
+        runs it."""
+        ((cookie,),) = self._query("PRAGMA main.schema_version")
+        self._db.config(apsw.SQLITE_DBCONFIG_DEFENSIVE, 0)
+        try:
+            self._query(f"PRAGMA main.schema_version = {cookie + 1}")
+            # Have SQLite read the schema again now, because it cannot under `read_lock`.
+            self._query("SELECT 1 FROM main.sqlite_schema LIMIT 1")
+        finally:
+            self._db.config(apsw.SQLITE_DBCONFIG_DEFENSIVE, 1)
+
+    def _describe(self, sql: str) -> bytes:
+        """Prepare a statement without running it, and return the members of Hrana's
+        ``DescribeResult``. Raises :class:`Failed`."""
+        names, verb = parameters.names(sql), lexer.verb(sql)
+        if verb in lexer.PRAGMAS:
+            name, value = lexer.pragma(sql)
+            # SQLite sets a pragma already when it prepares it.
+            sets = name in pragmas.ACTIONS or (value is not None and name not in pragmas.INSPECTING)
+            sql = pragmas.ANSWERED.get(name, "" if sets else sql)
+        elif verb == "alter" and AlterColumn.read(sql):
+            sql = ""
+        self._description = ()
+
+        def prepared(cursor: Any, *_: object) -> bool:
+            self._description = cursor.get_description()
+            return False
+
+        cursor = self._db.cursor()
+        cursor.exec_trace = prepared
+        self._client, self._preparing, self._interrupted = True, True, False
+        try:
+            cursor.execute(sql, [None] * len(names) if sql else (), can_cache=False)
+        except apsw.ExecTraceAbort:
+            pass
+        except Exception as error:  # noqa: BLE001 (it is raised again)
+            raise self._translated(error) from None
+        finally:
+            self._client = self._preparing = False
+            cursor.close(True)
+        about = {
+            "params": [{"name": name} for name in names],
+            "is_explain": verb == "explain",
+            "is_readonly": verb not in lexer.WRITES,
+        }
+        return b"%b,%b" % (orjson.dumps(about)[1:-1], hrana_columns(self._description))
+
+    def _pages(self, statement: Statement) -> bytes:
+        """Run a statement with the verb :data:`lexer.PAGES`, and return its result in MessagePack.
+        Raises :class:`Failed`."""
+        (progress,) = msgspec.convert(statement.args, tuple[Progress])
+        try:
+            return encode(copies.read(self._outer, self._query, progress))
+        except apsw.Error as error:
+            raise failed(error) from None
+
+    def _alter_column(self, alter: AlterColumn) -> None:
+        """Run the steps of an ALTER COLUMN atomically. Raises the same errors as :meth:`run`."""
+        alter.check()
+        if not self.file.writable:
+            raise NeedsLock
+
+        def run(*texts: str) -> None:
+            for sql in texts:
+                self.run(Statement(sql, lexer.verb(sql)), Form(), 0, 0)
+
+        db = self._db
+        last_id, legacy = db.last_insert_rowid(), db.config(_LEGACY_ALTER, -1)
+        run("SAVEPOINT alter_column")
+        try:
+            run(*alter.rename())
+            db.config(apsw.SQLITE_DBCONFIG_ENABLE_FKEY, 0)  # unlike the pragma, this works here
+            db.config(_LEGACY_ALTER, 1)
+            run(*alter.rebuild(self._query))
+        except Aborted:
+            raise
+        except Failed as error:
+            if not db.in_transaction or error.failure.type == "query-timeout":
+                raise Aborted(*astuple(error.failure)) from None
+            run("ROLLBACK TO alter_column", "RELEASE alter_column")
+            raise
+        finally:
+            self._apply_foreign_keys()
+            db.config(_LEGACY_ALTER, legacy)
+            db.set_last_insert_rowid(last_id)
+        run("RELEASE alter_column")
+
+    def _migrate(self, statement: Statement) -> int:
+        """Run a statement with the verb :data:`lexer.MIGRATE`, and return how many migrations have
+        run. :class:`runtime.sandbox.migrations.connection.MigratingConnection` implements this."""
+        raise NotImplementedError
+
+    def _revert_step(self, statement: Statement) -> bytes:
+        """Run a statement with the verb :data:`lexer.REVERT`, and return the members of its result.
+        The errors are those of :meth:`run`."""
+        (step,) = msgspec.convert(statement.args, tuple[reverts.Step])
+        writable = self.file.writable
+        if isinstance(step, reverts.Apply) and not writable:
+            raise NeedsLock
+        self._revert = self._revert or Revert(self._db, self._changed, self._limits)
+        self._scratch.enabled = True  # Its temporary tables can be as large as the database.
+        try:
+            match step:
+                case reverts.Note():
+                    result = self._revert.note(step, self.file.schema_cookie)
+                case reverts.Compare():
+                    result = self._compare(self._revert, step)
+                case reverts.Apply():
+                    cookie = self.file.schema_cookie
+                    result = self._revert.apply(step, cookie, foreign_keys=self.foreign_keys)
+            return msgspec.json.encode(result)[1:-1]
+        except apsw.Error as error:
+            raise failed(error) from None
+        finally:
+            self._scratch.enabled = writable
+            self.rollback()
+            self._apply_foreign_keys()
+
+    def _compare(self, revert: Revert, step: reverts.Compare) -> reverts.Pending:
+        descriptors, self.past_files = self.past_files, ()
+        try:
+            for schema, descriptor in zip(("past", "next"), descriptors, strict=True):
+                file = self._attached[schema] = InnerFile(OuterFile([descriptor]), Scratch())
+                file.refresh()
+                self._query(f"ATTACH '{schema}' AS {schema}")
+            pending = revert.compare(step)
+        except Damaged as damage:  # It must not be taken for a fault of the replica.
+            raise Aborted("storage-failed", f"a state from history is damaged: {damage}") from None
+        self._query("DETACH past; DETACH next")
+        return pending
+
+    def open(self, statement: Statement, form: Form, sql: str = "") -> Cursor | None:
+        """Begin a statement, and return its cursor. Returns None if the statement has no columns,
+        in which case it has run to its end. Raises :class:`Failed`."""
+        cached = statement.verb in _CACHED
+        sql = sql or self._rewritten(statement)
+        cursor = self._db.cursor()
+        cursor.exec_trace = self._on_prepared
+        self._dropping = None
+        self._description, self._compiled = (), 0 if statement.verb else 1
+        self._client, self._preparing, self._interrupted = True, True, False
+        try:
+            # No statement of ours begins with a comment, so a client never gets one from the cache.
+            cursor.execute(f"/*{self._age}*/{sql}", statement.args or (), can_cache=cached)
+            if not self._description:
+                cursor.fetchall()
+            self._check_interruption()
+        except Exception as error:  # noqa: BLE001 (it is raised again)
+            cursor.close(True)
+            raise self._translated(error) from None
+        finally:
+            self._client = self._preparing = False
+            self._permitted = ""
+        if not self._description:
+            return None
+        # Only the statements of a transaction are ever repeated.
+        return Cursor(cursor, self._description, form, compared=self._db.in_transaction)
+
+    def read(self, cursor: Cursor, max_rows: int, max_bytes: int, *, page: bool) -> bytes:
+        """Call :meth:`Cursor.read`, with errors as in :meth:`run`. A cursor that fails is
+        closed."""
+        return self._stepping(cursor, lambda: cursor.read(max_rows, max_bytes, page=page))
+
+    def repeats(self, cursor: Cursor, earlier: Cursor) -> bool:
+        """Call :meth:`Cursor.repeats`, and handle errors as :meth:`read` does."""
+        return self._stepping(cursor, lambda: cursor.repeats(earlier))
+
+    def _stepping(self, cursor: Cursor, step: Callable[[], T]) -> T:
+        self._client, self._interrupted = True, False
+        try:
+            result = step()
+            self._check_interruption()
+            return result
+        except Exception as error:  # noqa: BLE001 (it is raised again)
+            cursor.close()
+            raise self._translated(error) from None
+        finally:
+            self._client = False
+
+    def _check_interruption(self) -> None:
+        """Raise :class:`Aborted` if the statement was interrupted. A virtual table may mistake an
+        interruption for another error, or for the end of its rows. So nothing of such a statement
+        may count, even if SQLite has not rolled it back."""
+        if self._interrupted:
+            raise Aborted(*astuple(TIMEOUT))
+
+    def _translated(self, error: BaseException) -> BaseException:
+        denied, self._denied = self._denied, ""
+        if isinstance(error, apsw.Error) and not isinstance(error, apsw.InterruptError):
+            self._check_interruption()
+        if isinstance(error, apsw.Error):
+            return Failed("sql-refused", denied, "SQLITE_AUTH") if denied else failed(error)
+        if isinstance(error, KeyError):
+            return Failed("sql-error", f"no argument for the parameter {error}", "SQLITE_RANGE")
+        if isinstance(error, UnicodeDecodeError):
+            return Failed("value-not-exact", "a name or a message is not UTF-8")
+        if isinstance(error, ValueError | TypeError | OverflowError):
+            return Failed("sql-error", str(error), "SQLITE_MISUSE")
+        return error
+
+    def _on_prepared(self, cursor: Any, _sql: str, _args: Any) -> bool:
+        self._compiled += 1
+        if self._compiled > 1:
+            raise Aborted("sql-refused", "the text could not be split into statements")
+        if self.read_only and not (cursor.is_readonly or cursor.is_explain):
+            raise NeedsLock
+        self._description, self._preparing = cursor.get_description(), False
+        if self._dropping is not None and not cursor.is_explain:
+            self._will_drop(self._dropping)
+        return True
+
+    def _counts(self, verb: str, last_id: int, cursor: Cursor | None) -> tuple[int, int] | None:
+        if verb not in lexer.DML:
+            return (0, 0) if cursor is None else None
+        now: int = self._db.last_insert_rowid()
+        inserted = verb == "insert" and (now != last_id or self._changed.inserted == now)
+        return self._db.changes(), now if inserted else 0
+
+    def _rewritten(self, statement: Statement) -> str:
+        """Return the text to give to SQLite, which is empty if there is nothing to run. Raises
+        :class:`Failed`."""
+        sql, verb = statement.sql, statement.verb
+        if verb in _CACHED:
+            return sql
+        if verb in lexer.PRAGMAS:
+            return self._pragma(statement)
+        if verb == "vacuum":
+            return self._vacuum(sql)
+        if verb == "begin" and lexer.words(sql, 2)[1] == "concurrent":
+            return "BEGIN"  # Turso's writers run side by side, and these take turns
+        try:
+            return vector_index.as_stored(self._db, sql) if verb == "create" else sql
+        except apsw.Error as error:
+            raise failed(error) from None
+
+    def _pragma(self, statement: Statement) -> str:
+        name, value = lexer.pragma(statement.sql)
+        if name in pragmas.ANSWERED:
+            return pragmas.ANSWERED[name]
+        if name == "optimize" and not self.file.writable:
+            raise NeedsLock
+        if statement.verb != "pragma" or name in pragmas.INSPECTING:
+            self._permitted = name
+        elif value is None:
+            return "" if name in pragmas.ACTIONS else statement.sql
+        elif name in pragmas.FORBIDDEN or (name == "writable_schema" and pragmas.is_on(value)):
+            raise Failed("sql-refused", f"PRAGMA {name} cannot be set")
+        elif name not in pragmas.SETTINGS:
+            return ""
+        elif name == "foreign_keys":
+            # Within a transaction SQLite ignores it. But this client did not begin one.
+            if self.implicit or not self._db.in_transaction:
+                self._remember(name, value)
+                self._apply_foreign_keys()
+            return ""
+        else:
+            self._remember(name, value)
+            self._permitted = name
+        return statement.sql
+
+    def _vacuum(self, sql: str) -> str:
+        if lexer.words(sql, 3)[2]:
+            raise Failed("sql-refused", "VACUUM INTO writes a file: use an export")
+        if self._db.in_transaction:
+            raise Failed("sql-error", "cannot VACUUM from within a transaction", "SQLITE_ERROR")
+        if not self.file.writable:
+            raise NeedsLock
+        try:
+            self._query(sql)  # not as the client's statement, because SQLite attaches a database
+        except apsw.Error as error:
+            raise failed(error) from None
+        # SQLite does nothing for VACUUM temp.
+        self._has_vacuumed |= lexer.unquoted(lexer.words(sql, 2)[1]) in ("", "main")
+        return ""
+
+    def _authorize(
+        self, action: int, first: str | None, second: str | None, schema: str | None, *_: Any
+    ) -> int:
+        if action in DEFINING and self.file.writable:
+            if action in DROPPING and schema == "main":
+                self._dropping = first
+            for recorder in self._changed.recorders:
+                recorder.authorized(action, first or "", second or "")
+        if not self._client or action == apsw.SQLITE_READ:
+            return apsw.SQLITE_OK
+        name = (first or "").lower()
+        if action == apsw.SQLITE_ATTACH:
+            self._denied = "ATTACH is not allowed: a session has one database"
+        elif action == apsw.SQLITE_FUNCTION and second in FORBIDDEN_FUNCTIONS:
+            self._denied = f"{second}() is not allowed"
+        elif action in _WRITING and self._preparing and VECTOR_CHUNKS.search(name):
+            self._denied = f"table {first} may not be modified"
+        elif action in _REDEFINING and self._preparing and VECTOR_CHUNKS.search(second or ""):
+            self._denied = f"table {second} may not be altered"
+        elif action == apsw.SQLITE_PRAGMA and name != self._permitted:
+            if name in pragmas.INSPECTING or (second is None and name not in pragmas.ACTIONS):
+                return apsw.SQLITE_OK
+            self._denied = f"PRAGMA {name} has to be a statement of its own"
+        else:
+            return apsw.SQLITE_OK
+        return apsw.SQLITE_DENY

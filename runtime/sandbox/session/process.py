@@ -1,0 +1,130 @@
+"""The main loop of a sandbox that runs SQL: on one database, and one message at a time.
+
+It cannot open a file, so it requests the database's files from the worker, which passes read-only
+descriptors. It keeps its connection for the next request.
+"""
+
+from __future__ import annotations
+
+import resource
+import signal
+import socket
+import time
+from functools import partial
+from typing import Final, Literal
+
+import apsw
+import msgspec
+
+from runtime.confinement import fork_server, seccomp
+from runtime.confinement.framing import receive, send
+from runtime.confinement.limits import WITHOUT_PATHS, Allowance, confine
+from runtime.confinement.sql_limits import Limits
+from runtime.pages.layout import Edits
+from runtime.pages.wal_view import FilesReplaced
+from runtime.sandbox.session.connection import Connection
+from runtime.sandbox.session.runner import Runner
+from runtime.sql.messages import Reply, Request, SandboxJob, Statement, WriterState, encode
+
+_FILES: Final = 3
+_GROWTH_KIB: Final = 16 << 10
+"""A process that has grown by more is not kept, since it may never give that memory back."""
+_STUCK_S: Final = 0.05
+"""The kernel ends a process whose group of reads has taken this much CPU time. SQLite cannot be
+interrupted within one instruction, such as a regular expression."""
+_WARM_UP: Final = (
+    Statement("CREATE TABLE t (id INTEGER PRIMARY KEY, v TEXT)", "create"),
+    Statement("INSERT INTO t (v) VALUES (?)", "insert", ["text"]),
+    Statement("SELECT * FROM t WHERE id = 1", "select"),
+)
+_decode: Final = msgspec.msgpack.Decoder(SandboxJob).decode
+
+
+class _Sandbox:
+    def __init__(self, channel: socket.socket, limits: Limits, connect: type[Connection]) -> None:
+        self._channel = channel
+        self._limits = limits
+        self._connect = connect
+        self._runner: Runner | None = None
+        self._largest_kib = _peak_kib() + _GROWTH_KIB
+
+    def serve(self) -> None:
+        """Handle messages until the worker closes the socket. An empty message ends the session."""
+        while (message := receive(self._channel)) is not None:
+            if not message:
+                if self._runner is not None:
+                    self._runner.reset()
+            elif (job := _decode(message)).requests:
+                began = time.thread_time()
+                if job.quick:
+                    signal.setitimer(signal.ITIMER_PROF, _STUCK_S)
+                reply = self._run(job)
+                if job.quick:
+                    signal.setitimer(signal.ITIMER_PROF, 0)
+                reply.cpu_s = time.thread_time() - began
+                reply.grown = _peak_kib() > self._largest_kib
+                send(self._channel, encode(reply))
+            else:
+                self._close()
+            if self._runner is not None and self._runner.broken:
+                self._close()
+
+    def _run(self, job: SandboxJob) -> Reply:
+        for request in job.requests:
+            request.unpack()
+        while True:
+            if self._runner is None:
+                if job.session == "resume":
+                    return Reply("lost")
+                connection = self._connect(self._request_files("files"), self._limits)
+                self._runner = Runner(connection, self._limits, self._send_stage)
+            try:
+                return self._runner.run(job, self._request_files("past") if job.past else ())
+            except FilesReplaced:
+                self._close()
+
+    def _request_files(self, which: Literal["files", "past"]) -> list[int]:
+        send(self._channel, encode(Reply(which)))
+        return socket.recv_fds(self._channel, 1, _FILES)[1]
+
+    def _send_stage(self, edits: Edits) -> None:
+        send(self._channel, encode(Reply("stage", stage=encode(edits))))
+
+    def _close(self) -> None:
+        runner, self._runner = self._runner, None
+        if runner is not None:
+            runner.close()
+
+
+def _peak_kib() -> int:
+    return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+
+
+def _warm_up(limits: Limits, connect: type[Connection]) -> None:
+    """Run typical statements on a new database, and discard it.
+
+    The first query of a forked process is several times slower than the next, because the kernel
+    copies each page of memory that it writes to. A spare process pays for that while it waits."""
+    runner = Runner(connect((), limits), limits, lambda _: None)
+    job = SandboxJob("", [Request([*_WARM_UP], seconds=60)], WriterState())
+    encode(runner.run(_decode(encode(job))))
+    runner.close()
+
+
+def _serve(channel: socket.socket, limits: Limits, connect: type[Connection]) -> None:
+    # Seed SQLite's generator while /dev/urandom can still be opened. Otherwise it would have its
+    # parent's state, or the time as its seed, and randomblob() could be guessed.
+    apsw.randomness(0)
+    apsw.randomness(1)
+    confine(Allowance.for_sql(limits))
+    _warm_up(limits, connect)
+    _Sandbox(channel, limits, connect).serve()
+
+
+def main(limits: Limits, connect: type[Connection]) -> int:
+    """Run the fork server, whose children open databases with ``connect``. What it computes first,
+    its children need not compute again."""
+    _warm_up(limits, connect)
+    if seccomp.available():
+        seccomp.compiled(WITHOUT_PATHS)
+    return fork_server.main(partial(_serve, limits=limits, connect=connect))

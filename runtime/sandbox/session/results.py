@@ -1,0 +1,163 @@
+"""Writes the rows of a statement as JSON, exactly as SQLite has given them.
+
+Bytes become ``{"base64": …}``, and infinity ``9e999``. A whole REAL keeps its point.
+This runs in the sandbox, so a large result costs the worker nothing but a copy.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import math
+from binascii import b2a_base64
+from collections.abc import Iterator
+from functools import lru_cache
+from itertools import islice
+from typing import Any, Final
+
+import orjson
+
+from runtime.sandbox.session.errors import Failed
+from runtime.sql.messages import SAFE_INTEGER, Form
+from torpor.columns import distinct
+
+Description = tuple[tuple[str, str | None], ...]
+"""The name and the declared type of each column."""
+
+PAGE_BYTES: Final = 4 << 20
+"""A page of a cursor ends after the rows with which it has this many bytes."""
+_DESCRIPTIONS: Final = 32
+"""How many descriptions are cached. Few are needed, because a process serves only one database."""
+_CHUNK_BYTES: Final = 1 << 18
+_CHUNK_ROWS: Final = 256
+_INFINITE: Final = {math.inf: orjson.Fragment(b"9e999"), -math.inf: orjson.Fragment(b"-9e999")}
+"""As in SQLite's own JSON. JavaScript and Python read these as infinity, so programs need no case
+for them. A parser that rejects them gives an error, never another value."""
+
+
+class Cursor:
+    """The rows of one statement, which SQLite computes as they are read. Only a cursor that is
+    ``compared`` can be used with :meth:`repeats`."""
+
+    def __init__(self, cursor: Any, description: Description, form: Form, compared: bool) -> None:
+        self._cursor, self._form = cursor, form
+        self._rows: Iterator[Any] = cursor
+        self.description = description
+        self._columns, self._described = _columns_of(description)
+        self._names = None if form.rows else distinct(self._columns)
+        self._hash = hashlib.sha256() if compared else None
+        self.count = 0
+        """How many rows have been read."""
+        self.done = False
+
+    def read(self, max_rows: int, max_bytes: int, *, page: bool = False) -> bytes:
+        """Return the remaining rows as members of a JSON object. Raises :class:`Failed` if they
+        exceed a limit. With ``page``, the result ends at ``max_rows`` or :data:`PAGE_BYTES`, and
+        its member ``more`` says that the cursor is still open."""
+        parts: list[bytes] = []
+        first, size = self.count, 0
+        for part in self._chunks(max_rows if page else max_rows + 1):
+            parts.append(part)
+            size += len(part)
+            if size > max_bytes:
+                detail = "the result is too large (gateway.max_result): use LIMIT, or a cursor"
+                raise Failed("too-large", detail, limit="result")
+            if page and size > PAGE_BYTES:
+                break
+        count = self.count - first
+        if count > max_rows:
+            raise Failed(
+                "too-large", f"more than {max_rows} rows: use LIMIT, or a cursor", limit="rows"
+            )
+        rows = b",".join(parts)
+        if self._form.hrana:
+            return b'"rows":[%b]' % rows
+        more = b"" if self.done else b',"more":true'
+        if self._names is not None:
+            return b'"items":[%b],"count":%d%b' % (rows, count, more)
+        return b'%b,"rows":[%b],"count":%d%b' % (self._described, rows, count, more)
+
+    def repeats(self, earlier: Cursor) -> bool:
+        """Whether this cursor gives the same rows as an earlier one, as far as that was read."""
+        for _ in self._chunks(max(0, earlier.count + earlier.done - self.count)):
+            pass
+        if self._hash is None or earlier._hash is None:
+            return False
+        return (self._columns, self._hash.digest()) == (earlier._columns, earlier._hash.digest())
+
+    def close(self) -> None:
+        self._cursor.close(True)
+
+    def _chunks(self, rows: int) -> Iterator[bytes]:
+        """Yield at most this many more rows, as elements of a JSON array. The number of rows in a
+        chunk adapts, so that chunks stay small in bytes."""
+        wanted, end = 2, self.count + rows
+        while not self.done and (wanted := min(wanted, end - self.count)):
+            try:
+                chunk = list[Any](islice(self._rows, wanted))
+            except UnicodeDecodeError:
+                detail = "the result has a text that is not UTF-8: CAST it AS BLOB"
+                raise Failed("value-not-exact", detail) from None
+            self.done = len(chunk) < wanted
+            if chunk:
+                self.count += len(chunk)
+                part = self._json(chunk)[1:-1]
+                if self._hash is not None:
+                    self._hash.update(part)
+                    self._hash.update(b",")
+                wanted = min(2 * wanted, _CHUNK_ROWS) if len(part) < _CHUNK_BYTES else 1
+                yield part
+
+    def _json(self, rows: list[Any]) -> bytes:
+        if self._form.hrana:
+            return orjson.dumps([[*map(_typed, row)] for row in rows])
+        if self._form.big_integers_as_text:
+            rows = [
+                [str(v) if type(v) is int and abs(v) > SAFE_INTEGER else v for v in r] for r in rows
+            ]
+        written = self._dumps(rows)
+        # orjson writes an infinite number as null.
+        if b"null" in written and any(math.inf in row or -math.inf in row for row in rows):
+            return self._dumps([[*map(_spelled, row)] for row in rows])
+        return written
+
+    def _dumps(self, rows: list[Any]) -> bytes:
+        if self._names is not None:
+            rows = [dict(zip(self._names, row, strict=True)) for row in rows]
+        return orjson.dumps(rows, default=_blob)
+
+
+@lru_cache(_DESCRIPTIONS)
+def _columns_of(description: Description) -> tuple[list[str], bytes]:
+    """The names of the columns, and their names and types as members of a result."""
+    names = [name for name, _ in description]
+    types = [(declared or "").lower() for _, declared in description]
+    return names, b'"columns":%b,"types":%b' % (orjson.dumps(names), orjson.dumps(types))
+
+
+def _blob(value: bytes) -> dict[str, str]:
+    return {"base64": b2a_base64(value, newline=False).decode()}
+
+
+def _typed(value: Any) -> dict[str, Any]:
+    """Convert a value to Hrana's format. Base64 is not padded, because some clients reject
+    padding."""
+    if type(value) is str:
+        return {"type": "text", "value": value}
+    if type(value) is int:
+        return {"type": "integer", "value": str(value)}
+    if type(value) is float:
+        return {"type": "float", "value": _spelled(value)}
+    if value is None:
+        return {"type": "null"}
+    return {"type": "blob", "base64": _blob(value)["base64"].rstrip("=")}
+
+
+@lru_cache(_DESCRIPTIONS)
+def hrana_columns(description: Description) -> bytes:
+    """The member ``cols`` of a result in Hrana."""
+    columns = [{"name": name, "decltype": declared} for name, declared in description]
+    return b'"cols":%b' % orjson.dumps(columns)
+
+
+def _spelled(value: Any) -> Any:
+    return _INFINITE.get(value, value) if type(value) is float else value

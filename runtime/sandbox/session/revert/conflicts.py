@@ -1,0 +1,176 @@
+"""Finds the changes that cannot be undone without harm to a later write.
+
+Conflicts come from what later writes have changed, and never from the present values. A value may
+be the same again because somebody has set it on purpose, and a key may belong to another row.
+
+A change that is left out stays in the database, as a later write does. So it is added to the later
+changes, and the same rules then find what depends on it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from itertools import groupby
+from typing import Any, NamedTuple
+
+from runtime.sandbox.session.revert.changes import OVERLAP, Changes
+from runtime.sql.lexer import literal, quoted
+
+
+class Conflicts(NamedTuple):
+    """Some changes of a table, by their numbers. ``cause`` continues a sentence whose subject is
+    one of their rows."""
+
+    changes: Changes
+    numbers: list[int]
+    cause: str
+
+
+class ForeignKey(NamedTuple):
+    """A declared foreign key. ``parent_columns`` is empty if they are the parent's primary key."""
+
+    child: str
+    columns: list[str]
+    parent: str
+    parent_columns: list[str]
+
+
+def foreign_keys(db: Any, tables: Iterable[str]) -> Iterator[ForeignKey]:
+    """Yield the foreign keys of these tables."""
+    for child in tables:
+        parts = db.execute(f"PRAGMA main.foreign_key_list({quoted(child)})").fetchall()
+        for _, (*of_key,) in groupby(parts, key=lambda part: part[0]):
+            parent_columns = [part[4] for part in of_key if part[4] is not None]
+            yield ForeignKey(child, [part[3] for part in of_key], of_key[0][2], parent_columns)
+
+
+def mark(db: Any, conflicts: Conflicts) -> None:
+    """Leave these changes out."""
+    update = f"UPDATE {conflicts.changes.undo} SET conflict = coalesce(conflict, ?) WHERE n = ?"
+    db.executemany(update, ((conflicts.cause, number) for number in conflicts.numbers))
+
+
+def mark_overwritten(db: Any, changes: Changes, *, any_column: str) -> None:
+    """Leave out the changes whose rows a later write has changed too. Two updates conflict only if
+    they have a column in common, or if the change ``u`` meets the condition ``any_column``."""
+    overlaps = f"({OVERLAP}(l.mask, u.mask) OR {any_column})"
+    matching = f"FROM {changes.later} l WHERE {changes.same_key('l', 'u')} AND {overlaps}"
+    cause = """iif(l.request IS NULL, 'has the key of another row that is left out', format(
+        'was %s by the later write at %s',
+        CASE l.op WHEN 'insert' THEN 'inserted again' ELSE l.op || 'd' END,
+        substr(l.request, 1, instr(l.request, '/') - 1)))"""
+    newest = f"SELECT {cause} {matching} ORDER BY l.request IS NULL, l.rowid DESC LIMIT 1"
+    while True:
+        db.execute(
+            f"DELETE FROM {changes.later} WHERE request IS NULL; "
+            f"INSERT INTO {changes.later} SELECT NULL, op, mask, {changes.identity} "
+            f"FROM {changes.undo} WHERE conflict NOT NULL; "
+            f"UPDATE {changes.undo} AS u SET conflict = ({newest}) "
+            f"WHERE conflict IS NULL AND EXISTS (SELECT 1 {matching})"
+        )
+        marked = db.changes()
+        # Undoing only one half of a change of a key would lose its row, or double it.
+        if changes.rekeyed and changes.count("conflict NOT NULL AND op != 'update'"):
+            db.execute(
+                f"UPDATE {changes.undo} SET conflict = ? WHERE conflict IS NULL AND op != 'update'",
+                ["may be a row that is left out, because the write has changed keys"],
+            )
+            marked += db.changes()
+        if not marked:
+            return
+
+
+class Reference:
+    """A foreign key, whose rows must have the same parents after a revert as when they were
+    written. ``altered`` has the position of the later write that has altered a table, by its name
+    in lower case."""
+
+    def __init__(
+        self, db: Any, key: ForeignKey, child: Changes, parent: Changes, altered: Mapping[str, str]
+    ) -> None:
+        self._db = db
+        self.child = child
+        self.parent = parent
+        self._altered = altered
+        parent_columns = key.parent_columns or parent.table.key
+        self._child_mask = mask_of(child, key.columns)
+        self._parent_mask = mask_of(parent, parent_columns)
+        # As in SQLite's own check, the parent's affinity and collation apply.
+        self._joined = " AND ".join(
+            f"p.{quoted(of_parent)} = +c.{quoted(of_child)}"
+            for of_parent, of_child in zip(parent_columns, key.columns, strict=False)
+        )
+        self._refers = " AND ".join(f"c.{quoted(column)} NOT NULL" for column in key.columns)
+
+    def parents_in_use(self) -> Iterator[Conflicts]:
+        """Before rows are put back, yield the parents that would lose a key to which a later write
+        refers."""
+        child, parent = self.child, self.parent
+        loses_key = f"op != 'delete' AND conflict IS NULL AND {has_any(self._parent_mask)}"
+        if not parent.count(loses_key):
+            return
+        is_later = _written_later(child, "c", self._child_mask)
+        if child.table.name.lower() in self._altered:
+            is_later = "TRUE"
+        numbers = self._numbers(
+            f"{child.name} c CROSS JOIN {parent.name} p CROSS JOIN "
+            f"(SELECT * FROM {parent.undo} WHERE {loses_key}) u "
+            f"WHERE {is_later} AND {self._joined} AND {parent.is_of('u', 'p')}"
+        )
+        if numbers:
+            cause = f"is the parent of a row of {child.table.name} that a later write has put there"
+            yield Conflicts(parent, numbers, cause)
+
+    def children_without_parents(self, *, enforced: bool) -> Iterator[Conflicts]:
+        """After rows were put back, yield the children that have got another parent than they had.
+        If foreign keys are ``enforced``, also yield those that have none."""
+        child, parent = self.child, self.parent
+        name = parent.table.name
+        restored = (
+            f"(SELECT * FROM {child.undo} WHERE op != 'insert' AND conflict IS NULL "
+            f"AND {has_any(self._child_mask)}) u CROSS JOIN {child.name} c"
+        )
+        located = f"{child.locates('c', 'u')} AND {self._refers}"
+        parents = f"SELECT 1 FROM {parent.name} p WHERE {self._joined}"
+        causes: dict[str, str] = {}
+        if position := self._altered.get(name.lower()):
+            cause = f"refers to {name}, which the later write at {position} has altered"
+            causes[cause] = "TRUE"
+        elif self._db.execute(f"SELECT 1 FROM {parent.later} LIMIT 1").fetchall():
+            cause = f"would get another parent in {name}, because its key was given to another row"
+            is_later = _written_later(parent, "p", self._parent_mask)
+            causes[cause] = f"EXISTS ({parents} AND {is_later})"
+        if enforced:
+            causes[f"would have no parent in {name}"] = f"NOT EXISTS ({parents})"
+        for cause, condition in causes.items():
+            if numbers := self._numbers(f"{restored} WHERE {located} AND {condition}"):
+                yield Conflicts(child, numbers, cause)
+
+    def _numbers(self, source: str) -> list[int]:
+        return [number for (number,) in self._db.execute(f"SELECT DISTINCT u.n FROM {source}")]
+
+
+def mask_of(changes: Changes, columns: Iterable[str]) -> str:
+    """Return the mask of these columns. A generated one may depend on any other."""
+    stored = {column.lower(): column for column in changes.columns}
+    names = [column.lower() for column in columns]
+    if not stored.keys() >= {*names}:
+        return changes.all
+    return changes.mask({stored[name] for name in names})
+
+
+def has_any(mask: str, change: str = "") -> str:
+    """Return the condition that a change has one of the columns of a mask."""
+    column = f"{change}.mask" if change else "mask"
+    places = [place for place, bit in enumerate(mask, 1) if bit == "1"]
+    if len(places) == 1:  # The usual case needs no call of Python.
+        return f"substr({column}, {places[0]}, 1) = '1'"
+    return f"{OVERLAP}({column}, {literal(mask)})"
+
+
+def _written_later(changes: Changes, row: str, mask: str) -> str:
+    """Return the condition that a later write has changed these columns of a row, or its key."""
+    return (
+        f"EXISTS (SELECT 1 FROM {changes.later} l "
+        f"WHERE {changes.is_of('l', row)} AND {has_any(mask, 'l')})"
+    )

@@ -1,0 +1,459 @@
+"""Runs the steps of one revert (:mod:`runtime.sql.reverts`) on a sandbox's connection."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Generator, Iterable
+from contextlib import contextmanager, suppress
+from itertools import chain
+from typing import Any, Final
+
+import apsw
+import msgspec
+import orjson
+
+from runtime.changes.operations import Reverted, Skipped
+from runtime.confinement.sql_limits import Limits
+from runtime.sandbox.session import tables
+from runtime.sandbox.session.changed_rows import ChangedRows
+from runtime.sandbox.session.errors import Failed, failed
+from runtime.sandbox.session.revert import conflicts
+from runtime.sandbox.session.revert.changes import OVERLAP, Changes, overlap
+from runtime.sandbox.session.revert.conflicts import Conflicts, Reference
+from runtime.sandbox.session.revert.contents import Contents
+from runtime.sandbox.session.revert.triggers import Triggers
+from runtime.sandbox.session.revert.writes import Writes
+from runtime.sandbox.session.tables import Row, Table, Unrecordable
+from runtime.sql.messages import Effect
+from runtime.sql.reverts import Apply, Compare, LoggedRequest, Note, Pending, order_of
+
+_CACHE_KIB: Final = 32 << 10
+_KEY_CHARACTERS: Final = 120
+
+
+class Revert:
+    """One revert. It leaves temporary tables and settings behind, so its connection must not serve
+    a client afterwards. Methods raise :class:`Failed` and apsw.Error."""
+
+    def __init__(self, db: Any, changed: ChangedRows, limits: Limits) -> None:
+        self._db, self._changed, self._limits = db, changed, limits
+        self._target = LoggedRequest("", 0, None)
+        self._effect = Effect()
+        """The effect of the request to undo."""
+        self._cookie: int | None = None
+        """The schema cookie for which the revert was planned."""
+        self._tables: dict[str, Changes] = {}
+        """The tables of the effect, their parents and their children, by names in lower case."""
+        self._own: list[Changes] = []
+        """The tables of the effect. Parents come before their children."""
+        self._shadows: dict[str, list[Changes]] = {}
+        """The shadow tables of each virtual table that only this request has changed."""
+        self._contents: list[Contents] = []
+        """The virtual tables that the request has changed, or that its tables' triggers write."""
+        self._references: list[Reference] = []
+        self._triggers: Triggers | None = None
+        """This is set once the recorded changes of the request are loaded."""
+        self._pending: dict[str, LoggedRequest] = {}
+        """The requests that need a :class:`Compare`, by their names."""
+
+        # What the other requests in the log have done.
+        self._shared: set[str] = set()
+        """The tables in which the changes of other requests of the same batch cannot be told from
+        those of this one by comparing states."""
+        self._altered: dict[str, str] = {}
+        """The position of the later write that has altered a table, by its name in lower case."""
+        self._redefined: dict[str, str] = {}
+        """The same, without the tables that have only got other triggers."""
+        self._virtual_writes = defaultdict[str, set[str]](set)
+        """For each virtual table, the other requests of this batch or a later one that wrote it."""
+        self._written_later: set[str] = set()
+        """The ordinary tables that later requests have changed."""
+        self._cancelled: set[str] = set()
+        """The later requests that were reverted, and their reverts."""
+        self._reverted_by = ""
+
+    # Reading the log.
+
+    def note(self, step: Note, cookie: int) -> Pending:
+        with self._planning():
+            if self._cookie is None:
+                self._begin(next(it for it in step.requests if it.name == step.target))
+                self._cookie = cookie
+        with self._planning():
+            for request in step.requests:
+                self._note(request)
+        if not step.last:
+            return Pending()
+        self._check_later_writes(cookie)
+        if self._triggers is None:
+            with self._planning():
+                self._triggers = self._load()
+        return self._progress()
+
+    @contextmanager
+    def _planning(self) -> Generator[None]:
+        """Write the temporary tables in one transaction."""
+        self._db.config(apsw.SQLITE_DBCONFIG_ENABLE_FKEY, 0)
+        with self._changed.ignored(), self._db:
+            yield
+
+    def _begin(self, target: LoggedRequest) -> None:
+        db = self._db
+        self._target, self._effect = target, target.effect or Effect()
+        db.create_scalar_function(OVERLAP, overlap, 2, deterministic=True)
+        for schema in ("main", "temp"):
+            db.execute(f"PRAGMA {schema}.cache_size = -{_CACHE_KIB}")
+        self._tables, self._references = {}, []
+        own = {name.lower() for name in self._effect.tables}
+        for key in conflicts.foreign_keys(db, tables.definitions(db)):
+            if own.isdisjoint((key.child.lower(), key.parent.lower())):
+                continue
+            child, parent = self._track(key.child), self._track(key.parent)
+            if child is not None and parent is not None:
+                self._references.append(Reference(db, key, child, parent, self._redefined))
+        found = filter(None, map(self._track, self._effect.tables))
+        self._own = _parents_first([*found], self._references)
+
+    def _track(self, name: str) -> Changes | None:
+        """Return the changes of a table, or None if there is no such table."""
+        if name.lower() not in self._tables:
+            try:
+                table = Table.of(self._db, name)
+            except Unrecordable:
+                raise self._irreversible(f"the columns of {name} hide its row id") from None
+            if table is None:
+                return None
+            self._tables[name.lower()] = Changes(self._db, table, len(self._tables))
+        return self._tables[name.lower()]
+
+    def _note(self, request: LoggedRequest) -> None:
+        target, effect = self._target, request.effect
+        if request.position == target.position and request.place != target.place and effect:
+            self._note_beside(request.name, effect)
+        if request.position == target.position and request.place <= target.place:
+            return
+        if effect is None or (effect.schema and not effect.version):
+            effect = Effect(altered=[*self._tables, *self._effect.tables, *self._effect.virtual])
+        self._written_later.update(effect.tables)
+        for name in effect.altered:
+            self._altered.setdefault(name.lower(), request.position)
+            if not effect.same_tables:
+                self._redefined.setdefault(name.lower(), request.position)
+        is_cancelled = bool(effect.reverts) and self._cancels(request.name, effect)
+        # Triggers do not put the same bytes back into a virtual table, as a direct revert does.
+        for name in effect.virtual:
+            if is_cancelled and effect.direct:
+                self._virtual_writes[name].discard(effect.reverts)
+            else:
+                self._virtual_writes[name].add(request.name)
+        if is_cancelled or self._tables.keys().isdisjoint(map(str.lower, effect.tables)):
+            return
+        for change in orjson.loads(effect.rows or "[]"):
+            if (changes := self._tables.get(change["table"].lower())) is not None:
+                changes.add_other(
+                    changes.later, request.name, change, may_be_replaced=not effect.version
+                )
+        if self._comparable(effect):
+            self._pending[request.name] = request
+
+    def _note_beside(self, request: str, effect: Effect) -> None:
+        """Take another request of the same batch, whose changes are also between the states."""
+        self._shared.update(effect.tables)
+        both = {*effect.virtual} & {*self._effect.virtual}
+        if effect.direct or effect.schema or self._effect.direct or not effect.version:
+            self._shared |= both
+        for name in both:
+            self._virtual_writes[name].add(request)
+        for change in orjson.loads(effect.rows or "[]") if both else ():
+            if (changes := self._tables.get(change["table"].lower())) is not None:
+                changes.add_other(changes.beside, request, change, may_be_replaced=False)
+
+    def _cancels(self, name: str, effect: Effect) -> bool:
+        """Take a later revert. If it has undone a later write, forget both, and return True."""
+        undone = effect.reverts
+        if undone == self._target.name:
+            self._reverted_by = name
+        if order_of(undone) <= order_of(self._target.name) or undone in self._cancelled:
+            return False
+        for changes in self._tables.values():
+            self._db.execute(f"DELETE FROM {changes.later} WHERE request = ?", (undone,))
+        self._pending.pop(undone, None)
+        self._cancelled |= {undone, name}
+        if undone == self._reverted_by:
+            self._reverted_by = ""
+        return True
+
+    def _comparable(self, effect: Effect) -> list[str]:
+        """Return the tables of this revert in which a later effect has unrecorded changes."""
+        names = self._tables.keys() - self._redefined.keys()
+        return [name for name in effect.unrecorded if name.lower() in names]
+
+    def _check_later_writes(self, cookie: int) -> None:
+        """Raise :class:`Failed` if later writes rule out the whole revert."""
+        if self._reverted_by:
+            position, _ = order_of(self._reverted_by)
+            raise Failed("conflict", f"this write was already reverted, by the one at {position}")
+        for name in (*self._effect.tables, *self._effect.virtual):
+            if position := self._altered.get(name.lower()):
+                because = f"the later write at {position} has altered or dropped the table {name}"
+                raise self._irreversible(because, "conflict")
+        if cookie != self._cookie:
+            raise Failed("conflict", "the schema has changed during the revert: run it again")
+
+    def _load(self) -> Triggers:
+        """Load the recorded changes of the request, and decide what else is needed."""
+        effect = self._effect
+        recorded = defaultdict[str, list[Row]](list)
+        for change in orjson.loads(effect.rows or "[]") if effect.version else ():
+            recorded[change["table"]].append(change)
+        for changes in self._own:
+            name = changes.table.name
+            changes.add_recorded(recorded[name])
+            changes.rekeyed = effect.tables[name].moved > 0
+        triggers = Triggers(self._db, (changes.table for changes in self._own))
+        self._contents = [
+            Contents(self._db, name, triggers.writing(name), self._own, number)
+            for number, name in enumerate(tables.virtual_tables(self._db))
+            if name in effect.virtual or triggers.writing(name)
+        ]
+        # The old bytes would be stale if triggers copy values from a table that has changed since.
+        self._shadows = {
+            name: self._shadow_tables(name)
+            for name in effect.virtual
+            if not (self._virtual_writes[name] or triggers.joined(name) & self._written_later)
+        }
+        self._shared.update(it.name for it in self._contents if it.shares_rows())
+        compared = self._unrecorded() + effect.virtual
+        if shared := self._shared.intersection(compared):
+            because = f"other requests at its position have also changed {min(shared)}"
+            raise self._irreversible(f"{because}, and their rows cannot be told from its own")
+        if compared:
+            self._pending = {self._target.name: self._target} | self._pending
+        return triggers
+
+    def _unrecorded(self) -> list[str]:
+        """Return the tables whose changes have to be found by comparing states. The effects of
+        Torpor 0.3.0 have neither row ids nor replaced rows, so they are of no use."""
+        return self._effect.unrecorded if self._effect.version else [*self._effect.tables]
+
+    def _shadow_tables(self, virtual: str) -> list[Changes]:
+        owners = {name: tables.owner(self._db, name) for name in tables.definitions(self._db)}
+        names = [name for name, owner in owners.items() if owner and owner.name == virtual]
+        return [*filter(None, map(self._track, names))]
+
+    def _progress(self) -> Pending:
+        rows = sum(counts.total for counts in self._effect.tables.values())
+        return Pending(len(self._pending), next(iter(self._pending), ""), rows)
+
+    def compare(self, step: Compare) -> Pending:
+        """The states around the request must be attached, as ``past`` and ``next``."""
+        request = self._pending[step.request]
+        effect = request.effect
+        assert effect is not None
+        is_target = request is self._target
+        with self._planning():
+            for name in self._unrecorded() if is_target else self._comparable(effect):
+                counts = effect.tables[name] if effect.version else None
+                self._tables[name.lower()].add_difference(
+                    counts, None if is_target else step.request
+                )
+            for changes in chain(*self._shadows.values()) if is_target else ():
+                changes.add_difference(None, None)
+            for contents in self._contents if is_target else ():
+                if contents.is_checkable and contents.name in effect.virtual:
+                    contents.compare()
+        del self._pending[step.request]
+        return self._progress()
+
+    # Putting rows back.
+
+    def apply(self, step: Apply, cookie: int, *, foreign_keys: bool) -> Reverted:
+        """Commit the revert, unless it is a dry run. ``foreign_keys`` says whether the database
+        enforces them. After an error the caller has to roll back."""
+        db = self._db
+        assert not self._pending
+        self._check_later_writes(cookie)
+        with self._planning():
+            self._forget_statistics()
+            for changes in chain(self._own, *self._shadows.values()):
+                changes.find_rowids()
+        db.config(apsw.SQLITE_DBCONFIG_ENABLE_TRIGGER, 0)
+
+        # A virtual table that nobody else has written gets its old bytes, which needs no check. But
+        # those fit only if all rows come back as they were. Otherwise triggers have to do the work.
+        untouched = {it.name for it in self._contents if not self._virtual_writes[it.name]}
+        untouched -= {*self._effect.virtual} - self._shadows.keys()
+        result = None
+        if untouched:
+            result = self._put_back_whole(untouched, foreign_keys=foreign_keys)
+        has_old_bytes = result is not None and untouched >= {*self._effect.virtual}
+        if result is None:
+            result = self._put_back(set(), skip=step.skip_conflicts, foreign_keys=foreign_keys)
+        if step.dry_run:
+            db.execute("ROLLBACK")
+            return result
+        db.execute("COMMIT")
+        (effects,) = self._changed.recorders
+        effects.reverts = "" if result.skipped_rows else self._target.name
+        if has_old_bytes:
+            effects.has_written(())
+        return result
+
+    def _put_back_whole(self, untouched: set[str], *, foreign_keys: bool) -> Reverted | None:
+        """Call :meth:`_put_back`. If a row has a conflict or gets another row id, leave no trace of
+        the attempt, and return None."""
+        with suppress(Failed):
+            result = self._put_back(untouched, skip=False, foreign_keys=foreign_keys)
+            if not result.renumbered:
+                return result
+        self._roll_back()
+        with self._planning():
+            for changes in self._tables.values():
+                self._db.execute(
+                    f"UPDATE {changes.undo} SET conflict = NULL WHERE conflict NOT NULL"
+                )
+        return None
+
+    def _put_back(self, untouched: set[str], *, skip: bool, foreign_keys: bool) -> Reverted:
+        """Put the rows back, in a transaction that stays open. The virtual tables in ``untouched``
+        get their old bytes. Triggers write the others, which are then checked."""
+        db, triggers = self._db, self._triggers
+        assert triggers is not None
+        shadows = [changes for name in sorted(untouched) for changes in self._shadows.get(name, ())]
+        checked = [it for it in self._contents if it.is_checkable and it.name not in untouched]
+        triggers.checked = {contents.name for contents in checked}
+        db.config(apsw.SQLITE_DBCONFIG_DEFENSIVE, int(not shadows))
+        self._mark([], triggers, skip=skip)
+        if unchecked := {*self._effect.virtual} - untouched - triggers.checked:
+            raise self._not_undone(min(unchecked))
+        checksums = {contents: contents.checksum() for contents in checked}
+        # Leaving out a row can cause further conflicts, for example for its children.
+        while True:
+            db.execute("BEGIN")
+            with self._changed.ignored():
+                self._forget_statistics()
+            writes = Writes(db, triggers)
+            if not (found := self._attempt(writes, shadows, foreign_keys=foreign_keys)):
+                break
+            self._roll_back()
+            self._mark(found, triggers, skip=skip)
+        for contents, before in checksums.items():
+            if contents.checksum() - before != contents.expected_change():
+                raise self._not_undone(contents.name)
+        return self._result(writes.renumbered)
+
+    def _roll_back(self) -> None:
+        if self._db.in_transaction:
+            self._db.execute("ROLLBACK")
+        (effects,) = self._changed.recorders
+        effects.clear()
+
+    def _forget_statistics(self) -> None:
+        """Make the query planner take all tables for large ones, until the schema is loaded again.
+        After an ANALYZE of the emptied tables, it would scan them for each row that is put back."""
+        select = "SELECT name FROM main.sqlite_schema WHERE name GLOB 'sqlite_stat[14]'"
+        if names := [name for (name,) in self._db.execute(select)]:
+            emptied = "".join(f"DELETE FROM main.{name}; " for name in names)
+            self._db.execute(
+                f"SAVEPOINT planner; {emptied} INSERT INTO main.sqlite_stat1 "
+                "SELECT name, NULL, '1000000' FROM main.sqlite_schema WHERE type = 'table'; "
+                "ANALYZE main.sqlite_schema; ROLLBACK TO planner; RELEASE planner"
+            )
+
+    def _mark(self, found: Iterable[Conflicts], triggers: Triggers, *, skip: bool) -> None:
+        """Leave out these changes, and all that later writes have overwritten. Without ``skip``,
+        raise :class:`Failed` for the first."""
+        with self._planning():
+            for each in found:
+                conflicts.mark(self._db, each)
+                self._check_conflicts(skip=skip)
+            for changes in self._own:
+                copied = [contents.may_have_copied(changes) for contents in self._contents]
+                any_column = " OR ".join([str(triggers.derives_rows(changes.table.name)), *copied])
+                conflicts.mark_overwritten(self._db, changes, any_column=any_column)
+            self._check_conflicts(skip=skip)
+
+    def _attempt(
+        self, writes: Writes, shadows: list[Changes], *, foreign_keys: bool
+    ) -> list[Conflicts]:
+        """Put back all rows that are not left out, or return new conflicts."""
+        references = self._references
+        if found := [*chain.from_iterable(each.parents_in_use() for each in references)]:
+            return found
+        try:
+            if found := writes.undo([*self._own, *shadows]):
+                return found
+        except (apsw.SQLError, apsw.CorruptError) as error:
+            # This is how vec0 reports a duplicate key, and FTS5 the removal of an absent document.
+            if (failure := failed(error).failure).type != "sql-error":
+                raise
+            because = f"a trigger or a virtual table rejects its rows ({failure.detail})"
+            raise self._irreversible(because, "conflict") from None
+        return [
+            *chain.from_iterable(
+                each.children_without_parents(enforced=foreign_keys) for each in references
+            )
+        ]
+
+    def _check_conflicts(self, *, skip: bool) -> None:
+        for changes in chain(*self._shadows.values()):
+            if changes.count("conflict NOT NULL"):
+                raise self._irreversible(f"{changes.table.name} has changed since", "conflict")
+        skipped = () if skip else chain.from_iterable(changes.skipped() for changes in self._own)
+        # The cause of a row that only follows another one is of no help.
+        if (first := next((it for it in skipped if "left out" not in it.cause), None)) is None:
+            return
+        key = orjson.dumps(first.key).decode()[:_KEY_CHARACTERS]
+        others = self._count("conflict NOT NULL") - 1
+        more = f" (and {others} more rows have a conflict)" if others else ""
+        raise Failed(
+            "conflict",
+            f"nothing was changed, because {first.table} {key} {first.cause}{more}: "
+            "--skip-conflicts puts back the other rows, and lists those that it leaves out",
+        )
+
+    def _count(self, condition: str) -> int:
+        return sum(changes.count_rows(condition) for changes in self._own)
+
+    def _result(self, renumbered: int) -> Reverted:
+        skipped: list[Skipped] = []
+        left = self._limits.result_bytes
+        for row in chain.from_iterable(changes.skipped() for changes in self._own):
+            left -= len(msgspec.json.encode(row))
+            if left < 0 or len(skipped) == self._limits.rows:
+                break
+            skipped.append(row)
+        return Reverted(
+            rows=self._count("conflict IS NULL"),
+            renumbered=renumbered,
+            virtual_tables=self._effect.virtual,
+            skipped_rows=self._count("conflict NOT NULL"),
+            skipped=skipped,
+        )
+
+    def _not_undone(self, virtual: str) -> Failed:
+        cause = "not all its rows can be put back as they were"
+        if others := self._virtual_writes[virtual]:
+            position, _ = max(map(order_of, others))
+            cause = f"another write at {position} has changed {virtual}"
+        because = (
+            f"{cause}, and no triggers are known to restore the virtual table {virtual} exactly"
+        )
+        return self._irreversible(because, "conflict")
+
+    def _irreversible(self, because: str, problem: str = "rejected") -> Failed:
+        instead = f"a restore to before {self._target.position} undoes it, with all later writes"
+        return Failed(problem, f"this write cannot be reverted, because {because}: {instead}")
+
+
+def _parents_first(own: list[Changes], references: list[Reference]) -> list[Changes]:
+    """Sort tables, so that a trigger that reads a row's parent finds it. A cycle is broken
+    anywhere."""
+    ordered: list[Changes] = []
+    left = [*own]
+    while left:
+        waiting = {it.child for it in references if it.parent in left and it.parent is not it.child}
+        ready = [changes for changes in left if changes not in waiting] or left[:1]
+        ordered += ready
+        left = [changes for changes in left if changes not in ready]
+    return ordered

@@ -1,0 +1,512 @@
+"""Runs a worker's requests on one connection.
+
+Requests without a session are independent: each begins with the default settings and leaves nothing
+behind. Under the write lock, several run in sequence and share one change set. Several reads share
+one snapshot.
+
+A session keeps its transaction between steps, and requests the write lock at its first write. If
+others have committed since its snapshot, it replays its statements on the newest state, and has a
+conflict only if a result differs. So it is serialized at the point where it gets the lock.
+
+SQLite decides what a caller with the scope ``read`` may run: a statement fails if
+``sqlite3_stmt_readonly`` is false, or if it tries to lock the file for writing all the same, as
+FTS4's ``SELECT optimize(…)`` does. The worker never gives such a caller the write lock.
+"""
+
+from __future__ import annotations
+
+import math
+import sys
+import time
+import traceback
+from collections.abc import Callable, Sequence
+from typing import Final
+
+import msgspec
+from msgspec import Struct
+
+from runtime.changes.operations import Preview
+from runtime.confinement.sql_limits import Limits
+from runtime.pages.layout import Edits
+from runtime.pages.outer import Damaged
+from runtime.pages.vfs import NoRoom
+from runtime.pages.wal_view import FilesReplaced, ViewLost
+from runtime.requests.operations import RowCounts
+from runtime.sandbox.session import parameters, pragmas
+from runtime.sandbox.session.connection import Connection
+from runtime.sandbox.session.errors import NO_MEMORY, Aborted, Failed, NeedsLock, no_room
+from runtime.sandbox.session.results import Cursor, hrana_columns
+from runtime.sql import lexer
+from runtime.sql.changed import listed_changes, with_text_integers
+from runtime.sql.messages import (
+    FORBIDDEN,
+    QUICK_S,
+    Effect,
+    Failure,
+    Form,
+    Outcome,
+    Reply,
+    Request,
+    Result,
+    SandboxJob,
+    Statement,
+    Status,
+    encode,
+    verb_of,
+)
+
+GROUP_S: Final = 0.05
+"""After this long, no further request joins a batch."""
+GROUP_BYTES: Final = 1 << 20
+"""No further request joins a batch after this many bytes of written pages or of results."""
+GROUP_EFFECT_BYTES: Final = 128 << 10
+"""Nor does one after this many bytes of recorded rows. The change feed delivers a batch whole."""
+SLOW_S: Final = 0.25
+"""A request that takes longer is run again, first in a batch, so that earlier ones do not wait."""
+_HISTORY_BYTES: Final = 16 << 20
+_CHANGED: Final = "another transaction has changed what this one has read: run it again"
+_TOO_MANY_COLUMNS: Final = "with the names of their columns, the results exceed gateway.max_result"
+_READ_ONLY: Final = "this statement writes, and this key or token has the scope read"
+_TOO_OLD: Final = "the snapshot that this transaction was reading is too old: run it again"
+
+
+def _fatal(error: Exception) -> Failure:
+    """The client's error for an exception after which the connection is closed."""
+    if isinstance(error, MemoryError):
+        return NO_MEMORY
+    if isinstance(error, NoRoom):
+        return no_room(error)
+    *_, (frame, line) = traceback.walk_tb(error.__traceback__)
+    place = f"{frame.f_globals.get('__name__')}:{line}"
+    return Failure("internal-error", f"{type(error).__name__} in {place}; nothing was changed")
+
+
+def _preview(effect: Effect, form: Form) -> bytes:
+    """Return the JSON of :attr:`Outcome.preview`."""
+    tables = {
+        name: RowCounts(counts.inserted, counts.updated, counts.deleted)
+        for name, counts in effect.tables.items()
+    }
+    changes = listed_changes(effect)
+    if form.big_integers_as_text:
+        changes = [*map(with_text_integers, changes)]
+    return msgspec.json.encode(Preview(changes, tables, effect.schema, effect.altered))
+
+
+def _only_selects(request: Request) -> bool:
+    has_pragmas = request.state is not None and request.state.pragmas
+    return not (has_pragmas or request.dry_run) and {*map(verb_of, request.statements)} == {
+        "select"
+    }
+
+
+class _NotYet(Exception):
+    def __init__(self, status: Status) -> None:
+        self.status: Status = status
+
+
+class _NeedsOwnBatch(Exception):
+    """The last request must be run again, in a batch of its own."""
+
+
+class _Seen(Struct, frozen=True):
+    """A statement of a transaction without the write lock, and the result that its client got."""
+
+    statement: Statement
+    form: Form
+    counts: tuple[int, int] | None = None
+    cursor: Cursor | None = None
+    failure: Failure | None = None
+
+
+class Runner:
+    """``send_stage`` gets the stages of a large change set, before :meth:`run` returns its reply.
+    ``broken``: the connection must not be used again."""
+
+    def __init__(
+        self, connection: Connection, limits: Limits, send_stage: Callable[[Edits], None]
+    ) -> None:
+        self._connection, self._limits, self._send_stage = connection, limits, send_stage
+        self._cursor: Cursor | None = None
+        self._history: list[_Seen] = []
+        self._history_bytes = 0
+        self._suspended = False
+        """The transaction has been rolled back, and its history has to be repeated."""
+        self._bytes_left = 0
+        self.broken = False
+
+    def run(self, job: SandboxJob, past: Sequence[int] = ()) -> Reply:
+        """Run the worker's requests, and return the reply. ``past`` has the files for
+        :attr:`SandboxJob.past`. If this raises :class:`FilesReplaced`, nothing has taken effect,
+        and the run has to be repeated on a new connection."""
+        began = time.monotonic()
+        self._connection.past_files = past
+        self._connection.cpu_deadline = time.thread_time() + QUICK_S if job.quick else math.inf
+        while True:
+            outcomes = [Outcome([])]
+            try:
+                self._connection.deadline = began + job.requests[0].seconds
+                if job.session:
+                    return self._step(job, outcomes[0])
+                return self._independent(job, began, outcomes)
+            except FilesReplaced:
+                raise
+            except _NotYet as not_yet:
+                return Reply(not_yet.status, outcomes)
+            except Damaged as damage:
+                self.broken = True
+                return Reply("damaged", [Outcome([], Failure("storage-failed", str(damage)))])
+            except ViewLost:
+                self._abort()
+                if job.session:
+                    outcomes[-1].error = Failure("conflict", _TOO_OLD, "SQLITE_BUSY_SNAPSHOT")
+                elif time.monotonic() < began + job.requests[0].seconds:
+                    if not self._connection.is_reusable:
+                        raise FilesReplaced from None
+                    continue
+                else:
+                    outcomes = [
+                        Outcome(
+                            [],
+                            Failure(
+                                "query-timeout",
+                                "the database changed too fast to be read in time: retry",
+                            ),
+                        )
+                    ]
+            except _NeedsOwnBatch:
+                outcomes[-1].error = None
+            except Failed as error:
+                self._abort()
+                slow = len(outcomes) > 1 and error.failure.type == "query-timeout"
+                outcomes[-1].error = None if slow else error.failure
+            except Exception as error:  # noqa: BLE001 (a sandbox has no log, so its client gets it)
+                self.broken = True
+                outcomes[-1].error = _fatal(error)
+                return Reply("aborted", outcomes)
+            finally:
+                self._connection.deadline = math.inf
+            if job.session:
+                return self._reply("aborted", outcomes[0])
+            self.reset()
+            return Reply("aborted", outcomes)
+
+    def reset(self) -> None:
+        """End the session, if there is one."""
+        self._abort()
+        self.broken = self.broken or not self._connection.is_reusable
+
+    def close(self) -> None:
+        self._connection.close()
+
+    def _abort(self) -> None:
+        self._close_cursor()
+        self._connection.rollback()
+        self._connection.unlock()
+        self._history, self._history_bytes, self._suspended = [], 0, False
+
+    def _close_cursor(self) -> None:
+        cursor, self._cursor = self._cursor, None
+        if cursor is not None:
+            cursor.close()
+
+    def _position(self, job: SandboxJob) -> None:
+        """Move to the state that this run needs, and take the write lock if it brings that."""
+        connection = self._connection
+        file = connection.file
+        if file.writable or (file.pinned and job.lock is None):
+            return
+        if file.pinned and not file.outer.is_newest():
+            self._suspend()
+        if not file.pinned:
+            connection.refresh()
+        position = connection.position
+        if job.lock is not None and position != job.lock:
+            raise _NotYet("fenced" if position.fencing_token > job.lock.fencing_token else "behind")
+        if position.batches < job.batches:
+            raise _NotYet("behind")
+        if self._suspended:
+            self._repeat()
+        file.writable = job.lock is not None
+
+    # Requests without a session.
+
+    def _independent(self, job: SandboxJob, began: float, outcomes: list[Outcome]) -> Reply:
+        connection = self._connection
+        self._position(job)
+        effects: list[Effect] = []
+        if job.quick and len(job.requests) > 1 and all(map(_only_selects, job.requests)):
+            connection.adopt(None)  # some pragmas cannot be reset under the lock
+            with connection.read_lock():
+                self._requests(job, began, outcomes, effects)
+        else:
+            self._requests(job, began, outcomes, effects)
+        changes = connection.change_set(self._send_stage)
+        self.reset()
+        return Reply("done", outcomes, changes, effects=effects if changes else [])
+
+    def _requests(
+        self, job: SandboxJob, began: float, outcomes: list[Outcome], effects: list[Effect]
+    ) -> None:
+        connection, result_bytes, effect_bytes = self._connection, 0, 0
+        for n, request in enumerate(job.requests):
+            now = time.monotonic()
+            if n:
+                large = result_bytes > GROUP_BYTES or effect_bytes > GROUP_EFFECT_BYTES
+                if large or self._is_full(now - began):
+                    break
+                outcomes.append(Outcome([]))
+            if n or job.quick:
+                connection.deadline = min(began + request.seconds, now + SLOW_S)
+            self._request(request, outcomes[-1])
+            result_bytes += self._limits.result_bytes - self._bytes_left
+            if connection.file.writable:
+                effects.append(connection.effect())
+                effect_bytes += len(effects[-1].rows)
+                # A revert finds these rows by comparing the states before and after the batch.
+                if effects[-1].unrecorded:
+                    if n:
+                        raise _NeedsOwnBatch
+                    break
+
+    def _is_full(self, seconds: float) -> bool:
+        """Whether a group that has run for so long takes no further request."""
+        connection = self._connection
+        if seconds > GROUP_S or connection.file.written_bytes > GROUP_BYTES:
+            return True
+        # CPU time needs a system call, and never passes faster than the clock.
+        half = QUICK_S / 2
+        return not connection.is_reusable or (
+            seconds > half and time.thread_time() > connection.cpu_deadline - half
+        )
+
+    def _request(self, request: Request, outcome: Outcome) -> None:
+        connection = self._connection
+        if request.migration is not None and request.dry_run:
+            connection.adopt(None)
+            connection.begin_dry_run()
+            connection.run(request.migration, Form(), 0, 0)
+            connection.effect()  # The migration does not count towards the client's row limit.
+        connection.adopt(request.state, counters_known=request.counters_known)
+        if not self._admit(request, outcome):
+            return
+        if request.state is None or request.closes:
+            outcome.error = pragmas.forgotten(request, connection.foreign_keys)
+            if outcome.error is not None:
+                return
+        dry_run = request.dry_run and not request.read_only
+        if dry_run:
+            connection.begin_dry_run()
+        try:
+            for statement in request.statements:
+                # Only a session can keep a cursor, so more rows are an error here.
+                pages = request.fetch and statement is request.statements[-1]
+                limit = request.fetch if pages and statement.verb in lexer.READS else 0
+                outcome.results.append(self._statement(statement, request, limit))
+            if connection.in_transaction:
+                raise Failed("sql-refused", "its transaction was left open, and is rolled back")
+        except NeedsLock:
+            raise Aborted("sql-refused", "this statement cannot write") from None
+        except Failed as error:
+            if isinstance(error, Aborted) or error.failure.type == "query-timeout":
+                raise
+            outcome.error = error.failure
+            outcome.left_no_transaction = not connection.in_transaction
+        connection.rollback()
+        connection.check_row_limit()  # It forgets what was rolled back.
+        if connection.file.writable:
+            self._check_script(outcome.error)
+        outcome.state = connection.state()
+        if dry_run:
+            outcome.preview = _preview(connection.end_dry_run(), request.form)
+            self._bytes_left -= len(outcome.preview)
+
+    def _check_script(self, failure: Failure | None) -> None:
+        """Check the rebuilds that a request has made without a transaction. ``failure`` is the
+        error at which it has stopped, if any. Raises :class:`Aborted`."""
+        try:
+            self._connection.check_rebuilds()
+        except Aborted as error:
+            if failure is None:
+                raise
+            raise Aborted(failure.type, f"{failure.detail}; {error}", failure.code) from None
+
+    def _admit(self, request: Request, outcome: Outcome) -> bool:
+        """Prepare for a request, and return whether it should run. If not, ``outcome`` has the
+        stored result of its idempotency key, or an error."""
+        connection = self._connection
+        connection.implicit, connection.read_only = request.implicit, request.read_only
+        connection.limit_rows(request.row_limit)
+        self._bytes_left = self._limits.result_bytes
+        if request.key and connection.file.writable:
+            outcome.stored = connection.stored(request.key)
+            if request.serial and outcome.stored and int(outcome.stored[0]) < request.serial:
+                outcome.stored = None
+        if outcome.stored is None:
+            needs_schema = request.schema[0] and request.statements
+            behind = connection.lacks(request.schema) if needs_schema else None
+            outcome.error = behind or request.rejected
+        return outcome.stored is None and outcome.error is None
+
+    def _max_rows(self, form: Form, fetch: int = 0) -> int:
+        """Return the most rows that a result may have. The clients of libSQL cannot fetch a result
+        in pages, so for them only its size in bytes is limited."""
+        return sys.maxsize if form.hrana else min(fetch or self._limits.rows, self._limits.rows)
+
+    def _statement(
+        self, statement: Statement, request: Request, fetch: int, *, page: bool = False
+    ) -> Result:
+        connection, form = self._connection, request.form
+        max_rows = self._max_rows(form, fetch)
+        statement = parameters.bound(statement) if form.hrana else statement
+        try:
+            counts, cursor, rows = connection.run(
+                statement, form, max_rows, self._bytes_left, page=page
+            )
+        except NeedsLock:
+            if request.read_only:
+                raise Failed(FORBIDDEN, _READ_ONLY, "SQLITE_READONLY") from None
+            raise
+        except Failed as error:
+            # With OR FAIL, a statement keeps what it has changed. A timeout keeps nothing.
+            if not isinstance(error, Aborted) and error.failure.type != "query-timeout":
+                connection.check_row_limit()
+            raise
+        connection.check_row_limit()
+        if statement.verb in lexer.CONTROL:
+            connection.check_rebuilds()
+        self._bytes_left -= len(rows)
+        if cursor is not None and not cursor.done:
+            self._cursor = cursor
+        self._note(_Seen(statement, form, counts, cursor))
+        if statement.verb == lexer.DESCRIBE:
+            return Result(b"", rows)
+        if form.hrana:
+            rowid = (
+                b'"%d"' % connection.last_insert_rowid() if statement.verb == "insert" else b"null"
+            )
+            columns = hrana_columns(() if cursor is None else cursor.description)
+            self._bytes_left -= len(columns)
+            if self._bytes_left < 0:  # the statement has run, so what it has written is discarded
+                raise Aborted("too-large", _TOO_MANY_COLUMNS, limit="result")
+            changed = b'"affected_row_count":%d' % (counts[0] if counts else 0)
+            return Result(b'%b,%b,"last_insert_rowid":%b' % (columns, changed, rowid), rows)
+        if counts is None:
+            return Result(b"", rows)
+        return Result(b'"rows_affected":%d,"last_insert_id":%d' % counts, rows)
+
+    # The steps of a session.
+
+    def _step(self, job: SandboxJob, outcome: Outcome) -> Reply:
+        """Run statements until one fails, needs the write lock, or commits with it."""
+        connection, (request,) = self._connection, job.requests
+        if request.statements:
+            self._close_cursor()
+        self._position(job)
+        if job.session == "open":
+            connection.adopt(request.state, counters_known=request.counters_known)
+        if not self._admit(request, outcome):
+            return self._reply("done", outcome)
+        try:
+            if not request.statements and request.fetch:
+                outcome.results.append(self._next_page(request.fetch))
+            for statement in request.statements:
+                pages = statement is request.statements[-1] and statement.verb in lexer.READS
+                fetch = request.fetch if pages else 0
+                outcome.results.append(self._in_session(statement, request, fetch))
+                if connection.file.writable and not connection.in_transaction:
+                    break
+        except NeedsLock:
+            return self._reply("lock", outcome)
+        except Aborted:
+            raise
+        except Failed as error:
+            # SQLite may notice the deadline just after the statement has committed.
+            has_ended = connection.file.writable and not connection.in_transaction
+            if has_ended and error.failure.type == "query-timeout":
+                raise
+            outcome.error = error.failure
+        return self._reply("done", outcome)
+
+    def _in_session(self, statement: Statement, request: Request, fetch: int) -> Result:
+        connection = self._connection
+        while True:
+            try:
+                return self._statement(statement, request, fetch, page=bool(fetch))
+            except Failed as error:
+                if error.failure.type == "sql-error":  # a program may act on such an error
+                    self._note(_Seen(statement, request.form, failure=error.failure))
+                raise
+            except ViewLost:
+                if connection.file.writable or time.monotonic() > connection.deadline:
+                    raise
+                self._suspend()
+                connection.refresh()
+                self._repeat()
+
+    def _next_page(self, fetch: int) -> Result:
+        cursor, self._cursor = self._cursor, None
+        if cursor is None:
+            raise Failed("bad-request", "the session has no open cursor")
+        max_rows = min(fetch, self._limits.rows)
+        rows = self._connection.read(cursor, max_rows, self._bytes_left, page=True)
+        self._cursor = None if cursor.done else cursor
+        return Result(b"", rows)
+
+    def _reply(self, status: Status, outcome: Outcome) -> Reply:
+        connection = self._connection
+        connection.deadline = math.inf
+        outcome.state = connection.state()
+        reply = Reply(status, [outcome], None, connection.in_transaction)
+        reply.temporary = connection.has_temporary
+        if not connection.in_transaction:
+            self._history, self._history_bytes = [], 0
+            if connection.file.writable:
+                self._close_cursor()
+                reply.effects = [connection.effect()]
+                reply.changes = connection.change_set(self._send_stage)
+                self._abort()
+        reply.pinned, reply.cursor = connection.file.pinned, self._cursor is not None
+        return reply
+
+    # Repeating the statements of a transaction.
+
+    def _note(self, seen: _Seen) -> None:
+        connection = self._connection
+        if not connection.in_transaction:
+            self._history, self._history_bytes = [], 0
+        elif not connection.file.writable and self._history_bytes <= _HISTORY_BYTES:
+            self._history.append(seen)
+            self._history_bytes += len(encode(seen.statement))
+
+    def _suspend(self) -> None:
+        self._suspended = True
+        self._connection.rollback()
+
+    def _repeat(self) -> None:
+        """Replay the transaction's statements on the current snapshot. Raises :class:`Aborted`
+        unless each gives the same result as before."""
+        self._suspended = False
+        if self._history_bytes > _HISTORY_BYTES or not all(map(self._holds, self._history)):
+            raise Aborted("conflict", _CHANGED, "SQLITE_BUSY_SNAPSHOT")
+
+    def _holds(self, seen: _Seen) -> bool:
+        connection, limits = self._connection, self._limits
+        cursor = None
+        try:
+            statement = parameters.bound(seen.statement) if seen.form.hrana else seen.statement
+            if seen.cursor is not None and statement.verb not in lexer.WRITES:
+                cursor = connection.open(statement, seen.form)
+                return cursor is not None and connection.repeats(cursor, seen.cursor)
+            counts, cursor, _ = connection.run(
+                statement, seen.form, self._max_rows(seen.form), limits.result_bytes
+            )
+            same = cursor is None or (seen.cursor is not None and cursor.repeats(seen.cursor))
+            return same and seen.failure is None and counts == seen.counts
+        except Failed as error:
+            return error.failure == seen.failure
+        except NeedsLock:
+            return False
+        finally:
+            if cursor is not None:
+                cursor.close()

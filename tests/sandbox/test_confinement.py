@@ -1,0 +1,285 @@
+"""A sandbox that a tenant has taken over has one database, and nothing else.
+
+Each sandbox is started by the code that starts it in a node, with the default settings.
+``takeover/sitecustomize.py`` plays the exploit.
+
+See ``specs/design/security.md#sandboxes``.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import socket
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+
+import psutil
+import pytest
+import trio
+from attrs import evolve
+
+from runtime.confinement import landlock, limits, seccomp
+from runtime.confinement.sql_limits import Limits
+from runtime.fleet.tasks import QUERY, Query
+from runtime.gateway.pool import files, processes
+from runtime.gateway.pool.sandboxes import Sandboxes, Source
+from runtime.history.replay import replay
+from runtime.machine import uploads
+from runtime.migrations.tasks import REHEARSAL, Task
+from runtime.node.assembly import confinement_problems
+from runtime.scans import scanner
+from runtime.scans.tasks import F, Program, T
+from runtime.settings.sections import Settings
+from runtime.sql.messages import SandboxJob
+from runtime.sql.plans import Plan
+from runtime.workers.settings import worker_config
+from tests.pages.replica import request, rows_of, stored
+
+pytestmark = pytest.mark.slow
+
+SQL = "runtime.sandbox.sql_sandbox"
+BY_PATH = {
+    *("read a file", "create a file", "delete a file", "read the node's environment"),
+    *("create a file in scratch", "write beside the outer file"),
+}
+"""The actions that only Landlock denies to a sandbox in which SQLite opens files by name."""
+
+
+def default_limits(node: Path) -> Limits:
+    (node / "scratch").mkdir(exist_ok=True)
+    return evolve(worker_config(Settings()), scratch=str(node / "scratch")).of_sessions
+
+
+@asynccontextmanager
+async def pool(node: Path) -> AsyncIterator[Sandboxes]:
+    sandboxes = Sandboxes(default_limits(node), lambda *_: None)
+    try:
+        yield sandboxes
+    finally:
+        await sandboxes.end()
+
+
+async def read(sandboxes: Sandboxes, source: Source, sql: str = "SELECT a FROM t") -> object:
+    run, deadline = SandboxJob(source.name, [request(sql)]), asyncio.get_running_loop().time() + 60
+    return rows_of(await sandboxes.run(("app", "users"), source, run, (), deadline))
+
+
+def run_sql(node: Path, database: Path) -> None:
+    async def run() -> None:
+        async with pool(node) as sandboxes:
+            assert await read(sandboxes, Source("users", (str(database),))) == [(1,)]
+
+    asyncio.run(run())
+
+
+async def scan(node: Path, database: Path, program: Program[T, F], task: T) -> F:
+    sandbox = await scanner.ScanSandbox.start(program, default_limits(node))
+    try:
+        await sandbox.ready()
+        await sandbox.run(task, (), task)
+        return await scanner._on(sandbox, "app/users", task, database)
+    finally:
+        await sandbox.end()
+
+
+def run_rehearsal(node: Path, database: Path) -> None:
+    finding = trio.run(scan, node, database, REHEARSAL, Task(Plan(), runs=False))
+    assert (finding.error, finding.number) == ("", 0)
+
+
+def run_query(node: Path, database: Path) -> None:
+    query = Query("SELECT 1", [], Plan(), schema=0, seconds=60, result_bytes=1000)
+    finding = trio.run(scan, node, database, QUERY, query)
+    assert json.loads(finding.result)["rows"] == [[1]]
+
+
+def run_import(node: Path, database: Path) -> None:
+    database.rename(database.with_name(uploads.UPLOADED))
+    asyncio.run(files.build(database.parent, 1 << 20, foreign_keys=True, admin=False))
+
+
+def run_export(node: Path, database: Path) -> None:
+    asyncio.run(files.exported([str(database)])).close()
+
+
+def run_replay(node: Path, database: Path) -> None:
+    replay(database, [b"\x08\x02"])  # a write without statements
+
+
+Start = Callable[[Path, Path], None]
+KINDS: dict[Start, tuple[str, ...]] = {
+    run_sql: (SQL,),
+    run_rehearsal: (REHEARSAL.module,),
+    run_query: (QUERY.module,),
+    run_import: ("runtime.sandbox.files.import_build", "runtime.sandbox.files.import_wrap"),
+    run_export: ("runtime.sandbox.files.export",),
+    run_replay: ("runtime.history.replay",),
+}
+"""The programs that each function starts."""
+Takeover = Callable[..., set[str]]
+
+
+@pytest.fixture
+def take_over(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Takeover]:
+    """Returns the attempts that succeed in a kind of sandbox, on a kernel ``without`` some
+    features. The sandbox also has to do its work."""
+    node, abstract = tmp_path, f"\0torpor-test-{os.getpid()}"
+    (node / "scratch").mkdir()
+    (node / "replica/rqlite").mkdir(parents=True)
+    database = stored(node / "replica/rqlite/db.sqlite", "CREATE TABLE t AS SELECT 1 AS a")
+
+    def attempts(start: Start, *without: str) -> set[str]:
+        given = {"node": str(node), "pid": os.getpid(), "without": without, "abstract": abstract}
+        given |= {"port": tcp.getsockname()[1], "secret_inode": os.fstat(secret.fileno()).st_ino}
+        monkeypatch.setenv("PYTHON_TAKEOVER", json.dumps(given))
+        monkeypatch.setenv("PYTHONPATH", str(Path(__file__).with_name("takeover")), os.pathsep)
+        monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "of the bucket")
+        reports = [node / f"{program}.report" for program in KINDS[start]]
+        for report in reports:
+            report.write_bytes(b" " * 4096)
+            report.with_suffix(".kept").touch()
+        start(node, database)
+        return {attempt for report in reports for attempt in json.loads(report.read_bytes())}
+
+    with (
+        (node / "secret").open("w") as secret,
+        socket.create_server(("127.0.0.1", 0)) as tcp,
+        socket.create_server(str(node / "control.sock"), family=socket.AF_UNIX),
+        socket.create_server(abstract, family=socket.AF_UNIX),
+    ):
+        os.set_inheritable(secret.fileno(), True)
+        yield attempts
+
+
+@pytest.mark.parametrize("start", KINDS)
+def test_compromised_sandbox_cannot_reach_anything_outside(
+    take_over: Takeover, start: Start
+) -> None:
+    assert take_over(start) == set()
+
+
+@pytest.mark.parametrize("start", KINDS)
+def test_without_landlock_only_sandboxes_that_open_files_by_path_can_reach_files(
+    take_over: Takeover, start: Start
+) -> None:
+    allowed = set() if start in (run_sql, run_rehearsal, run_query) else BY_PATH
+    assert take_over(start, "landlock") <= allowed
+
+
+def test_escape_attempts_succeed_on_a_kernel_that_cannot_confine(take_over: Takeover) -> None:
+    """This is the control. If the attempts failed even without confinement, the tests above would
+    prove nothing."""
+    succeeded = take_over(run_import, "landlock", "seccomp")
+    assert succeeded > BY_PATH
+    assert len(succeeded) == 18  # all but those for memory, the environment and descriptors
+
+
+def test_every_program_that_confines_itself_is_attacked() -> None:
+    root = Path(limits.__file__).parents[2]
+    confining = ("confine(", "sandbox.start(", "process.main(")
+    callers = {
+        ".".join(file.relative_to(root).with_suffix("").parts)
+        for file in root.glob("runtime/**/*.py")
+        if any(call in file.read_text() for call in confining)
+        and '__name__ == "__main__"' in file.read_text()
+    }
+    attacked = {program for programs in KINDS.values() for program in programs}
+    assert {name for name in callers if not name.startswith("runtime.rqlited.")} == attacked
+
+
+@pytest.mark.parametrize(
+    ("abi", "has_seccomp", "expected"),
+    [(2, True, []), (0, True, ["Landlock"]), (2, False, ["seccomp"])],
+)
+def test_status_names_the_confinement_features_that_the_kernel_lacks(
+    monkeypatch: pytest.MonkeyPatch, abi: int, has_seccomp: bool, expected: list[str]
+) -> None:
+    monkeypatch.setattr(landlock, "abi", lambda: abi)
+    monkeypatch.setattr(seccomp, "available", lambda: has_seccomp)
+    text = " ".join(map(str, confinement_problems()))
+    assert [feature for feature in ("Landlock", "seccomp") if feature in text] == expected
+
+
+def forked() -> list[psutil.Process]:
+    """The living sandboxes of the pool in this process."""
+    (server,) = (child for child in psutil.Process().children() if SQL in child.cmdline())
+    living = []
+    for child in server.children():
+        with suppress(psutil.NoSuchProcess):
+            if child.status() != psutil.STATUS_ZOMBIE:
+                living.append(child)
+    return living
+
+
+async def until(holds: Callable[[], bool]) -> None:
+    async with asyncio.timeout(20):
+        while not holds():  # noqa: ASYNC110 (other processes send no events)
+            await asyncio.sleep(0.02)
+
+
+def sources(node: Path, count: int, *, awake: bool) -> list[Source]:
+    contents = stored(node / "original", "CREATE TABLE t AS SELECT 1 AS a").read_bytes()
+    paths = [node / f"tenant-{number}" for number in range(count)]
+    for path in paths:
+        path.write_bytes(contents)
+    return [Source(str(path), (str(path),), cached=awake) for path in paths]
+
+
+def holders() -> dict[int, list[str]]:
+    """The tenants' files that each sandbox has open, by its pid, if it has any."""
+    found: dict[int, list[str]] = {}
+    for sandbox in forked():
+        with suppress(psutil.NoSuchProcess):
+            if paths := [file.path for file in sandbox.open_files() if "tenant-" in file.path]:
+                found[sandbox.pid] = paths
+    return found
+
+
+def test_each_awake_database_keeps_a_sandbox_of_its_own(tmp_path: Path) -> None:
+    async def run() -> None:
+        awake = sources(tmp_path, processes.SURPLUS + 2, awake=True)
+        async with pool(tmp_path) as sandboxes:
+            for source in awake:
+                await read(sandboxes, source)
+            first = holders()
+            assert sorted(first.values()) == sorted([source.name] for source in awake)
+            for source in awake:
+                await read(sandboxes, source)
+            assert holders() == first
+            for source in awake:
+                sandboxes.forget(source)
+            await until(lambda: len(forked()) == processes.SPARES)
+
+    asyncio.run(run())
+
+
+def test_sandbox_is_never_reused_for_another_database(tmp_path: Path) -> None:
+    """The pool stays bounded although each hibernating database takes a new process."""
+
+    async def run() -> None:
+        async with pool(tmp_path) as sandboxes:
+            served: set[int] = set()
+            hibernating = sources(tmp_path, processes.SURPLUS + 8, awake=False)
+            for source in hibernating:
+                sandbox = await sandboxes.for_session("app", "users", source)
+                served.add(sandbox.account.process.number)
+                sandboxes.release(sandbox)
+            assert len(served) == len(hibernating)
+            await until(lambda: len(forked()) == processes.SURPLUS + processes.SPARES)
+
+    asyncio.run(run())
+
+
+def test_a_sandbox_that_has_taken_much_memory_is_not_kept(tmp_path: Path) -> None:
+    async def run() -> None:
+        (source,) = sources(tmp_path, 1, awake=True)
+        async with pool(tmp_path) as sandboxes:
+            await read(sandboxes, source)
+            assert holders()
+            await read(sandboxes, source, "SELECT length(randomblob(30000000))")
+            await until(lambda: not holders())
+
+    asyncio.run(run())
