@@ -40,8 +40,9 @@ BUSY: Final = 0.7
 """A node that uses more than this fraction of its cores has too little left for a peak."""
 SLOW: Final = 250
 """A median latency above this many milliseconds means that queries are queueing."""
-WAKE_CPU: Final = 0.7
-"""The seconds of CPU time that a wake and a hibernation take on three members together."""
+WAKE_CPU: Final = 0.9
+"""The seconds of CPU time that a wake and a hibernation take on three members together, by
+the ledger of ``python -m tests.bench lifecycle --rf 3`` on a slow machine."""
 NOTABLE: Final = 0.1
 """The plan says how to avoid wakes if they take at least this many cores of the cluster."""
 LONGEST_TIMEOUT: Final = 3600 * SECOND

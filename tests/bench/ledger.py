@@ -36,13 +36,27 @@ from runtime.rqlited.preparation import Timers
 from runtime.spawned.cluster import node_rpc
 from tests.bench import baseline, counted_node, systems
 from tests.bench.clones import name_of_clone
-from tests.bench.figures import BenchFailed, Figure
+from tests.bench.figures import BenchFailed, Figure, Objective
 from tests.bench.measured import until
 from tests.bench.traffic import GATEWAYS, Request
 from tests.launcher import APP, Node
 
 KINDS: Final = ("node", "worker", "sandbox", "relay", "rqlited")
 SYSTEM_CALLS: Final = ("syncs", "TLS handshakes", "forks")
+_LIMITS: Final = {
+    ("wake and write", "syncs"): 132,
+    ("wake and write", "TLS handshakes"): 20,
+    ("wake and write", "forks"): 4.8,
+    ("hibernation", "syncs"): 103,
+    ("hibernation", "TLS handshakes"): 7.2,
+    ("resume, write and pause", "syncs"): 7.9,
+    ("write of a busy tenant", "syncs"): 7.4,
+    ("first read of a sleeper", "forks"): 1.2,
+}
+"""Binding limits, each a fifth above the count that was reached. ``tests/simulation/test_costs.py``
+limits what the nodes count themselves."""
+_TENANTS: Final = 8
+"""Each figure is the mean of so many operations. With fewer, one periodic sync would show."""
 _BUSY: Final = 50
 """A busy tenant sends so many requests for each tenant of the other operations."""
 _IDLE_S: Final = 8.5
@@ -63,10 +77,9 @@ Meter = Callable[[], Awaitable[Totals]]
 
 @define
 class _Tenants:
-    """The operations, each of which the first ``count`` tenants go through."""
+    """The operations, each of which all tenants go through."""
 
     run: systems.TorporRun
-    count: int
     _rows: itertools.count[int] = field(init=False, factory=lambda: itertools.count(1))
 
     def operations(self) -> dict[str, Callable[[], Awaitable[int]]]:
@@ -96,13 +109,13 @@ class _Tenants:
             raise BenchFailed(f"a request of tenant {tenant} has failed with {response.failure}")
 
     async def _each(self, *, writes: bool) -> int:
-        for tenant in range(1, self.count + 1):
+        for tenant in range(1, _TENANTS + 1):
             await self._send(tenant, writes=writes)
             await trio.sleep(_APART_S)
-        return self.count
+        return _TENANTS
 
     async def _busy(self, *, writes: bool) -> int:
-        rows = [next(self._rows) if writes else 0 for _ in range(_BUSY * self.count)]
+        rows = [next(self._rows) if writes else 0 for _ in range(_BUSY * _TENANTS)]
         responses = await self.run.send_in_turn(
             [Request(0, 1, row % GATEWAYS, row) for row in rows]
         )
@@ -111,11 +124,11 @@ class _Tenants:
         return len(rows)
 
     async def _hibernate(self) -> int:
-        for tenant in range(1, self.count + 1):
+        for tenant in range(1, _TENANTS + 1):
             await node_rpc(self.run.ours.nodes[0], "sleep", app=APP, name=name_of_clone(tenant))
             await trio.sleep(_APART_S)
         await self.run.ours.asleep(_WITHIN_S)
-        return self.count
+        return _TENANTS
 
 
 async def _costs(tenants: _Tenants, meter: Meter) -> dict[str, Totals]:
@@ -216,7 +229,7 @@ async def _traced_costs(tenants: _Tenants, trace: Path) -> dict[str, Totals]:
             await strace.wait()
 
 
-async def _plain_rqlited(directory: Path, times: int) -> dict[str, float]:
+async def _plain_rqlited(directory: Path) -> dict[str, float]:
     """Return the CPU time in milliseconds of the operations that plain rqlited has too. It is never
     paused, so a lone request includes nothing of the time around it."""
     plain, _ = await baseline.baseline_create(
@@ -244,37 +257,45 @@ async def _plain_rqlited(directory: Path, times: int) -> dict[str, float]:
     }
     costs = dict.fromkeys(operations, 0.0)
     try:
-        for _, (name, (work, repetitions)) in itertools.product(range(times), operations.items()):
+        for _, (name, (work, repetitions)) in itertools.product(
+            range(_TENANTS), operations.items()
+        ):
             before = cpu_ms()
             for _ in range(repetitions):
                 await work()
-            costs[name] += (cpu_ms() - before) / repetitions / times
+            costs[name] += (cpu_ms() - before) / repetitions / _TENANTS
     finally:
         with trio.CancelScope(shield=True):
             await baseline.baseline_stop(plain)
     return costs
 
 
-async def ledger(directory: Path, times: int, console: Console) -> list[Figure]:
-    """Return a figure for each operation, as the mean of so many ``times``. Its value is the CPU
-    time of all three nodes. Raises :class:`BenchFailed`."""
+async def ledger(directory: Path, console: Console) -> list[Figure]:
+    """Return a figure for each operation, whose value is the CPU time of all three nodes, and one
+    for each count that has a limit. Raises :class:`BenchFailed`."""
     async with systems.started_torpor(
         directory / "nodes",
-        times,
+        _TENANTS,
         checkout=systems.HERE,
         prepared=directory / "prepared",
         settings=["database.hibernation_timeout=1h"],
         inside=[sys.executable, "-m", counted_node.__name__],
     ) as run:
-        tenants = _Tenants(run, times)
+        tenants = _Tenants(run)
         with console.status("ledger: CPU time"):
             await tenants.warm_up()
             costs = await _costs(tenants, partial(_cpu_and_counts, run.ours.nodes))
         with console.status("ledger: system calls"):
             calls = await _traced_costs(tenants, directory / "strace")
     with console.status("ledger: plain rqlited"):
-        plain = await _plain_rqlited(directory / "plain", times)
-    return [_figure(name, {**costs[name], **calls[name]}, plain.get(name)) for name in costs]
+        plain = await _plain_rqlited(directory / "plain")
+    figures = [_figure(name, {**costs[name], **calls[name]}, plain.get(name)) for name in costs]
+    for (operation, count), limit in _LIMITS.items():
+        objective = Objective(most=limit, binding=True)
+        figures.append(
+            Figure(f"{count}: {operation}", calls[operation][count], "", None, objective)
+        )
+    return figures
 
 
 def _figure(operation: str, cost: Totals, plain_ms: float | None) -> Figure:

@@ -97,7 +97,7 @@ async def lifecycle(directory: Path, runs: int, replicas: int, console: Console)
         with console.status("counting messages"):
             messages = await counted(ours)
     cold = await cold_reads(directory / "cold", runs, replicas, console)
-    costs = await ledger(directory / "ledger", runs, console) if replicas == GATEWAYS else []
+    costs = await ledger(directory / "ledger", console) if replicas == GATEWAYS else []
     timed = [figure for name, times in turns.items() for figure in times.figures(name)]
     return [*timed, *cold, *messages, *costs]
 

@@ -82,7 +82,7 @@ def test_R64_plan_names_the_timeout_and_the_memory_that_would_end_the_wakes(plan
     answer = plan("--queries 1/s")
     asleep = 20 - max(case["awake_replicas"] for case in answer["needs"].values())
     assert answer["advice"][2:] == [
-        "Wakes take about 0.35 cores of the whole cluster. To avoid them:",
+        "Wakes take about 0.45 cores of the whole cluster. To avoid them:",
         "  set database.hibernation_timeout to 1m,",
         "  give each node 20 slots or more (database.max_databases),",
         f"  and add {10 * asleep} MiB of memory to each.",
