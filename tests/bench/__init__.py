@@ -1,6 +1,6 @@
 """Benchmarks on real processes, each figure shown with its objective (R63).
 
 ``python -m tests.bench --help`` lists them; each has a module of its name. :mod:`figures` is their
-common output format, :mod:`measured` talks to the nodes, and :mod:`load` generates the load. The
-baseline is :mod:`tests.bench.baseline`.
+common output format, :mod:`plot` draws an overload, :mod:`measured` talks to the nodes, and
+:mod:`load` generates the load. The baseline is :mod:`tests.bench.baseline`.
 """

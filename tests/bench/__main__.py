@@ -21,7 +21,7 @@ from rich.console import Console
 from protocol.limits import REPLICA_COUNTS, WHY_REPLICA_COUNTS
 from runtime.rqlited.binary import RqlitedMissing, find_binary
 from runtime.spawned.node import NodeDidNotStart, until_interrupted
-from tests.bench import attacks, figures, tenants
+from tests.bench import attacks, figures, plot, tenants
 from tests.bench.baseline import BaselineFailed
 from tests.bench.copies import copies
 from tests.bench.failover import failover
@@ -76,6 +76,8 @@ def _run(given: Any, directory: Path) -> int:
         sys.stdout.flush()
     else:
         console.print(figures.table(found, given.beside))
+    if getattr(given, "plot", None):
+        given.plot.write_text(plot.goodput_svg(found), "utf-8")
     broken = figures.broken(found)
     for line in broken:
         console.print(f"torpor: missed: {line}", soft_wrap=True, markup=False)
@@ -176,6 +178,8 @@ def _parsed(arguments: Sequence[str] | None) -> Any:
     given: Any = parser.parse_args(arguments)
     if getattr(given, "rf", 1) not in REPLICA_COUNTS:
         parser.error(f"--rf: {WHY_REPLICA_COUNTS}")
+    if getattr(given, "plot", None) and given.case != "overload":
+        parser.error("--plot: only --case overload measures the goodput at several loads")
     return given
 
 
@@ -218,6 +222,9 @@ def _add_tenants(command: argparse.ArgumentParser) -> None:
     )
     command.add_argument(
         "--keep", type=Path, metavar="DIR", help="keep the prepared cluster here, or reuse it"
+    )
+    command.add_argument(
+        "--plot", type=Path, metavar="FILE", help="draw the goodput of an overload, as SVG"
     )
     shown = ("case", "tenants", "rate", "seconds", "warm_up", "set", "against")
     command.set_defaults(run=_tenants, shown=(*shown, "runs"), beside="against")

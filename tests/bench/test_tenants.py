@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections import Counter
+from xml.etree import ElementTree as ET
 
 import pytest
 
 from tests.bench.figures import Figure, broken
+from tests.bench.plot import goodput_svg
 from tests.bench.systems import NONE_LOST
 from tests.bench.tenants import NO_FAILURE, compared, failures, latencies, medians, phase_figures
 from tests.bench.traffic import Request, Response, recovery, zipf_schedule
@@ -44,6 +46,26 @@ def test_goodput_counts_neither_failed_nor_late_responses() -> None:
         "goodput_at_2x: 0.50, accepted is ≥ 0.8",
         "busy_reads_at_2x: 50 %, accepted is ≥ 95",
     ]
+
+
+def test_plot_puts_each_phase_at_its_load_and_goodput() -> None:
+    figures = [Figure("capacity", 10, "/s")]
+    for multiple, served in ((4, 10), (0.5, 5), (2, 20)):
+        figures += phase_figures([response(5)] * served, multiple, capacity=10, seconds=1)
+    image = ET.fromstring(goodput_svg(figures))
+
+    def pixels(style: str) -> list[tuple[int, ...]]:
+        (line,) = image.findall(f"*[@class='{style}']")
+        return [tuple(map(int, point.split(","))) for point in line.attrib["points"].split()]
+
+    # The dashed line runs from no load to four times the capacity, and so gives the scale.
+    (left, bottom), (right, top) = pixels("offered")
+    assert top < bottom
+    assert [
+        (4 * (x - left) / (right - left), 4 * (bottom - y) / (bottom - top))
+        for x, y in pixels("goodput")
+    ] == [pytest.approx(point, abs=0.02) for point in ((0.5, 0.5), (2, 2), (4, 1))]
+    assert "10 requests a second" in "".join(image.itertext())
 
 
 def test_failures_are_counted_by_type_and_have_no_latency() -> None:

@@ -40,11 +40,12 @@ LEFT_BY_TOOLS = {"node_modules", "__pycache__", "dist", "data", "demo-data"}
 _QUOTED = re.compile(r"`([^`\n]+)`")
 _PATH = re.compile(r"(?:protocol|runtime|sim|specs|tests|configs)/[\w./*-]*")
 _LINK = re.compile(r"(?<!!)\[[^\]]*\]\(([^)\s]+)\)")
-_MODULE = re.compile(r"python -m ((?:protocol|runtime|sim)(?:\.\w+)*)")
+_MODULE = re.compile(r"python -m ((?:protocol|runtime|sim|tests)(?:\.\w+)*)")
 _FAILURE_NUMBER = re.compile(r"(?<![A-Za-z0-9])F\d{1,3}(?!\w)")
 _DECISION_NUMBER = re.compile(r"[Dd]ecisions?[\s#/]+0\d{3}|\(00\d\d\)")
 _DESIGN_PAGE = re.compile(r"specs/design/(?P<page>[\w/-]+(?:\.md)?)(?:#(?P<heading>[\w-]+))?")
 _TARGET = re.compile(r"(?<![\w-])make ([a-z][a-z-]*)")
+_ARGUMENT = re.compile(r"ARGS=(tests/[\w/.]+)")
 
 
 def _files() -> Iterator[Path]:
@@ -192,6 +193,7 @@ def test_commands_that_a_page_shows_exist(page: Path) -> None:
         place = ROOT.joinpath(*module.split("."))
         if not place.with_suffix(".py").exists() and not (place / "__main__.py").exists():
             missing.append(f"python -m {module}")
+    missing += [f"ARGS={path}" for path in _ARGUMENT.findall(shell) if not (ROOT / path).exists()]
     played = set(re.findall(r"python -m sim scenario ([\w.]+)", text)) - {"your_story"}
     scenarios = ROOT / "configs" / "scenarios"
     missing += [
