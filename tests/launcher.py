@@ -448,15 +448,15 @@ def _configure_cluster(
     return nodes
 
 
-async def _form(nodes: list[Node], founded: bool) -> None:
+async def _form(nodes: list[Node], founded: bool, start: Start | None = None) -> None:
     first, *others = nodes
-    await first.start(*(() if founded else ("--found",)))
+    await first.start(*(() if founded else ("--found",)), start=start)
     introduction = joining(first)
     async with trio.open_nursery() as nursery:
         for node in others:
             peers = {"bootstrap_peers": introduction["discovery"]["bootstrap_peers"]}
             node.configure(discovery=peers, security=introduction["security"])
-            nursery.start_soon(node.start)
+            nursery.start_soon(partial(node.start, start=start))
     await formed(nodes)
 
 
@@ -525,7 +525,13 @@ def _logs_on_failure(nodes: list[Node]) -> Generator[None]:
 
 @asynccontextmanager
 async def cluster(
-    directory: Path, size: int = 3, *, founded: bool = False, replayed: bool = True, **options: Any
+    directory: Path,
+    size: int = 3,
+    *,
+    founded: bool = False,
+    replayed: bool = True,
+    start: Start | None = None,
+    **options: Any,
 ) -> AsyncGenerator[list[Node]]:
     """Start nodes, and yield them once all see each other as live and have synced.
 
@@ -537,6 +543,7 @@ async def cluster(
         size: The number of nodes. Databases get as many replicas as that allows.
         founded: ``torpor init`` has run on ``node0/data``.
         replayed: False skips :func:`check_recording`, as for nodes of another release.
+        start: Makes the first start of each node, for example from another release.
         **options: Sections of the settings of all nodes, and the following. ``each``: sections for
             each node. ``hibernation_timeout``. ``roomy``: the first node has the most free slots,
             so it is a member of every database. ``cables``: a network namespace for each node.
@@ -545,7 +552,7 @@ async def cluster(
     nodes = _configure_cluster(directory, size, **options)
     try:
         with _logs_on_failure(nodes):
-            await _form(nodes, founded)
+            await _form(nodes, founded, start)
             yield nodes
     finally:
         await _stop(nodes)

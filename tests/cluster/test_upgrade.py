@@ -1,33 +1,41 @@
-"""A rolling upgrade of real nodes, to a release that changes a message and a stored row."""
+"""Rolling upgrades of real nodes: from the code of 0.4.0 to this tree, and from this tree to a
+release that changes a message and a stored row."""
 
 from __future__ import annotations
 
 import os
 import sqlite3
+import subprocess
 import sys
-from collections.abc import Mapping, Sequence
-from contextlib import closing, suppress
+from collections.abc import AsyncGenerator, Mapping, Sequence
+from contextlib import asynccontextmanager, closing, suppress
 from pathlib import Path
+from typing import Final
 
 import pytest
 import trio
 from attrs import define, field
 
 from protocol.wire import codec
+from protocol.wire.versions import NEWEST
 from runtime import __version__
 from runtime.node.store import FILE
 from runtime.spawned.cluster import node_rpc
 from runtime.spawned.node import Start, command, sections, write_settings
 from runtime.trust.key_ring import new_key
 from tests.fork_server import fork
-from tests.formats import next_release
+from tests.formats import ROOT, next_release
 from tests.formats.next_release import PROTOCOL, RELEASE
 from tests.launcher import APP, POLL_INTERVAL, Node, cluster, event, joining
 from tests.node.command import node as run_node
 from tests.ports import free_port
+from tests.waits import until_asleep, until_leader
 from torpor import AsyncClient
 
 pytestmark = [pytest.mark.real, pytest.mark.long, pytest.mark.alone]
+
+PREVIOUS: Final = "0.4.0"
+PREVIOUS_COMMIT: Final = "47912dfef6d3cb803f638bc3440b8d6387825635"
 
 
 @define
@@ -44,6 +52,28 @@ class Load:
     def client(self, first: int) -> AsyncClient:
         urls = self.urls[first:] + self.urls[:first]
         return AsyncClient(APP, urls, self.key, timeout=90, retry_timeout=60)
+
+    @asynccontextmanager
+    async def running(self) -> AsyncGenerator[None]:
+        """Write through each node, and create databases, until the end of the block."""
+        async with self.client(0) as client:
+            await client.database("users").execute("CREATE TABLE t (n)")
+        async with trio.open_nursery() as clients:
+            clients.start_soon(self.create)
+            for number in range(3):
+                clients.start_soon(self.write, number)
+            yield
+            self.stopped = True
+
+    async def check(self) -> None:
+        """Check through each node that every write has happened exactly once."""
+        for number in range(3):
+            async with self.client(number) as client:
+                found = await client.database("users").query("SELECT n FROM t ORDER BY n")
+                assert [row[0] for row in found] == sorted(self.written)
+                for name in self.created[number::3]:
+                    found = await client.database(name).query("SELECT n FROM t")
+                    assert [row[0] for row in found] == [name]
 
     async def write(self, first: int) -> None:
         async with self.client(first) as client:
@@ -71,11 +101,36 @@ class Load:
                 await trio.sleep(POLL_INTERVAL)
 
 
+@asynccontextmanager
+async def loaded_cluster(directory: Path, start: Start) -> AsyncGenerator[tuple[list[Node], Load]]:
+    """Yield three nodes whose gateways keep their ports, and a load that does not run yet."""
+    key, digest = new_key()
+    keys = {"api_keys": [{"application": APP, "sha256": digest}]}
+    listen = [f"127.0.0.1:{free_port()}" for _ in range(3)]
+    each = [{"gateway": {"listen": address}, "security": keys} for address in listen]
+    async with cluster(
+        directory, hibernation_timeout="2s", each=each, replayed=False, start=start
+    ) as nodes:
+        yield nodes, Load([node.gateway for node in nodes], key)
+
+
+def previous_release(tree: Path) -> Path:
+    """Write the previous release into the new directory ``tree``. This needs git's history."""
+    tree.mkdir()
+    archive = ["git", "archive", PREVIOUS_COMMIT, "protocol", "runtime"]
+    subprocess.run(
+        ["tar", "-x"], input=subprocess.check_output(archive, cwd=ROOT), cwd=tree, check=True
+    )
+    return tree
+
+
 def of_tree(tree: Path) -> Start:
+    path = os.pathsep.join([str(tree), str(tree / "runtime" / "client")])
+
     async def start(
         arguments: Sequence[str], environment: Mapping[str, str], stderr: int | None
     ) -> trio.Process:
-        return await command(arguments, {**environment, "PYTHONPATH": str(tree)}, stderr)
+        return await command(arguments, {**environment, "PYTHONPATH": path}, stderr)
 
     return start
 
@@ -104,17 +159,88 @@ async def until_up(nodes: list[Node], versions: list[str]) -> None:
                 await trio.sleep(POLL_INTERVAL)
 
 
+async def until_protocol(nodes: list[Node], version: int) -> None:
+    """Wait until all gateways use this protocol version, and check that all messages were read."""
+    for node in nodes:
+        async with node.client() as http:
+            with trio.fail_after(30):
+                while (await http.get("/healthz")).json()["protocol"] != version:  # noqa: ASYNC110
+                    await trio.sleep(POLL_INTERVAL)
+        assert "undecodable" not in (await node_rpc(node, "status"))["messages"]
+
+
+async def test_previous_release_is_upgraded_with_failovers_wakes_and_a_rollback(
+    tmp_path: Path,
+) -> None:
+    starts = {PREVIOUS: of_tree(previous_release(tmp_path / PREVIOUS)), __version__: fork}
+    versions = [PREVIOUS] * 3
+    sleeper_rows: list[int] = []
+    async with loaded_cluster(tmp_path, starts[PREVIOUS]) as (nodes, load):
+
+        async def start(node: Node) -> None:
+            await node.start(start=starts[versions[nodes.index(node)]])
+            await until_up(nodes, versions)
+            code, text = await torpor(node, "node", "wait", "--timeout", "2m")
+            assert code == 0, text
+
+        async def install(number: int, version: str) -> None:
+            assert await nodes[number].stop() == 0
+            versions[number] = version
+            await start(nodes[number])
+
+        async def wake_through_each_node() -> None:
+            for number in range(3):
+                await until_asleep(nodes, "sleeper", sealed=True)
+                async with load.client(number) as client:
+                    sleeper = client.database("sleeper")
+                    found = await sleeper.query("SELECT n FROM t ORDER BY n", wake=False)
+                    assert [row[0] for row in found] == sleeper_rows
+                    row = len(sleeper_rows)
+                    await sleeper.execute("INSERT INTO t VALUES (?)", [row], idempotency_key=True)
+                    sleeper_rows.append(row)
+
+        async def kill_the_leader() -> None:
+            leader = await until_leader(nodes)
+            await leader.killed()
+            await load.goes_on(0)
+            await start(leader)
+
+        async with load.client(0) as client:
+            await client.database("sleeper").execute("CREATE TABLE t (n)")
+        async with load.running():
+            for number in range(2):
+                await install(number, __version__)
+                await wake_through_each_node()
+                await kill_the_leader()
+            code, text = await torpor(nodes[0], "upgrade", "finalize")
+            assert code == 1
+            assert f"on these nodes first: node2 ({PREVIOUS})" in text
+            # This holds only for a node that was never upgraded. After a rollback, its peers send
+            # it health reports until they have its first heartbeat.
+            assert "undecodable" not in (await node_rpc(nodes[2], "status"))["messages"]
+
+            # All nodes have run this release before they go back.
+            await install(2, __version__)
+            for version in (PREVIOUS, __version__):
+                for number in range(3):
+                    await install(number, version)
+                await wake_through_each_node()
+
+            code, text = await torpor(nodes[0], "upgrade", "finalize")
+            assert code == 0, text
+            await until_protocol(nodes, NEWEST)
+            await wake_through_each_node()
+            await kill_the_leader()
+        await load.check()
+
+
 async def test_three_nodes_are_upgraded_under_load_and_one_is_rolled_back(
     tmp_path: Path,
 ) -> None:
     upgraded = of_tree(next_release.make(tmp_path / "next"))
-    key, digest = new_key()
-    keys = {"api_keys": [{"application": APP, "sha256": digest}]}
-    listen = [f"127.0.0.1:{free_port()}" for _ in range(3)]
-    each = [{"gateway": {"listen": address}, "security": keys} for address in listen]
-    async with cluster(tmp_path, hibernation_timeout="2s", each=each, replayed=False) as nodes:
+    async with loaded_cluster(tmp_path, fork) as (nodes, load):
         first, second, _ = nodes
-        load, versions = Load([node.gateway for node in nodes], key), [__version__] * 3
+        versions = [__version__] * 3
 
         async def install(number: int, version: str) -> None:
             code, text = await torpor(nodes[number], "node", "wait", "--timeout", "2m")
@@ -129,12 +255,7 @@ async def test_three_nodes_are_upgraded_under_load_and_one_is_rolled_back(
             versions[number] = version
             await until_up(nodes, versions)
 
-        async with load.client(0) as client:
-            await client.database("users").execute("CREATE TABLE t (n)")
-        async with trio.open_nursery() as clients:
-            clients.start_soon(load.create)
-            for number in range(3):
-                clients.start_soon(load.write, number)
+        async with load.running():
             for number in range(3):
                 await install(number, RELEASE)
                 await load.goes_on(3)
@@ -157,7 +278,6 @@ async def test_three_nodes_are_upgraded_under_load_and_one_is_rolled_back(
             )
             for node in nodes:
                 await node.until(event("new message", because=RELEASE), within=60)
-            load.stopped = True
 
         code, text = await torpor(second, "start", "--config", str(second.config), "--check")
         assert (code, text.count("\n")) == (2, 1)
@@ -168,18 +288,8 @@ async def test_three_nodes_are_upgraded_under_load_and_one_is_rolled_back(
         assert (refused.returncode, refused.stderr.count("\n")) == (1, 1)
         assert f"Torpor {__version__} is too old for this cluster" in refused.stderr
         await until_up(nodes, versions)
-        for number, node in enumerate(nodes):
-            assert "undecodable" not in (await node_rpc(node, "status"))["messages"]
-            async with node.client() as http:
-                with trio.fail_after(30):
-                    while (await http.get("/healthz")).json()["protocol"] != PROTOCOL:  # noqa: ASYNC110
-                        await trio.sleep(POLL_INTERVAL)
-            async with load.client(number) as client:
-                found = await client.database("users").query("SELECT n FROM t ORDER BY n")
-                assert [row[0] for row in found] == sorted(load.written)
-                for name in load.created[number::3]:
-                    found = await client.database(name).query("SELECT n FROM t")
-                    assert [row[0] for row in found] == [name]
+        await until_protocol(nodes, PROTOCOL)
+        await load.check()
     old, new = records_by_format(first.data)
     assert old >= before + 1
     assert new >= 1

@@ -59,6 +59,9 @@ SAMPLES: Final = 120
 GROWTH: Final = 1.15
 """The most that a resource may grow from the second third of the run to the last. Each third is
 represented by its median."""
+NODE_MEMORY: Final = "node, MiB"
+NODE_MEMORY_GROWTH: Final = 1.02
+"""The same for the memory of the node's own process, which varies little with the load."""
 REACHED: Final = 3
 """How many times each limit on disk use must be reached."""
 SETTINGS: Final[Settings] = {
@@ -256,8 +259,9 @@ class Soak:
     def _check_growth(self) -> None:
         for resource, values in self._samples.items():
             first, second, last = _thirds(values)
-            self._journal.log(f"{resource}: {first:.0f}, {second:.0f}, {last:.0f}")
-            if last > GROWTH * second:
+            self._journal.log(f"{resource}: {first:.1f}, {second:.1f}, {last:.1f}")
+            growth = NODE_MEMORY_GROWTH if resource == NODE_MEMORY else GROWTH
+            if last > growth * second:
                 self._journal.fail(f"{resource} has not levelled off")
         for part, values in self._parts.items():
             first, second, last = _thirds(values)
