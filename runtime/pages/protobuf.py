@@ -2,6 +2,10 @@
 
 Only a handful of fields are used, so there is no generated code. All their numbers are below 16, so
 a tag is one byte.
+
+The ``protobuf`` library (6.33) cannot limit a message's fields: a client's 4 MiB of empty steps
+took it 108 MiB and 160 ms. It also adds 3 MiB and 25 ms to the start of each gateway worker and
+replay, and saves only 20 µs on a small batch, and 3 ms on one of 4 MB.
 """
 
 from __future__ import annotations
