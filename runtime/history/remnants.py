@@ -23,6 +23,7 @@ from typing import Final
 import msgspec
 import structlog
 import trio
+from cachetools import TTLCache
 
 from protocol.inputs import PutToSleep
 from protocol.state.replica import Replica
@@ -92,8 +93,8 @@ class Remnants(Service):
         """The replicas that have had writes since the last sweep, or were awake or in use at it.
         Waiting for the next sweep would not do, because an hourly job may have them awake each
         time."""
-        self._woken: dict[str, float] = {}
-        """When each database was last woken for a snapshot, by trio's clock."""
+        self._woken = TTLCache[str, None](math.inf, self._keep_s, trio.current_time)
+        """The databases that were recently woken for a snapshot."""
         self._oldest: dict[str, tuple[Version, float]] = {}
         """The last result of :func:`_oldest_rows` for each database, with its record's version."""
         archiver.on_segment.append(lambda history, _: self._postponed.add(history))
@@ -114,8 +115,6 @@ class Remnants(Service):
             await self._sweep(self._expire_keys, state.replicas)
             for incarnation in self._oldest.keys() - state.replicas.keys():
                 del self._oldest[incarnation]
-            recent = trio.current_time() - self._keep_s
-            self._woken = {key: time for key, time in self._woken.items() if time > recent}
             due = trio.current_time() + min(_SWEEP_S, self._keep_s / 10)
 
     async def _sweep(
@@ -154,7 +153,7 @@ class Remnants(Service):
                 complete = self._node.live().issuperset(replica.record.peers)
                 if complete and files.incarnation not in self._woken:
                     await self._wake_once(replica.record)
-                    self._woken[files.incarnation] = trio.current_time()
+                    self._woken[files.incarnation] = None
                     log.info("woken for a snapshot", incarnation=files.incarnation)
 
     def _rewrite(self, files: ReplicaFiles, generation: int, *, sealed: bool) -> None:

@@ -9,8 +9,9 @@ lower half counts. Anything older than the window of its series is rejected."""
 from __future__ import annotations
 
 import secrets
-from collections import OrderedDict
 from typing import Final
+
+from cachetools import FIFOCache
 
 from runtime.network import bounds
 
@@ -28,7 +29,7 @@ class SeenBroadcasts:
     """For each series, the highest number seen and a bitmap of those just below it."""
 
     def __init__(self) -> None:
-        self._authors: OrderedDict[bytes, OrderedDict[int, tuple[int, int]]] = OrderedDict()
+        self._authors = FIFOCache[bytes, FIFOCache[int, tuple[int, int]]](bounds.PEERS)
 
     def has(self, author: bytes, number: int) -> bool:
         series = self._authors.get(author)
@@ -39,14 +40,10 @@ class SeenBroadcasts:
     def add(self, author: bytes, number: int) -> None:
         """Record a broadcast as seen. Call this only after its signature has been checked, or a
         forger could suppress the author's real broadcasts."""
-        series = self._authors.pop(author, None) or OrderedDict[int, tuple[int, int]]()
-        highest, bits = series.pop(number >> _COUNT_BITS, (number, 0))
+        series = self._authors.get(author) or FIFOCache[int, tuple[int, int]](bounds.SERIES)
+        highest, bits = series.get(number >> _COUNT_BITS, (number, 0))
         if number > highest:
             highest, bits = number, bits << min(number - highest, bounds.REORDERED)
         bit = 1 << min(highest - number, bounds.REORDERED)
         series[number >> _COUNT_BITS] = highest, (bits | bit) & _ALL
         self._authors[author] = series
-        if len(series) > bounds.SERIES:
-            series.popitem(last=False)
-        if len(self._authors) > bounds.PEERS:
-            self._authors.popitem(last=False)

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import heapq
-from collections import OrderedDict
 from collections.abc import Hashable
 from typing import Final, Generic, TypeVar
 
 from attrs import define
+from cachetools import LRUCache
 
 Key = TypeVar("Key", bound=Hashable)
 
@@ -25,8 +25,7 @@ class Rates(Generic[Key]):
     def __init__(self, rate: float, burst: float, max_keys: int) -> None:
         self._rate: Final = rate
         self._burst: Final = burst
-        self._max_keys: Final = max_keys
-        self._buckets: OrderedDict[Key, _Bucket] = OrderedDict()
+        self._buckets = LRUCache[Key, _Bucket](max_keys)
 
     def take(self, key: Key, now: float) -> bool:
         """Take one token, if there is one."""
@@ -49,11 +48,8 @@ class Rates(Generic[Key]):
     def _at(self, key: Key, now: float) -> _Bucket:
         bucket = self._buckets.get(key)
         if bucket is None:
-            while len(self._buckets) >= self._max_keys:
-                self._buckets.popitem(last=False)
             bucket = self._buckets[key] = _Bucket(self._burst, now)
         else:
-            self._buckets.move_to_end(key)
             bucket.tokens = min(self._burst, bucket.tokens + (now - bucket.at) * self._rate)
             bucket.at = now
         return bucket

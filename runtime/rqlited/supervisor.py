@@ -5,11 +5,13 @@ returns exactly one :class:`Exit`, after its process is reaped."""
 
 from __future__ import annotations
 
+import math
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Final
 
 import trio
+from cachetools import TTLCache
 
 from protocol.inputs import FollowerState
 from runtime.machine import processes, threads
@@ -100,8 +102,8 @@ class Supervisor:
         self._maintained: dict[str, trio.Event] = {}
         """The incarnations in :meth:`while_stopped`, each with an event for the end of that."""
         self.archiver: Archiver | None = None
-        self._damaged_at: dict[str, float] = {}
-        """When each incarnation's replica was last found damaged, by trio's clock."""
+        self._damaged = TTLCache[str, None](math.inf, DAMAGE_KEPT_S, trio.current_time)
+        """The incarnations whose replicas were recently found damaged."""
         self.failed_starts = 0
         """How many processes could not be spawned, or crashed before they were ready."""
 
@@ -166,17 +168,11 @@ class Supervisor:
 
     def note_damage(self, incarnation: str) -> None:
         """Record for the status that this replica has just been found damaged."""
-        self._forget_old_damage()
-        self._damaged_at[incarnation] = trio.current_time()
+        self._damaged[incarnation] = None
 
     def recently_damaged(self) -> list[str]:
         """Return the incarnations whose replicas were found damaged within the last hour."""
-        self._forget_old_damage()
-        return [*self._damaged_at]
-
-    def _forget_old_damage(self) -> None:
-        oldest = trio.current_time() - DAMAGE_KEPT_S
-        self._damaged_at = {key: at for key, at in self._damaged_at.items() if at > oldest}
+        return [*self._damaged]
 
     async def while_stopped(self, incarnation: str, work: Callable[[], None]) -> bool:
         """Run ``work`` on a replica's files in a thread, unless they are in use. A start waits

@@ -11,6 +11,7 @@ import trio.testing
 
 from runtime.machine import processes
 from runtime.rqlited import contents
+from runtime.rqlited.supervisor import DAMAGE_KEPT_S
 from tests.rqlited.rqlited_world import NODE_ID, SPEED, world
 
 pytestmark = pytest.mark.real
@@ -165,17 +166,14 @@ async def test_R62_supervisor_reports_pids_and_resources_of_running_processes(
         await run.stop()
 
 
-async def test_damage_of_a_replica_is_forgotten_after_a_while(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_damage_of_a_replica_is_forgotten_after_a_while(tmp_path: Path) -> None:
     async with world(tmp_path) as here:
         run = await here.start()
         running = here.supervisor.run_of(run.spec.incarnation)
         assert running is not None
         running.end_damaged("crashed", "a page has a wrong checksum")
         await run.until_ended()
+        here.supervisor._damaged.expire(trio.current_time() + DAMAGE_KEPT_S / 2)
         assert here.supervisor.recently_damaged() == [run.spec.incarnation]
-        with monkeypatch.context() as patch:
-            patch.setattr("runtime.rqlited.supervisor.DAMAGE_KEPT_S", 0)
-            assert here.supervisor.recently_damaged() == []
-        assert here.supervisor.recently_damaged() == [], "it was hidden, but not deleted"
+        here.supervisor._damaged.expire(trio.current_time() + DAMAGE_KEPT_S)
+        assert here.supervisor.recently_damaged() == []

@@ -16,12 +16,12 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from typing import Final
 
+from cachetools import FIFOCache
 from msgspec.structs import replace
 
 from protocol.ids import DatabaseName, InvalidName
@@ -69,11 +69,11 @@ class Callers:
             self._ring.put([local_key(config.local_key, "", "operator")])
         self.tokens = Tokens(config.issuers, wall, config.token_keys)
         self._describe = describe
-        self._generations = OrderedDict[str, int | None]()
+        self._generations = FIFOCache[str, int | None](GENERATIONS)
         """The token generation of each incarnation, or None for one that was dropped."""
-        self._known: dict[str, Caller] = {}
+        self._known = FIFOCache[str, Caller](REMEMBERED)
         """The callers of recent credentials. Every frame that could change one replaces this by an
-        empty dictionary."""
+        empty cache."""
         self._synced = asyncio.Event()
         self._wall = wall
         self._keys_arrived = asyncio.Event()
@@ -83,14 +83,14 @@ class Callers:
         """Use the new token keys after a rotation of the cluster secret, and resume the requests
         that wait for them."""
         self.tokens.use(keys)
-        self._known = {}
+        self._known = FIFOCache[str, Caller](REMEMBERED)
         self._rotated.set()
         self._rotated = asyncio.Event()
 
     def learn(self, frame: Keys) -> None:
         """Apply API keys of the directory from the node."""
         self._ring.put(frame.keys)
-        self._known = {}
+        self._known = FIFOCache[str, Caller](REMEMBERED)
         self._synced.set() if frame.complete else self._synced.clear()
         if not frame.keys or frame.complete:
             self._keys_arrived.set()
@@ -99,12 +99,11 @@ class Callers:
         """Cache a token generation. Call it in the order of the frames, so that a response never
         overwrites a later revocation."""
         generation = frame.token_generation if frame.phase else None
-        if self._generations.pop(frame.incarnation, generation) != generation:
-            self._known = {}
+        has_changed = self._generations.pop(frame.incarnation, generation) != generation
+        # A full cache evicts a database, whose revocation would then go unnoticed.
+        if has_changed or len(self._generations) == GENERATIONS:
+            self._known = FIFOCache[str, Caller](REMEMBERED)
         self._generations[frame.incarnation] = generation
-        if len(self._generations) > GENERATIONS:
-            self._generations.popitem(last=False)
-            self._known = {}  # a revocation of that database would go unnoticed
 
     async def complete(self) -> bool:
         """Whether the node has finished syncing (P61). Waits for its first report."""
@@ -128,8 +127,6 @@ class Callers:
             credential = digest_of(f"credential {text}")[:24]
             caller = await self._authenticated(text)
             caller = self.checked(replace(caller, credential=credential))
-            if len(known) >= REMEMBERED:
-                known.clear()
             known[text] = caller
         caller.check()
         return replace(caller, app=_acted_for(app)) if caller.operator else caller

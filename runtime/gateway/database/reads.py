@@ -16,6 +16,7 @@ import os
 from collections import deque
 from typing import Final
 
+from cachetools import FIFOCache
 from msgspec import Struct
 
 from runtime.gateway.pool.sandboxes import Sandboxes, Source, restrict
@@ -52,7 +53,7 @@ class Reads:
         self._draining: set[asyncio.Task[None]] = set()
         self._size = GROUP
         """The most reads in the next group. It follows how many a sandbox has had time for."""
-        self._slow: set[int] = set()
+        self._slow = FIFOCache[int, None](_SLOW_TEXTS)
         """Hashes of the texts that were not quick the last time. They join no group."""
 
     async def run(self, call: Call, request: Request, batches: int = 0) -> Reply:
@@ -80,11 +81,9 @@ class Reads:
         """Note whether the last request of a reply was slow. No request begins in a group that has
         taken half of :data:`QUICK_S`, so the last one has taken the rest."""
         if reply.cpu_s >= QUICK_S:
-            if len(self._slow) >= _SLOW_TEXTS:
-                self._slow.clear()
-            self._slow.add(last.texts())
+            self._slow[last.texts()] = None
         elif self._slow:
-            self._slow.discard(last.texts())
+            self._slow.pop(last.texts(), None)
 
     async def _drain(self) -> None:
         try:

@@ -27,6 +27,7 @@ from typing import Any, Final, Literal, TypeVar
 
 import msgspec
 from attrs import define, evolve, frozen
+from cachetools import FIFOCache
 
 from protocol.workers import Hop, LeaderSuspected
 from runtime.channel.frames import Gate, ReplicaDamaged
@@ -153,7 +154,7 @@ class Router:
         self._gates, self._storage = services.gates, services.storage
         self._locals: dict[str, Local] = {}
         """The databases that are awake on this node, by incarnation."""
-        self._servers: dict[tuple[str, str], _Server] = {}
+        self._servers = FIFOCache[tuple[str, str], _Server](ROUTES)
         self._degraded: frozenset[str] = frozenset()
         self._leaving = False
         self._send = send
@@ -201,11 +202,9 @@ class Router:
             self._forwarding.abandon_at(degraded - self._degraded)
             self._degraded = degraded
             self._routes.clear()
-            self._servers = {
-                key: server
-                for key, server in self._servers.items()
-                if server.hop is None or server.hop.peer not in degraded
-            }
+            for key, server in [*self._servers.items()]:
+                if server.hop is not None and server.hop.peer in degraded:
+                    del self._servers[key]
 
     def forget(self, incarnation: str) -> None:
         """Discard all state for a database that hibernates or was dropped."""
@@ -382,8 +381,6 @@ class Router:
                 incarnation = NO_REPLICA if permit is None else permit.incarnation
             hop, result = await self._forwarding.send(members, call, attempt.work, incarnation)
         if remember:
-            if len(self._servers) >= ROUTES:
-                self._servers.clear()
             server = _Server(hop, role, self._clock() + _CACHED_S[role])
             self._servers[call.caller.app, attempt.work.database] = server
         return result

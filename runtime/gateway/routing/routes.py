@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from cachetools import FIFOCache
+
 from protocol.workers import Hop
 
 ROUTE_S: Final = 5.0
@@ -19,16 +21,11 @@ class Routes:
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
-        self._known: dict[tuple[str, str], tuple[float, tuple[Hop, ...]]] = {}
+        self._known = FIFOCache[tuple[str, str], tuple[float, tuple[Hop, ...]]](ROUTES)
 
     def learn(self, app: str, name: str, hops: tuple[Hop, ...]) -> None:
         """Remember a route that the node has reported."""
-        key = (app, name)
-        # Remove the old entry first, so that the dictionary stays ordered by age.
-        self._known.pop(key, None)
-        if len(self._known) >= ROUTES:
-            del self._known[next(iter(self._known))]
-        self._known[key] = (self._clock() + ROUTE_S, hops)
+        self._known[app, name] = (self._clock() + ROUTE_S, hops)
 
     def get(self, app: str, name: str) -> tuple[Hop, ...]:
         """Return the database's gateways, the best first. The result is empty if no route is

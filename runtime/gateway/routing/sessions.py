@@ -16,12 +16,12 @@ from __future__ import annotations
 import asyncio
 import re
 import zlib
-from collections import OrderedDict
 from collections.abc import Awaitable
 from typing import Final
 
 import msgspec
 from attrs import define, evolve, field, frozen
+from cachetools import FIFOCache
 
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.database.gates import Permit
@@ -186,7 +186,7 @@ class Sessions:
         self._router, self._siblings = router, siblings
         self._worker_id = randomness.name()
         self._open: dict[Token, Session] = {}
-        self._ended = OrderedDict[Token, Session]()
+        self._ended = FIFOCache[Token, Session](_ENDED)
         self._clock = asyncio.get_running_loop().time
 
     async def execute(self, call: Call, request: Request) -> Outcome:
@@ -231,8 +231,6 @@ class Sessions:
         self._services.gates.leave(session.permit)
         self._ended[session.token] = self._open.pop(session.token)
         self._answered(session, session.answer)
-        if len(self._ended) > _ENDED:
-            self._ended.popitem(last=False)
 
     def _answered(self, session: Session, answer: Outcome | ApiError | None) -> None:
         """Keep the answer to the session's last step, in case the client repeats that step. An

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections import OrderedDict
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final, TypeVar
 
 import trio
+from cachetools import FIFOCache
 
 from runtime.history.bucket.objects import Missing
 from runtime.history.bucket.prefix import Listing, Prefix
@@ -36,7 +36,7 @@ class BucketSource:
 
     def __init__(self, prefix: Prefix) -> None:
         self.prefix = prefix
-        self._listings = OrderedDict[str, Listing]()
+        self._listings = FIFOCache[str, Listing](_LISTINGS)
 
     async def segments(self, history: str) -> list[Segment]:
         return [*await self._list(history)]
@@ -50,7 +50,4 @@ class BucketSource:
     async def _list(self, history: str) -> Listing:
         # An object that was unreadable may be the only copy, and an operator may have repaired it.
         found = self._listings[history] = await thread(self.prefix.listing, history, True)
-        self._listings.move_to_end(history)
-        while len(self._listings) > _LISTINGS:
-            self._listings.popitem(last=False)
         return found

@@ -380,6 +380,26 @@ def test_R36_remembered_caller_ends_with_its_expiry_or_revocation() -> None:
     assert "signed neither" in rejection(issued, lambda: made.rotated((TokenKey("", bytes(32)),)))
 
 
+def test_R36_remembered_caller_is_checked_again_when_its_token_generation_is_evicted(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("runtime.gateway.callers.authentication.GENERATIONS", 1)
+    database = Described(None, "incarnation", "active", 0)
+    revoked = evolve(database, token_generation=1)
+
+    async def describe(*_request: Any) -> Described:
+        made.described(revoked)
+        return revoked
+
+    made = Callers(WorkerConfig({}, token_keys=(TokenKey("", SECRET),)), Clock(), describe)
+    made.learn(Keys(None, (), complete=True))
+    made.described(database)
+    issued, _ = made.tokens.issue("shop", "users", database, "read", None)
+    assert of(made, issued).app == "shop"
+    made.described(Described(None, "another", "active", 0))
+    assert "revoked" in problem(lambda: of(made, issued))
+
+
 def test_R36_token_is_not_cached_if_its_signing_key_is_replaced_during_its_check() -> None:
     database = Described(None, "incarnation", "active", 0)
 
