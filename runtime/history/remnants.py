@@ -195,6 +195,8 @@ class Remnants(Service):
         record = replica.record
         if record.phase == "quarantined" or not self._node.coordinates(record.peers):
             return
+        if replica.process.state == "starting":
+            return  # rqlited is rebuilding the file from its snapshot, so it would look damaged.
         hibernates = record.phase == "hibernating"
         version, oldest = self._oldest.get(record.incarnation, (None, math.inf))
         if version != record.version or not hibernates:

@@ -7,6 +7,8 @@ import os
 import sqlite3
 import subprocess
 import sys
+import sysconfig
+import venv
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import asynccontextmanager, closing, suppress
 from pathlib import Path
@@ -20,6 +22,7 @@ from protocol.wire import codec
 from protocol.wire.versions import NEWEST
 from runtime import __version__
 from runtime.node.store import FILE
+from runtime.rqlited.binary import find_binary
 from runtime.spawned.cluster import node_rpc
 from runtime.spawned.node import Start, command, sections, write_settings
 from runtime.trust.key_ring import new_key
@@ -114,23 +117,36 @@ async def loaded_cluster(directory: Path, start: Start) -> AsyncGenerator[tuple[
         yield nodes, Load([node.gateway for node in nodes], key)
 
 
-def previous_release(tree: Path) -> Path:
-    """Write the previous release into the new directory ``tree``. This needs git's history."""
-    tree.mkdir()
+def previous_release(directory: Path) -> Start:
+    """Install the previous release from git's history into this new directory. It gets its own
+    virtual environment with our libraries, because a node's relay ignores ``PYTHONPATH``."""
+    venv.create(directory, symlinks=True)
     archive = ["git", "archive", PREVIOUS_COMMIT, "protocol", "runtime"]
-    subprocess.run(
-        ["tar", "-x"], input=subprocess.check_output(archive, cwd=ROOT), cwd=tree, check=True
-    )
-    return tree
-
-
-def of_tree(tree: Path) -> Start:
-    path = os.pathsep.join([str(tree), str(tree / "runtime" / "client")])
+    files = subprocess.check_output(archive, cwd=ROOT)
+    subprocess.run(["tar", "-x"], input=files, cwd=directory, check=True)
+    (packages,) = directory.glob("lib/python*/site-packages")
+    paths = [directory, directory / "runtime" / "client", sysconfig.get_path("purelib")]
+    (packages / "release.pth").write_text("".join(f"{path}\n" for path in paths))
 
     async def start(
         arguments: Sequence[str], environment: Mapping[str, str], stderr: int | None
     ) -> trio.Process:
-        return await command(arguments, {**environment, "PYTHONPATH": path}, stderr)
+        return await trio.lowlevel.open_process(
+            [directory / "bin" / "python", "-P", "-m", "runtime.node", *arguments],
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=stderr,
+            env={**environment, "PYTHONPATH": "", "TORPOR_RQLITED": str(find_binary().path)},
+        )
+
+    return start
+
+
+def of_tree(tree: Path) -> Start:
+    async def start(
+        arguments: Sequence[str], environment: Mapping[str, str], stderr: int | None
+    ) -> trio.Process:
+        return await command(arguments, {**environment, "PYTHONPATH": str(tree)}, stderr)
 
     return start
 
@@ -172,7 +188,7 @@ async def until_protocol(nodes: list[Node], version: int) -> None:
 async def test_previous_release_is_upgraded_with_failovers_wakes_and_a_rollback(
     tmp_path: Path,
 ) -> None:
-    starts = {PREVIOUS: of_tree(previous_release(tmp_path / PREVIOUS)), __version__: fork}
+    starts = {PREVIOUS: previous_release(tmp_path / PREVIOUS), __version__: fork}
     versions = [PREVIOUS] * 3
     sleeper_rows: list[int] = []
     async with loaded_cluster(tmp_path, starts[PREVIOUS]) as (nodes, load):

@@ -132,9 +132,11 @@ async def test_monitors_and_probes_do_not_resume_a_paused_leader(
         assert leader.paused
         assert three.is_stopped()
 
-        # A hibernation needs the index of the strong read too.
+        # A hibernation needs the index of the strong read too, which no comparison has shown.
+        assert await leader.applied_index(WITHIN) == written + 1
+        await leader.http.strong_read(WITHIN)
         supervisor.keep_quiet(leader.spec.incarnation, quiet=True)
-        assert (await leader.probe(strong=False, within=WITHIN)).applied_index == written + 1
+        assert (await leader.probe(strong=False, within=WITHIN)).applied_index == written + 2
 
         # A log that has grown long before a pause still gets its snapshot.
         monkeypatch.setattr(logs, "LONG_ENTRIES", 2)

@@ -2,21 +2,26 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
+import sqlite3
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
 import pytest
+import trio
 
+from runtime.history import remnants
 from runtime.history.bucket.restore_test import SCRATCH
 from runtime.history.bucket.service import DIRECTORY
 from runtime.machine.directories import matching
 from runtime.spawned.cluster import node_rpc
+from runtime.spawned.node import children
 from tests.cli.command import torpor
 from tests.clocks import DAY, WallClocks, wall_clocks
+from tests.cluster.actions import holdable, starts_held
 from tests.history.bucket.backups import ROWS, eventually, fill, settings, sleep, until_backed_up
 from tests.launcher import Node, cluster, event, single_node
-from tests.waits import until_asleep
+from tests.waits import until, until_asleep
 
 pytestmark = pytest.mark.real
 
@@ -77,6 +82,26 @@ async def test_a_deleted_row_leaves_the_replicas_of_a_hibernating_database(
                 assert await first.rows(name, ROWS) == [{"n": 1}, {"n": 2}]
             assert len((await changes(first, after=cursor))["batches"]) == 1
             await until_backed_up(tmp_path, directory, users=[1, 2], plain=[1, 2])
+
+
+async def test_the_file_of_a_starting_replica_is_not_reported_as_damaged(tmp_path: Path) -> None:
+    rqlite = holdable(tmp_path)
+    async with single_node(tmp_path / "node", rqlite=rqlite, history={"keep": "1s"}) as node:
+        await fill(node, "users", 1)
+        await sleep([node], "users")
+        (file,) = matching(node.data, f"{node.app}_users/*/rqlite/db.sqlite")
+        async with trio.open_nursery() as nursery:
+            with starts_held(node):
+                nursery.start_soon(node.post, "query", "users", ROWS)
+                await trio.to_thread.run_sync(until, lambda: children(node.pid, rqlite["binary"]))
+                # rqlited begins with an empty file, into which it then restores its snapshot.
+                file.unlink()
+                with closing(sqlite3.connect(file)) as empty:
+                    empty.execute("PRAGMA journal_mode = WAL")
+                # A sweep logs nothing for which the test could wait.
+                await trio.sleep(remnants._POLL_S + 1)
+        assert await node.rows("users", ROWS) == [{"n": 1}]
+        assert node.count(event("old rows not removed")) == 0
 
 
 async def test_a_skipped_restore_test_shows_in_the_status_until_it_is_made(
