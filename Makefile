@@ -41,7 +41,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help install dev rqlited disk-tools test-tools django-tests run test check test-slow newest-python test-newest test-oldest test-real long lint types format pages client docs console-libraries screenshot fuzz fuzz-parsers mutants seeds lives chaos power sick storm soak bench lock dist clean distclean
+.PHONY: help install dev rqlited disk-tools test-tools django-tests run test check test-slow newest-python test-newest test-oldest test-real long lint lint-pages lint-code types format pages client docs console-libraries screenshot fuzz fuzz-parsers mutants seeds lives chaos power sick storm soak bench lock dist clean distclean
 
 help: ## This list
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1\t/p' $(firstword $(MAKEFILE_LIST)) | expand -t 18
@@ -58,13 +58,14 @@ test: dev lint ## Lint, the quick tests, and smoke tests on three real nodes (a 
 
 # -------------------------------------------------------------------------------------------------- what developers do
 
-# pytest exits with 5 if the folders have no test of a tier.
-check: dev lint ## Lint, and the tests of the folders that have changed on this branch (BASE=main)
-	@set -e; tests=$$($(PY) configs/tools/changed_tests.py $(BASE)); \
-	if [ -z "$$tests" ]; then echo "torpor: no tests to run for the changes since $(BASE)"; exit; fi; \
-	echo "torpor: checking" $$tests; \
-	$(COMPUTE) --tier quick --tier slow $$tests $(ARGS) || [ $$? = 5 ]; \
-	$(REAL) --tier smoke --tier real -m "not tools" $$tests $(ARGS) || [ $$? = 5 ]
+# Runs the chosen tests of the kind $(1) with the command $(2). pytest exits with 5 if they have no test of its tiers.
+CHECK = set -e; tests=$$($(PY) configs/tools/changed_tests.py $(BASE) $(1)); \
+	if [ -z "$$tests" ]; then echo "torpor: no $(1) tests to run for the changes since $(BASE)"; exit; fi; \
+	$(2) $$tests $(ARGS) || [ $$? = 5 ]
+
+check: dev lint ## Lint, and the tests that import what has changed on this branch (BASE=main)
+	@$(call CHECK,compute,$(COMPUTE) --tier quick --tier slow)
+	@$(call CHECK,real,$(REAL) --tier smoke --tier real -m "not tools")
 
 test-slow: dev ## The other tests that only compute: scenarios, ablations, the explorer
 	$(COMPUTE) --tier slow $(ARGS)
@@ -96,9 +97,15 @@ long: dev test-tools django-tests ## What is too long for CI: more seeds, crash 
 	$(MAKE) chaos
 
 lint: $(VENV)/.dev ## Check style, terms, import rules, and that generated pages are up to date
+	@$(MAKE) --no-print-directory --jobs 2 --output-sync lint-pages lint-code
+
+# These two take about equally long.
+lint-pages:
+	$(MDFORMAT) --check $(PAGES)
+
+lint-code:
 	$(PY) -m ruff check
 	$(PY) -m ruff format --check --quiet
-	$(MDFORMAT) --check $(PAGES)
 	$(PY) -c "from importlinter.cli import lint_imports_command; lint_imports_command()" --no-cache
 	$(PY) -m protocol.report.describe --check
 	$(PY) -m runtime.settings --markdown --check

@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[2]
 SCRIPT = "configs/tools/changed_tests.py"
 CONFTEST = """
@@ -20,6 +22,35 @@ def pytest_collection_modifyitems(config, items):
     items[:] = [item for item in items if item.name.removeprefix("test_") in config.option.tier]
 """
 """In the small repository, the name of a test is its tier."""
+
+FAILS = "def test_quick(): assert False\n"
+MODULES = {
+    "protocol/__init__.py": "",
+    "sim/__init__.py": "",
+    "specs/commands.py": "",
+    "runtime/__init__.py": "",
+    "runtime/client/torpor/__init__.py": "",
+    "runtime/client/torpor/blocking.py": "",
+    "runtime/gateway/__init__.py": "",
+    "runtime/gateway/api.py": 'import runtime.requests.calls\nSANDBOX = "runtime.sandbox.runner"',
+    "runtime/node/__init__.py": "",
+    "runtime/node/__main__.py": "",
+    "runtime/requests/__init__.py": "",
+    "runtime/requests/calls.py": "",
+    "runtime/sandbox/__init__.py": "",
+    "runtime/sandbox/runner.py": "",
+    "runtime/sql/lexer.py": "# the lexer",
+    "tests/launcher.py": 'NODE = "runtime.node"',
+    "tests/test_smoke.py": "",
+    "tests/cluster/test_faults.py": "import tests.launcher",
+    "tests/docs/test_pages.py": f'COMMAND = "runtime.node"\n{FAILS}',
+    "tests/gateway/test_api.py": "import tests.gateway.world",
+    "tests/gateway/world.py": "import runtime.gateway.api",
+    "tests/sim/test_corpus.py": FAILS,
+    "tests/simulation/test_lives.py": "import runtime.gateway.api",
+    "tests/sql/conftest.py": "def client():\n    import torpor.blocking",
+    "tests/sql/test_sql.py": FAILS,
+}
 
 
 def git(*arguments: str) -> None:
@@ -37,8 +68,10 @@ def commit() -> None:
     git("commit", "--quiet", "--no-gpg-sign", "--message=A change")
 
 
-def chosen() -> list[str]:
-    return subprocess.check_output([sys.executable, SCRIPT, "main"], text=True).split()
+def chosen(kind: str) -> str:
+    """Return the chosen paths below ``tests/``, with a space between them."""
+    paths = subprocess.check_output([sys.executable, SCRIPT, "main", kind], text=True).split()
+    return " ".join(path.removeprefix("tests/") for path in paths)
 
 
 def make_check(*variables: str) -> subprocess.CompletedProcess[str]:
@@ -64,10 +97,8 @@ def make_check(*variables: str) -> subprocess.CompletedProcess[str]:
 @pytest.fixture(autouse=True)
 def repository(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    for folder in ("docs", "gateway", "protocol", "sim", "sql"):
-        write(f"tests/{folder}/test_{folder}.py", "def test_quick(): assert False\n")
-    write("tests/test_smoke.py", "")
-    write("runtime/sql/lexer.py", "# the lexer\n")
+    for name, text in MODULES.items():
+        write(name, text)
     write("conftest.py", CONFTEST)
     write(SCRIPT, (ROOT / SCRIPT).read_text())
     shutil.copy(ROOT / "Makefile", tmp_path)
@@ -76,40 +107,69 @@ def repository(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize(
-    ("file", "expected"),
+    ("file", "compute", "real"),
     [
-        ("runtime/sql/lexer.py", ["tests/sql"]),
-        ("runtime/gateway/edge/new.py", ["tests/gateway"]),
-        ("runtime/trust/credentials.py", ["tests/gateway"]),
-        ("runtime/untested/new.py", ["tests/test_smoke.py"]),
-        ("protocol/drop/guards.py", ["tests/protocol", "tests/sim"]),
-        ("configs/scenarios/drop/new.yaml", ["tests/sim"]),
-        ("tests/protocol/solo.py", ["tests/protocol"]),
-        ("tests/test_new.py", ["tests/test_new.py"]),
-        ("README.md", ["tests/docs"]),
+        pytest.param(
+            "runtime/requests/calls.py",
+            "gateway/test_api.py simulation/test_lives.py test_smoke.py",
+            "gateway test_smoke.py",
+            id="only direct importers count for real tests",
+        ),
+        pytest.param(
+            "runtime/sandbox/runner.py",
+            "gateway/test_api.py simulation/test_lives.py sql test_smoke.py",
+            "gateway sql test_smoke.py",
+            id="the program of a subprocess counts as imported",
+        ),
+        pytest.param(
+            "runtime/node/__main__.py",
+            "docs/test_pages.py test_smoke.py",
+            "docs/test_pages.py test_smoke.py",
+            id="so does a package that is run, except by the launcher",
+        ),
+        pytest.param(
+            "runtime/client/torpor/blocking.py",
+            "sql test_smoke.py",
+            "sql test_smoke.py",
+            id="a conftest stands for its folder",
+        ),
+        pytest.param(
+            "tests/launcher.py",
+            "cluster/test_faults.py test_smoke.py",
+            "cluster/test_faults.py test_smoke.py",
+            id="a helper has importers too",
+        ),
+        ("runtime/gateway/new.py", "gateway test_smoke.py", "gateway test_smoke.py"),
+        ("configs/scenarios/drop/new.yaml", "sim test_smoke.py", "sim test_smoke.py"),
+        ("tests/sql/test_new.py", "sql/test_new.py test_smoke.py", "sql/test_new.py test_smoke.py"),
+        ("configs/lock/run.txt", "test_smoke.py", "test_smoke.py"),
+        ("README.md", "docs", "docs"),
     ],
 )
-def test_a_changed_file_chooses_the_tests_of_its_folder(file: str, expected: list[str]) -> None:
+def test_a_changed_file_chooses_its_folder_and_its_importers(
+    file: str, compute: str, real: str
+) -> None:
     write(file)
-    assert chosen() == expected
+    assert (chosen("compute"), chosen("real")) == (compute, real)
 
 
 def test_the_commits_of_the_branch_count_and_later_ones_of_the_base_do_not() -> None:
-    write("protocol/node.py")
+    write("sim/world.py")
     commit()
     git("switch", "--quiet", "--create", "feature", "HEAD~")
-    Path("runtime/sql").rename("runtime/gateway")
+    Path("runtime/sql/lexer.py").rename("runtime/gateway/lexer.py")
     shutil.rmtree("tests/docs")
     commit()
-    assert chosen() == ["tests/gateway", "tests/sql"]
+    assert chosen("compute") == "gateway sql test_smoke.py"
 
 
 def test_check_runs_no_test_if_nothing_has_changed() -> None:
     done = make_check()
-    assert (done.returncode, done.stdout) == (
-        0,
-        "torpor: no tests to run for the changes since main\n",
-    )
+    assert done.returncode == 0
+    assert done.stdout.splitlines() == [
+        "torpor: no compute tests to run for the changes since main",
+        "torpor: no real tests to run for the changes since main",
+    ]
 
 
 def test_check_fails_for_an_unknown_base() -> None:
@@ -118,7 +178,6 @@ def test_check_fails_for_an_unknown_base() -> None:
     assert "cannot compare with mian" in done.stderr
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("tier", "passes"), [("quick", True), ("slow", False), ("real", False)])
 def test_check_has_the_outcome_of_the_chosen_tests(tier: str, passes: bool) -> None:
     write("tests/sql/test_sql.py", f"def test_{tier}(): assert {passes}\n")
