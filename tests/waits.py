@@ -1,4 +1,4 @@
-"""Waits for states of real nodes. A test waits for a state, never for a time.
+"""Waits for states of real nodes, so that no test has to guess how long they take.
 
 These functions poll what an operator could see. A node's log would not do: it shows what the node
 does about other nodes, and not all that it learns of them."""

@@ -14,14 +14,14 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-import trio
 from prompt_toolkit.application import create_app_session
 from prompt_toolkit.document import Document
 from prompt_toolkit.input import create_pipe_input
 from prompt_toolkit.output import DummyOutput
 
 from tests.fork_server import run_command
-from tests.launcher import APP, ELSE, Node, single_node
+from tests.launcher import ELSE, Node
+from tests.shared_cluster import Shared
 from torpor import Client, dbapi
 from torpor.cli import results, terminal
 from torpor.cli.remote import Gateways
@@ -115,9 +115,13 @@ def test_shell_completes_table_names_keywords_and_dot_commands() -> None:
 def at_a_terminal(node: Node, typed: str, tmp_path: Path) -> Iterator[str]:
     """Type this text into the shell at a terminal, and return what the shell shows."""
     out = io.StringIO()
-    where = Target(APP, "notes", Gateways((node.gateway,), node.key))
+    where = Target(node.app, "notes", Gateways((node.gateway,), node.key))
     connection = dbapi.connect(
-        app=APP, database="notes", key=node.key, peers=[where.gateways.urls[0]], autocommit=True
+        app=node.app,
+        database="notes",
+        key=node.key,
+        peers=[where.gateways.urls[0]],
+        autocommit=True,
     )
     with closing(connection), where.client() as client, create_pipe_input() as keys:
         keys.send_text(typed)
@@ -172,26 +176,29 @@ def _scripts(node: Node, tmp_path: Path) -> None:
         "CREATE TABLE t (a INTEGER, b BLOB);\nINSERT INTO t VALUES (1, x'00ff');\nSELECT * "
         "FROM t;\n"
     )
-    assert torpor(node, "sql", f"{APP}/scripts", stdin=script) == (0, "a,b\n1,AP8=\n", "")
+    assert torpor(node, "sql", f"{node.app}/scripts", stdin=script) == (0, "a,b\n1,AP8=\n", "")
     code, out, err = torpor(
-        node, "sql", f"{APP}/scripts", stdin="SELECT 1 AS x; SELEC; SELECT 2 AS y;"
+        node, "sql", f"{node.app}/scripts", stdin="SELECT 1 AS x; SELEC; SELECT 2 AS y;"
     )
     assert (code, out) == (1, "x\n1\n")
     assert err.startswith("Error: sql-error")
     assert err.count("\n") == 1
     two = ("-c", "SELECT a FROM t", "-c", ".tables", "--mode", "json")
-    assert torpor(node, "sql", f"{APP}/scripts", *two) == (0, '[{"a": 1}]\nt\n', "")
+    assert torpor(node, "sql", f"{node.app}/scripts", *two) == (0, '[{"a": 1}]\nt\n', "")
     for wrong, text in {"": "no key", "torpor_nonsense": "unauthorized"}.items():
         select = ("--url", node.gateway, "-c", "SELECT 1")
-        code, out, err = torpor(node, "sql", f"{APP}/scripts", *select, key=wrong)
+        code, out, err = torpor(node, "sql", f"{node.app}/scripts", *select, key=wrong)
         assert (code, out) == (2, "")
         assert text in err
     assert torpor(node, "sql", "scripts", "-c", "SELECT 1")[0] == 2
-    assert torpor(node, "sql", f"{APP}/x", "--url", "http://127.0.0.1:1", "-c", "SELECT 1")[0] == 2
+    assert (
+        torpor(node, "sql", f"{node.app}/x", "--url", "http://127.0.0.1:1", "-c", "SELECT 1")[0]
+        == 2
+    )
     key_file = tmp_path / "key"
     key_file.write_text(node.key + "\n")
     key_file.chmod(0o644)
-    found = ("sql", f"{APP}/scripts", "--key-file", str(key_file), "-c", "SELECT 1 AS x")
+    found = ("sql", f"{node.app}/scripts", "--key-file", str(key_file), "-c", "SELECT 1 AS x")
     code, _, err = torpor(node, *found, key="")
     assert (code, "may be read by others" in err) == (2, True)
     key_file.chmod(0o600)
@@ -209,7 +216,7 @@ def _a_session(node: Node, tmp_path: Path) -> None:
         SELECT p, x FROM c, scratch;
         .tables
     """
-    name = f"{APP}/session"
+    name = f"{node.app}/session"
     assert torpor(node, "sql", name, stdin=script) == (0, "p,x\n7,2.0\nc\np\nscratch\n", "")
     code, _, err = torpor(node, "sql", name, stdin="BEGIN; DELETE FROM c;")
     assert (code, "without COMMIT" in err) == (1, True)
@@ -238,8 +245,8 @@ def _a_large_dump(node: Node, tmp_path: Path) -> None:
         odd = ["it's);\n", None, b"\0", -1.5e-3]
         source.executemany("INSERT INTO t(a) VALUES (?)", [[odd[n % 4]] for n in range(40_000)])
         dump = "\n".join(source.iterdump())
-    assert torpor(node, "sql", f"{APP}/dumped", stdin=dump) == (0, "", "")
-    assert torpor(node, "export", f"{APP}/dumped", str(file))[0] == 0
+    assert torpor(node, "sql", f"{node.app}/dumped", stdin=dump) == (0, "", "")
+    assert torpor(node, "export", f"{node.app}/dumped", str(file))[0] == 0
     with closing(sqlite3.connect(file)) as copy:
         assert [a for (a,) in copy.execute("SELECT a FROM t ORDER BY id")] == odd * 10_000
 
@@ -247,23 +254,23 @@ def _a_large_dump(node: Node, tmp_path: Path) -> None:
 def _out_and_in(node: Node, tmp_path: Path) -> None:
     file = tmp_path / "out.sqlite"
     filled = "CREATE TABLE t (a); INSERT INTO t VALUES (1), (2);"
-    assert torpor(node, "sql", f"{APP}/source", stdin=filled)[0] == 0
-    code, out, _ = torpor(node, "export", f"{APP}/source", str(file))
+    assert torpor(node, "sql", f"{node.app}/source", stdin=filled)[0] == 0
+    code, out, _ = torpor(node, "export", f"{node.app}/source", str(file))
     assert (code, out) == (0, f"{file}: {file.stat().st_size} bytes\n")
     with closing(sqlite3.connect(file)) as database:
         assert database.execute("SELECT a FROM t").fetchall() == [(1,), (2,)]
-    code, _, err = torpor(node, "export", f"{APP}/source", str(file))
+    code, _, err = torpor(node, "export", f"{node.app}/source", str(file))
     assert (code, "already exists" in err) == (1, True)
-    assert torpor(node, "import", str(file), f"{APP}/copy")[0] == 0
-    assert torpor(node, "sql", f"{APP}/copy", "-c", "SELECT a FROM t") == (0, "a\n1\n2\n", "")
-    code, _, err = torpor(node, "import", str(file), f"{APP}/copy")
+    assert torpor(node, "import", str(file), f"{node.app}/copy")[0] == 0
+    assert torpor(node, "sql", f"{node.app}/copy", "-c", "SELECT a FROM t") == (0, "a\n1\n2\n", "")
+    code, _, err = torpor(node, "import", str(file), f"{node.app}/copy")
     assert (code, "not-empty" in err) == (1, True)
     broken = tmp_path / "broken.sqlite"
     broken.write_bytes(file.read_bytes()[:-1])
-    code, _, err = torpor(node, "import", str(broken), f"{APP}/other")
+    code, _, err = torpor(node, "import", str(broken), f"{node.app}/other")
     assert (code, "invalid-file" in err) == (1, True)
     code, _, err = torpor(
-        node, "export", f"{APP}/source", str(tmp_path / "x"), "--url", "http://127.0.0.1:1"
+        node, "export", f"{node.app}/source", str(tmp_path / "x"), "--url", "http://127.0.0.1:1"
     )
     assert code == 2
     assert sorted(path.name for path in tmp_path.glob("*.sqlite")) == [
@@ -276,8 +283,8 @@ def _out_and_in(node: Node, tmp_path: Path) -> None:
 def _another_application(node: Node, tmp_path: Path) -> None:
     """The key belongs to one application, and the name to another."""
     file = tmp_path / "out.sqlite"
-    assert torpor(node, "sql", f"{APP}/users", "-c", "CREATE TABLE t (a)")[0] == 0
-    assert torpor(node, "export", f"{APP}/users", str(file))[0] == 0
+    assert torpor(node, "sql", f"{node.app}/users", "-c", "CREATE TABLE t (a)")[0] == 0
+    assert torpor(node, "export", f"{node.app}/users", str(file))[0] == 0
     for words in (
         ("sql", f"{ELSE}/users", "-c", "SELECT * FROM t"),
         ("sql", f"{ELSE}/users", "-c", ".tables"),
@@ -286,19 +293,37 @@ def _another_application(node: Node, tmp_path: Path) -> None:
     ):
         code, out, err = torpor(node, *words)
         assert (code, out) == (2, ""), words
-        assert f"this key is of the application {APP}, and the request is for '{ELSE}'" in err
+        assert f"this key is of the application {node.app}, and the request is for '{ELSE}'" in err
         assert err.count("\n") == 1
     assert not (tmp_path / "not.sqlite").exists()
-    for odd in (f"{APP}/../{ELSE}/users", f"{APP}/{ELSE}/users", f"{APP}%2F/users", "\udcff/users"):
+    for odd in (
+        f"{node.app}/../{ELSE}/users",
+        f"{node.app}/{ELSE}/users",
+        f"{node.app}%2F/users",
+        "\udcff/users",
+    ):
         code, out, err = torpor(node, "sql", odd, "-c", "SELECT 1")
         assert (code, out, err.count("\n")) == (1, "", 1), (odd, err)
         assert "is not valid" in err
+
+
+@pytest.fixture(scope="module")
+def one_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shared]:
+    with closing(Shared(tmp_path_factory, size=1)) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def node(one_node: Shared, request: pytest.FixtureRequest) -> Iterator[Node]:
+    for (only,) in one_node.lend(request):
+        yield only
 
 
 @pytest.mark.real
 @pytest.mark.parametrize(
     "story", [_typed, _scripts, _a_session, _a_large_dump, _out_and_in, _another_application]
 )
-async def test_R61_shell_export_and_import_work_on_a_real_node(story: Any, tmp_path: Path) -> None:
-    async with single_node(tmp_path) as node:
-        await trio.to_thread.run_sync(story, node, tmp_path)
+def test_R61_shell_export_and_import_work_on_a_real_node(
+    story: Any, node: Node, tmp_path: Path
+) -> None:
+    story(node, tmp_path)

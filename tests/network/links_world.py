@@ -110,19 +110,21 @@ class Three:
         leader = await self.leader()
         return leader, f"m{(self.links.index(leader) + 1) % 3}"
 
-    async def leader(self) -> Link:
-        """Poll the members until all that respond agree on a live leader."""
+    async def leader(self, *, without: Link | None = None) -> Link:
+        """Poll the members until all that respond agree on a live leader. ``without``: a member
+        that is frozen, so that the others have to elect one of them."""
+        links = [link for link in self.links if link is not without]
         async with httpx.AsyncClient(timeout=1) as client:
             with trio.fail_after(60):
                 while True:
                     said: set[str] = set()
-                    for link in self.links:
+                    for link in links:
                         try:
                             store = (await client.get(f"{link.member.url}/status")).json()["store"]
                             said.add(store["leader"]["addr"])
                         except (httpx.HTTPError, KeyError, ValueError):
                             continue
-                    found = [link for link in self.links if said == {f"127.0.0.1:{link.port}"}]
+                    found = [link for link in links if said == {f"127.0.0.1:{link.port}"}]
                     if found and found[0].member.process is not None:
                         return found[0]
                     await trio.sleep(0.02)

@@ -110,7 +110,7 @@ async def test_reported_write_outcomes_are_true_while_the_leader_fails(
                 leader.member.kill()
             else:
                 leader.member.signal(signal.SIGSTOP)
-                await trio.sleep(3)  # the others elect one of them
+                await group.leader(without=leader)
                 leader.member.signal(signal.SIGCONT)
             outcomes += [await hear.receive() for _ in range(50)]
             over.set()
