@@ -20,7 +20,6 @@ import structlog
 from hypothesis import HealthCheck, Phase, settings
 
 from runtime.rqlited.binary import RqlitedMissing, find_binary
-from runtime.spawned.node import children
 
 if TYPE_CHECKING:  # The launcher loads most of the node, which the engine's tests do not need.
     from tests.launcher import Node
@@ -243,6 +242,9 @@ def nothing_is_left_behind(tmp_path_factory: pytest.TempPathFactory) -> Iterator
     """Fails the run when a process outlived it: a child or its children, or an orphan that still
     names our directories (an rqlited gets none of our environment) or carries our mark (a node, a
     worker). Whatever is found is ended, by its pid."""
+    # This loads most of the node, which the process that only distributes the tests does not need.
+    from runtime.spawned.node import children
+
     temporary = str(tmp_path_factory.getbasetemp())
     os.environ[MARK] = str(os.getpid())
     before = {process.pid for process in psutil.Process().children(recursive=True)}

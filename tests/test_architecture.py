@@ -12,6 +12,7 @@ import random
 import re
 import socket
 import time
+import tokenize
 from collections.abc import Iterator
 from graphlib import TopologicalSorter
 from pathlib import Path
@@ -182,13 +183,21 @@ def test_tripwires_detect_clock_entropy_socket_and_file_access() -> None:
             builtins.open(0)  # noqa: SIM115 (it is the builtin that has to be gone)
 
 
-@pytest.mark.parametrize("path", modules(*PACKAGES), ids=lambda path: str(path.relative_to(ROOT)))
-def test_every_module_has_a_descriptive_name_and_a_docstring(path: Path) -> None:
-    text = path.read_text(encoding="utf-8")
-    assert path == NAMED_BY_DJANGO or not NAMELESS.fullmatch(path.stem), (
-        f"{path.name}: name what it does"
-    )
-    assert ast.get_docstring(ast.parse(text)), f"{path.name} does not say what it keeps"
+def test_every_module_has_a_descriptive_name() -> None:
+    nameless = [path for path in modules(*PACKAGES) if NAMELESS.fullmatch(path.stem)]
+    assert nameless == [NAMED_BY_DJANGO], "name a module for what it does"
+
+
+def has_docstring(path: Path) -> bool:
+    """Only the first token is read, because parsing all modules would take seconds."""
+    with path.open(encoding="utf-8") as file:
+        tokens = tokenize.generate_tokens(file.readline)
+        first = next(token for token in tokens if token.type not in (tokenize.COMMENT, tokenize.NL))
+    return first.type == tokenize.STRING and bool(ast.literal_eval(first.string).strip())
+
+
+def test_every_module_has_a_docstring() -> None:
+    assert [path for path in modules(*PACKAGES) if not has_docstring(path)] == []
 
 
 def test_each_folder_has_a_map_that_names_its_modules() -> None:

@@ -36,6 +36,7 @@ def _sentences(node: ast.AST) -> Iterator[ast.Constant]:
             yield from _sentences(child)
 
 
+@pytest.mark.slow
 def test_no_text_in_the_code_has_a_rule_number_or_the_name_of_a_message() -> None:
     found = [
         f"{path.relative_to(ROOT)}:{text.lineno}: {text.value}"

@@ -158,6 +158,7 @@ def test_small_update_of_many_pages_is_recorded(db: Logged) -> None:
 # Dry runs.
 
 
+@pytest.mark.slow
 def test_dry_run_lists_more_rows_than_a_write_records(db: Logged) -> None:
     db.write(f"CREATE TABLE t (v); {numbers(12_000)} INSERT INTO t SELECT hex(zeroblob(40)) FROM n")
     assert len(db.dry_run("DELETE FROM t").changes) == 12_000

@@ -401,6 +401,7 @@ def play(db: Logged, case: Case) -> int:
     return 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", EXACT.values(), ids=EXACT)
 def test_revert_gives_the_rows_of_sqlite_without_the_wrong_write(db: Logged, case: Case) -> None:
     wrong = play(db, case)
@@ -413,6 +414,7 @@ def test_revert_gives_the_rows_of_sqlite_without_the_wrong_write(db: Logged, cas
     assert db.select(case.expected) == with_wrong_write
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", CONFLICTS.values(), ids=CONFLICTS)
 def test_revert_names_the_later_write_that_is_in_its_way(db: Logged, case: Case) -> None:
     wrong = play(db, case)

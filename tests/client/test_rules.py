@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
@@ -10,6 +11,7 @@ from protocol.limits import NAME_LENGTH
 from torpor.calls import NAME
 
 
+@pytest.mark.slow
 @given(st.text("az09_-A./\né", max_size=4))
 @example("a" * NAME_LENGTH)
 @example("a" * (NAME_LENGTH + 1))

@@ -84,6 +84,7 @@ def test_new_field_without_a_since_marker_is_detected(own: Path, tmp_path: Path)
     assert message.startswith("CreateRequest cannot be read")
 
 
+@pytest.mark.slow
 def test_changed_meaning_or_encoding_of_a_row_is_detected(own: Path, tmp_path: Path) -> None:
     shutil.copy(own / "declarations.json", tmp_path)
     sample = json.loads((own / "messages.json").read_text())["ClusterVersion"]

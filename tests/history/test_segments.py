@@ -124,6 +124,7 @@ def test_H1_log_tail_is_not_part_of_history_until_a_link_refers_to_it() -> None:
     assert [step[1:] for step in timeline.plan(at(16, 2)).steps] == [(1, 4), (14, 16)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(40))
 def test_H8_retention_keeps_every_position_of_the_window_and_every_bookmark(seed: int) -> None:
     chance = random.Random(seed)

@@ -262,6 +262,7 @@ async def test_frames_are_reassembled_from_fragments_and_oversized_ones_are_reje
         await Frames(Trickle(framed(b"cut")[:-1]), 500).next()
 
 
+@pytest.mark.slow
 @given(st.lists(st.integers(1, 3 * bounds.REORDERED) | st.integers(1, 20)))
 def test_broadcast_is_accepted_once_and_only_within_the_reordering_window(
     counts: list[int],

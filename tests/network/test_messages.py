@@ -167,6 +167,7 @@ async def test_port_of_another_node_is_rejected_although_libp2p_would_share_it(
                 nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_peer_request_returns_a_response_or_raises_rejected_or_unreachable(
     tmp_path: Path,
 ) -> None:

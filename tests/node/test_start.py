@@ -184,6 +184,7 @@ ELSEWHERE = "192.0.2.7"
 """An address for documentation (RFC 5737), which no machine has."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("setting", "value", "cause"),
     [

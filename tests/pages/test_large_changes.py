@@ -93,6 +93,7 @@ def test_file_shrinks_after_a_staged_transaction_and_a_delete(tmp_path: Path) ->
         assert replica.paths[0].stat().st_size < 20 * PAGE
 
 
+@pytest.mark.slow
 def test_free_pages_take_no_disk_space_in_an_unwrapped_file(tmp_path: Path) -> None:
     with replica_with_sandbox(tmp_path / "db") as (replica, sandbox):
         sandbox.write(request(FILL, "DELETE FROM t"))

@@ -70,6 +70,7 @@ FORGOTTEN = (
 """The fields that this scenario depends on. Comparing whole states covers the others."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("field", FORGOTTEN)
 def test_checkpoint_that_omits_a_field_is_detected(
     field: str, monkeypatch: pytest.MonkeyPatch
@@ -87,6 +88,7 @@ def checked(scenario: Scenario, twins: Twins) -> Outcome:
     return outcome
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("every", [pytest.param(1, marks=pytest.mark.long), 50])
 @pytest.mark.parametrize("name", ["sleep_and_wake", "failover", "start_fails", "concurrent_create"])
 def test_restored_engine_behaves_like_the_original(

@@ -228,6 +228,7 @@ def test_database_that_never_recovers_is_noticed(
     assert "liveness" in broken(scenario)
 
 
+@pytest.mark.slow
 def test_member_that_fails_to_wake_the_others_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(wake, "call_sleeper", lambda *_: None)
     assert "wake-after-outage" in broken(story("wake_after_an_outage"))
@@ -241,6 +242,7 @@ def test_P12_group_that_is_bootstrapped_twice_is_noticed(monkeypatch: pytest.Mon
     assert "P12" in broken(story("bootstrapped_and_wiped"))
 
 
+@pytest.mark.slow
 def test_directory_that_stays_behind_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     real = Network._transmit
 

@@ -80,6 +80,7 @@ def test_generated_scenario_round_trips_through_yaml(profile: str) -> None:
         assert loader.loads(writer.dumps(scenario)) == scenario
 
 
+@pytest.mark.slow
 def test_generators_wait_only_for_events_that_the_engine_has() -> None:
     """Generated faults are optional, so one that waits for a renamed decision would fail no
     seed."""

@@ -94,6 +94,7 @@ def test_300_databases_created_concurrently_spread_over_ten_nodes() -> None:
     assert cluster.imbalance(10) <= 1.05
 
 
+@pytest.mark.slow
 def test_concurrent_creations_count_each_other_before_they_have_records() -> None:
     cluster = Cluster(9)
     cluster.create(9, at_once=9)
@@ -161,6 +162,7 @@ def test_replicas_of_a_dead_node_go_to_the_nodes_that_have_fewest() -> None:
     assert cluster.replicas()["n5"] >= 8
 
 
+@pytest.mark.slow
 def test_status_names_databases_that_share_a_zone_and_its_advice_helps() -> None:
     cluster = Cluster(5, zones="aaabc", late=("n4",))
     cluster.create(2)

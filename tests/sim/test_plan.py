@@ -53,6 +53,7 @@ def test_R64_plan_needs_more_per_node_once_a_node_is_replaced(plan: Any) -> None
     assert before["cores"] < after["cores"]
 
 
+@pytest.mark.slow
 def test_R64_plan_reports_failed_queries_for_a_dead_node_with_one_replica(plan: Any) -> None:
     answer = plan("--nodes 2")
     assert answer["needs"][needs.ALL]["failed"] == 0 < answer["needs"][needs.DEAD]["failed"]

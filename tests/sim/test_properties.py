@@ -118,6 +118,7 @@ def test_no_schedule_of_faults_violates_an_invariant_or_loses_an_acknowledged_wr
     check(scenario)
 
 
+@pytest.mark.slow
 @given(scenarios)
 @settings(max_examples=25)
 def test_every_scenario_round_trips_through_yaml(scenario: Scenario) -> None:

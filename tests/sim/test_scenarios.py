@@ -45,6 +45,7 @@ def test_digest_is_the_same_in_every_process_with_any_hash_seed_from_any_directo
     assert json.loads(in_new_process(*arguments, cwd=tmp_path).stdout) == here
 
 
+@pytest.mark.slow
 def test_failover_shows_the_whole_lifecycle_on_one_screen() -> None:
     done = command("scenario", "failover.yaml")
     assert done.returncode == 0, done.stdout

@@ -26,6 +26,7 @@ STATEMENTS = [
 BETWEEN = [";", " ; ", ";;", "; -- c\n", ";/* c */", ";\ufeff", ";\r\n"]
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.sampled_from(STATEMENTS), st.sampled_from(BETWEEN)), min_size=1))
 def test_texts_are_split_and_classified_as_by_sqlite(parts: list[tuple[str, str]]) -> None:
     script = "".join(sql + between for sql, between in parts)

@@ -123,6 +123,7 @@ def test_a_warm_connection_behaves_like_a_new_one(
     assert not differences_after(of_client(*texts, state=State(remembered)), how)
 
 
+@pytest.mark.slow
 def test_no_pragma_of_sqlite_outlives_its_request() -> None:
     for name in PRAGMAS:
         assert not differences_after(of_client(f"PRAGMA {name} = 1", "SELECT 1")), name

@@ -89,7 +89,7 @@ class Pool(RuleBasedStateMachine):
         assert (self.shares.used, self.shares._of_app, self.shares._of_tenant) == (0, {}, {})
 
 
-TestPool = Pool.TestCase
+TestPool = pytest.mark.slow(Pool.TestCase)
 
 
 def fill(shares: Shares, tenant: Tenant, amount: int = 1) -> int:

@@ -272,7 +272,7 @@ class AnyInterleaving(RuleBasedStateMachine):
 
 
 AnyInterleaving.TestCase.settings = settings(max_examples=80, stateful_step_count=30, deadline=None)
-TestAnyInterleaving = AnyInterleaving.TestCase  # P30
+TestAnyInterleaving = pytest.mark.slow(AnyInterleaving.TestCase)  # P30
 
 
 @given(st.lists(st.booleans(), max_size=40))

@@ -37,6 +37,7 @@ def test_export_of_a_sealed_file_is_not_used_after_a_write(tmp_path: Path) -> No
     assert [file for file in tmp_path.rglob("*") if file.is_file()] == [file]
 
 
+@pytest.mark.slow
 def test_export_keeps_rows_with_check_constraints_and_newer_sql_functions(tmp_path: Path) -> None:
     file = tmp_path / "rqlite" / "db.sqlite"
     file.parent.mkdir()

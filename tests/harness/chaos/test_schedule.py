@@ -69,6 +69,7 @@ def test_schedule_leaves_minutes_between_losses_of_machines() -> None:
             assert its[-1].kind == "loss"
 
 
+@pytest.mark.slow
 async def test_cluster_stops_growing_when_no_machine_can_be_removed(
     tmp_path: Path, autojump_clock: trio.testing.MockClock
 ) -> None:

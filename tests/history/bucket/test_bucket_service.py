@@ -98,6 +98,7 @@ async def test_P71_witness_keeps_a_rolled_back_node_from_writing_to_the_bucket(
     assert bool(evidence) != ablated
 
 
+@pytest.mark.slow
 async def test_warning_about_failed_maintenance_ends_soon_after_the_outage(
     cluster: Cluster,
     directory: str,
@@ -123,6 +124,7 @@ async def test_warning_about_failed_maintenance_ends_soon_after_the_outage(
     assert prefix.update(Catalog()).dropped == {}
 
 
+@pytest.mark.slow
 async def test_rotation_rewrites_objects_of_0_3_0_and_does_not_end_while_one_is_unreadable(
     cluster: Cluster, directory: str, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:

@@ -117,6 +117,7 @@ def test_catalogs_merge_in_any_order_and_neither_a_drop_nor_a_revocation_is_undo
         assert not any(map(whole.merge, parts))
 
 
+@pytest.mark.slow
 def test_H8_journal_is_deleted_only_after_segments_and_catalog_hold_its_entries(
     prefix: Prefix, directory: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

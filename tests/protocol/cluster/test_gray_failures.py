@@ -100,6 +100,7 @@ def test_broken_links_degrade_the_fewest_nodes_without_flapping(
 SYNCS = st.sampled_from((FAST, 120 * MILLISECOND, SLOW, 3 * SECOND, 99 * SECOND))
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(SYNCS, st.integers(1, 12)), max_size=8))
 def test_disks_that_change_together_degrade_nobody(phases: list[tuple[int, int]]) -> None:
     cluster = Cluster("abc")
@@ -108,6 +109,7 @@ def test_disks_that_change_together_degrade_nobody(phases: list[tuple[int, int]]
         assert not any(cluster.run(1) for _ in range(seconds))
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.sampled_from("abc"), SYNCS, st.integers(0, 12)), max_size=12))
 def test_majority_stays_ready_whatever_the_disks_do(changes: list[tuple[str, int, int]]) -> None:
     cluster = Cluster("abc")

@@ -213,6 +213,7 @@ ONE_DIGEST = st.builds(
 )
 
 
+@pytest.mark.slow
 @given(ONE_DIGEST, ONE_DIGEST, ONE_DIGEST)
 def test_key_merge_is_commutative_associative_and_idempotent(
     one: ApiKey, two: ApiKey, three: ApiKey

@@ -3,6 +3,8 @@ R68)."""
 
 from __future__ import annotations
 
+import pytest
+
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
@@ -40,6 +42,7 @@ from tests.protocol.moments import (
 )
 
 
+@pytest.mark.slow
 def test_rollback_cancels_the_timer_of_every_round() -> None:
     echo = comes("p4", ms.RollbackNotice("", 2, "", 0))
     for story, who, effect, timer in (

@@ -59,6 +59,7 @@ def test_R68_status_reports_that_the_replicas_of_a_decommissioning_node_are_movi
     assert "They move a few at a time" in line
 
 
+@pytest.mark.slow
 def test_R68_decommissioning_leader_steps_down_before_it_leaves() -> None:
     world = created()
     decommission(world, "p1", "p1")

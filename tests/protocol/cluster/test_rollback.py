@@ -451,6 +451,7 @@ def test_P62_injected_bug_is_detected_when_rollback_notices_are_ignored(
             proof()
 
 
+@pytest.mark.slow
 def test_P62_tests_fail_if_a_member_with_lost_promises_may_promise_at_once(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -463,6 +464,7 @@ def test_P62_tests_fail_if_a_member_with_lost_promises_may_promise_at_once(
             proof()
 
 
+@pytest.mark.slow
 def test_P62_injected_bug_is_detected_when_a_member_reports_promises_that_it_lost(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

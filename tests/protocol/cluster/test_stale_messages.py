@@ -6,6 +6,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+import pytest
+
 from protocol import inputs as ip
 from protocol.limits import DOUBT, MILLISECOND, SECOND
 from protocol.local import hibernation
@@ -60,6 +62,7 @@ def when(world: Several, holds: Callable[[], bool]) -> None:
 # --- choice of the coordinator --------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_node_that_reaches_only_one_peer_is_not_the_coordinator() -> None:
     """p1 receives from every node, but only p2 receives from p1. If these two took p1 for the
     coordinator, the members would report their idleness to two coordinators, and the database would
@@ -138,6 +141,7 @@ def test_P61_sync_ends_when_its_last_page_arrives_after_sync_done() -> None:
 # --- lost promises --------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_P62_lost_promises_need_a_report_from_every_other_member_and_the_highest_is_fenced() -> (
     None
 ):

@@ -50,6 +50,7 @@ def generations(world: Several, *peers: str) -> list[int]:
     return [record.token_generation for record in records]
 
 
+@pytest.mark.slow
 def test_P24_revocation_wakes_nothing_and_survives_sleeps_and_restarts() -> None:
     world = asleep(4)
     assert revoke(world, "p4").problem is None

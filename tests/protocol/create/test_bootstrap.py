@@ -230,6 +230,7 @@ def test_P10_exactly_one_of_two_forks_to_one_name_succeeds() -> None:
     assert record(world).creation.expires == int(winner[1])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(40))
 def test_P10_only_the_winner_of_competing_creations_is_acknowledged(seed: int) -> None:
     """This holds even if the winner's last attempt was superseded, and another coordinator finished

@@ -54,6 +54,7 @@ def isolated(sender: str, to: str, message: Any) -> bool:
     )
 
 
+@pytest.mark.slow
 def test_P33_member_that_obeyed_an_abandoned_commit_starts_again_with_the_others() -> None:
     world = created()
     world.lose = only(SleepCommit, to="p3")
@@ -71,6 +72,7 @@ def test_P33_member_that_obeyed_an_abandoned_commit_starts_again_with_the_others
     all_asleep(world)
 
 
+@pytest.mark.slow
 def test_P33_members_wake_from_a_sleep_that_was_never_recorded() -> None:
     """The coordinator dies right after its commit: the others stopped for a sleep of which there is
     no record."""

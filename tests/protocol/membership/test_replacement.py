@@ -141,6 +141,7 @@ def test_P53_replaced_member_sets_its_replica_aside_when_it_returns() -> None:
     agreed(world)
 
 
+@pytest.mark.slow
 def test_P5_P6_P22_members_converge_after_a_change_that_only_its_dead_author_stored() -> None:
     """Only p1 has stored that p4 replaces p3, and then it dies. p3 returns, and the two members
     that know nothing of the change continue. No epoch may get a second writer, and in the end all
@@ -283,6 +284,7 @@ def test_P53_dead_member_stays_listed_until_its_replacement_can_join() -> None:
     agreed(world)
 
 
+@pytest.mark.slow
 def test_P53_member_stays_listed_while_its_raft_voter_cannot_be_removed() -> None:
     """The others may still need its replica, because the Raft group has counted on it until now."""
     world = created()

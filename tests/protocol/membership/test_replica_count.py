@@ -25,6 +25,7 @@ def has(world: Several, replicas: int) -> None:
     assert world.problem(request) is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("before", "after"), [(1, 3), (2, 1), (2, 3), (4, 3), (3, 5), (3, 1), (5, 3)]
 )

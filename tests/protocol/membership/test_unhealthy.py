@@ -134,6 +134,7 @@ def test_replica_that_has_moved_is_spare_only_while_all_members_are_healthy() ->
     assert not views.replicated_elsewhere(world.state("p3"), world.now, incarnation)
 
 
+@pytest.mark.slow
 def test_P78_member_does_not_rebuild_its_replica_while_its_node_is_unhealthy() -> None:
     world = created(3)
     world.step("p3", ip.RqlitedChecked, error="gone")

@@ -80,6 +80,7 @@ def test_database_keeps_its_seal_if_another_member_vetoes_the_eviction() -> None
     assert "WakeIntent" not in dict(world.sent)
 
 
+@pytest.mark.slow
 def test_node_without_a_replica_queues_its_wakes_too() -> None:
     world = Several(5, starts=1)
     for number in range(6):

@@ -131,6 +131,7 @@ def test_two_waiting_wakes_are_no_overload() -> None:
     assert request not in solo.answers
 
 
+@pytest.mark.slow
 def test_steady_overload_never_passes_for_a_new_burst() -> None:
     """Requests come at such intervals that the oldest one has often not waited for long yet."""
     solo = with_databases(60, starts=1)
@@ -186,6 +187,7 @@ def test_overloaded_node_pauses_between_wakes() -> None:
     assert [solo.answers[request].problem for request in requests] == [None] * 6
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("pass_time", "evicted"), [(Solo.wait, 3), (wait_with_lag, 1)])
 def test_node_that_lags_frees_one_spare_slot_at_a_time(
     pass_time: Callable[[Solo, int], None], evicted: int
@@ -257,6 +259,7 @@ def test_reads_wake_databases_only_while_fewer_than_half_of_the_slots_are_in_use
     assert len(asleep(solo)) == 6 - woken
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("exist", [True, False], ids=["wakes", "creations"])
 def test_another_application_passes_a_full_queue(exist: bool) -> None:
     count = limits.ROOM_WAITING + 2

@@ -24,6 +24,7 @@ def findings(world: Several) -> tuple[advice.Finding, ...]:
     return views.node(world.state("p1"), world.now).advice
 
 
+@pytest.mark.slow
 def test_R61_findings_are_sorted_by_severity_and_vanish_with_their_causes() -> None:
     world = created(5, replace_after=600 * SECOND)
     world.command("p1", Decommission, peer="p4")
@@ -58,6 +59,7 @@ def test_R61_node_without_a_response_is_slow_only_while_it_shows_signs_of_life()
     assert kind(last + 2 * interval, connected=True) == "unresponsive"
 
 
+@pytest.mark.slow
 def test_R61_cpu_warning_is_one_line_and_ends_with_the_overload() -> None:
     solo = with_databases(40, starts=1)
     lag(solo)
@@ -201,6 +203,7 @@ def test_status_names_a_database_whose_members_cannot_promise() -> None:
     )
 
 
+@pytest.mark.slow
 def test_status_names_the_down_member_that_a_sleeping_database_needs() -> None:
     world = created(5, hibernation_timeout=5 * SECOND, replace_after=600 * SECOND)
     world.run(30 * SECOND)

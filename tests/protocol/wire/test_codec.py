@@ -28,6 +28,7 @@ def test_message_round_trips_through_the_codec(message: Any) -> None:
     assert codec.decode(codec.encode(message)) == message
 
 
+@pytest.mark.slow
 @given(ANY_ROW)
 def test_row_round_trips_through_the_codec(row: Any) -> None:
     assert codec.decode_row(codec.encode(row)) == row
