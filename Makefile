@@ -25,7 +25,8 @@ TORPOR := $(UV) pip install --quiet --python $(PY) --no-deps --build-constraints
 # Tests that only compute share the cores. Real nodes run with nothing beside them but one other test,
 # because Raft loses its leaders on a starved machine. A process takes whole files, with their fixtures.
 COMPUTE := $(PY) -m pytest --numprocesses $(JOBS) --dist worksteal --durations 10
-REAL := $(PY) -m pytest --numprocesses $(JOBS) --dist loadfile --no-loadscope-reorder --durations 10
+BY_FILE := -m pytest --numprocesses $(JOBS) --dist loadfile --no-loadscope-reorder --durations 10
+REAL := $(PY) $(BY_FILE)
 
 # Text ends where code does. Whatever is generated has its own form.
 MDFORMAT := $(PY) -m mdformat --wrap 100 --compact-tables
@@ -80,10 +81,10 @@ newest-python: $(UV)
 FRAMEWORKS := $(wildcard tests/examples/test_django*.py) tests/client/test_tutorials.py tests/client/test_sqlalchemy.py -k "not pytest_fixtures"
 
 test-newest: newest-python ## The smoke tests, and the newest Django and SQLAlchemy, on Python 3.13 from conda-forge (needs micromamba)
-	$(NEWEST)/venv/bin/python -m pytest tests/test_smoke.py $(FRAMEWORKS)
+	$(NEWEST)/venv/bin/python $(BY_FILE) tests/test_smoke.py $(FRAMEWORKS)
 
 test-oldest: dev $(VENV)/.oldest ## The examples with the oldest Django and SQLAlchemy that the client allows
-	PYTHONPATH=$(abspath $(VENV))/oldest $(PY) -m pytest $(FRAMEWORKS)
+	PYTHONPATH=$(abspath $(VENV))/oldest $(REAL) $(FRAMEWORKS)
 
 test-real: dev test-tools ## The other tests with real processes: clusters, other projects' clients, the browser
 	$(REAL) --tier real $(ARGS)
