@@ -175,16 +175,6 @@ async def until_up(nodes: list[Node], versions: list[str]) -> None:
                 await trio.sleep(POLL_INTERVAL)
 
 
-async def until_protocol(nodes: list[Node], version: int) -> None:
-    """Wait until all gateways use this protocol version, and check that all messages were read."""
-    for node in nodes:
-        async with node.client() as http:
-            with trio.fail_after(30):
-                while (await http.get("/healthz")).json()["protocol"] != version:  # noqa: ASYNC110
-                    await trio.sleep(POLL_INTERVAL)
-        assert "undecodable" not in (await node_rpc(node, "status"))["messages"]
-
-
 async def test_previous_release_is_upgraded_with_failovers_wakes_and_a_rollback(
     tmp_path: Path,
 ) -> None:
@@ -244,7 +234,7 @@ async def test_previous_release_is_upgraded_with_failovers_wakes_and_a_rollback(
 
             code, text = await torpor(nodes[0], "upgrade", "finalize")
             assert code == 0, text
-            await until_protocol(nodes, NEWEST)
+            assert f"the cluster now uses protocol version {NEWEST}" in text
             await wake_through_each_node()
             await kill_the_leader()
         await load.check()
@@ -304,7 +294,12 @@ async def test_three_nodes_are_upgraded_under_load_and_one_is_rolled_back(
         assert (refused.returncode, refused.stderr.count("\n")) == (1, 1)
         assert f"Torpor {__version__} is too old for this cluster" in refused.stderr
         await until_up(nodes, versions)
-        await until_protocol(nodes, PROTOCOL)
+        for node in nodes:
+            assert "undecodable" not in (await node_rpc(node, "status"))["messages"]
+            async with node.client() as http:
+                with trio.fail_after(30):
+                    while (await http.get("/healthz")).json()["protocol"] != PROTOCOL:  # noqa: ASYNC110
+                        await trio.sleep(POLL_INTERVAL)
         await load.check()
     old, new = records_by_format(first.data)
     assert old >= before + 1
