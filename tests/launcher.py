@@ -480,7 +480,7 @@ async def _stop(nodes: list[Node]) -> None:
 
 
 async def _check_nothing_is_left(node: Node) -> None:
-    # A killed node's sandboxes end after their workers, and a replay when it next reads its pipe.
+    # A killed node's sandboxes end after their workers, and a replay just after the node.
     with trio.move_on_after(10):
         while any(map(_ends_by_itself, node.leftovers())):  # noqa: ASYNC110
             await trio.sleep(POLL_INTERVAL)

@@ -3,6 +3,7 @@
 Start with ``limits``, which says what a sandbox may do. ``sql_limits`` has the part of the settings
 from which the limits of a sandbox for SQL are computed.
 
+- ``spawning`` starts a sandbox, from the node or from a worker.
 - ``landlock`` limits the files and ports of a process, and ``seccomp`` its system calls.
 - ``confined_start`` starts a program that cannot confine itself, such as rqlited.
 - ``fork_server`` forks sandboxes, and ``framing`` is a sandbox's side of the socket to its parent.

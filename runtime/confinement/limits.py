@@ -6,7 +6,7 @@ descriptors that its parent sends, and the paths in its :class:`Allowance`. It h
 - A seccomp allow-list denies sockets, signals, new processes, and changes to files' modes.
 - Landlock denies all other paths.
 - Resource limits bound its memory, its CPU time and the size of its files.
-- It was started with :func:`environment`, so it has never had the node's secrets in its memory.
+- :mod:`runtime.confinement.spawning` has started it, so it has never had the node's secrets.
 
 A kernel may lack seccomp or Landlock. Sandboxes then run without it, and :func:`shortfall` says so.
 
@@ -21,6 +21,8 @@ import math
 import os
 import resource
 import signal
+import socket
+import sys
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -29,6 +31,7 @@ from typing import Final
 from attrs import frozen
 
 from runtime.confinement import landlock, seccomp
+from runtime.confinement.framing import READY, send
 from runtime.confinement.seccomp import Only
 from runtime.confinement.sql_limits import Limits
 
@@ -84,15 +87,13 @@ class Allowance:
         return cls(limits.memory_bytes, limits.scratch_bytes or None, scratch=Path(limits.scratch))
 
 
-def environment() -> dict[str, str]:
-    """The environment with which a sandbox or its fork server is started. Of the node's variables,
-    it has only those that the interpreter may need in order to start."""
-    needed = {
-        name: value
-        for name, value in os.environ.items()
-        if name.startswith("PYTHON") or name == "LD_LIBRARY_PATH"
-    }
-    return needed | {"TZ": "UTC0"}  # so that a statement gives the same result on every node
+def enter(allowance: Allowance) -> socket.socket:
+    """Confine a spawned sandbox, and return the socket to its parent, which has been notified."""
+    channel = socket.socket(fileno=sys.stdin.fileno())
+    end_with(os.getppid())
+    confine(allowance)
+    send(channel, READY)
+    return channel
 
 
 def confine(allowance: Allowance) -> None:
@@ -126,9 +127,8 @@ def shortfall() -> str:
 
 
 def end_with(parent: int) -> None:
-    """Have the kernel kill this process when its parent ends, whose pid is ``parent``. The parent
-    must have a single thread, because the kernel reacts to the end of the thread that started this
-    process."""
+    """Have the kernel kill this process when its parent ends, whose pid is ``parent``. The kernel
+    also does so at the end of the thread that started this process."""
     ctypes.CDLL(None).prctl(_DEATH_SIGNAL, ctypes.c_ulong(signal.SIGKILL))
     # The parent may have ended before that call.
     if os.getppid() != parent:

@@ -3,12 +3,12 @@
 The log holds edits of pages (:mod:`runtime.sql.batch`), so the result does not depend on
 the time or on chance. A batch that was fenced in rqlited changes nothing here either. The work is
 done by a process that can reach only the file's directory: ``python -m runtime.history.replay
-FILE``. That reads commands from its standard input, each after its length, until one has the length
-0.
+FILE``. That receives one command in each message, until one is empty.
 """
 
 from __future__ import annotations
 
+import socket
 import subprocess
 import sys
 from collections.abc import Iterable, Iterator
@@ -16,18 +16,21 @@ from contextlib import closing, suppress
 from contextvars import ContextVar
 from itertools import chain
 from pathlib import Path
-from typing import Any, BinaryIO, Final
+from typing import Any, Final
 
 import apsw
 
 from runtime.confinement import limits
+from runtime.confinement.framing import framed, receive
+from runtime.confinement.spawning import spawn
 from runtime.history import commands
 from runtime.history.errors import ReplayFailed
-from runtime.machine import priority
 
 _MEMORY: Final = 2 << 30
 """The limit on the replaying process's address space, in bytes. Several copies of one batch have to
 fit."""
+_ERROR_BYTES: Final = 64 << 10
+"""The node reads no more of what the process reports, because a write may have taken it over."""
 _OF_THE_BATCH: Final = (
     apsw.SQLError,
     apsw.ConstraintError,
@@ -48,25 +51,15 @@ def replay(file: Path, writes: Iterable[bytes]) -> None:
 
 
 def _in_subprocess(file: Path, writes: Iterable[bytes]) -> None:
-    with subprocess.Popen(
-        [sys.executable, "-m", __name__, str(file)],
-        bufsize=0,
-        stdin=subprocess.PIPE,
-        stdout=subprocess.DEVNULL,
-        stderr=subprocess.PIPE,
-        env=limits.environment() | {"SQLITE_TMPDIR": str(file.parent)},
-        # In a session of its own, the process does not get the Ctrl-C that is meant for the node.
-        start_new_session=True,
-    ) as process:
-        assert process.stdin is not None
+    temporary = str(file.parent)
+    process, channel = spawn(__name__, str(file), stderr=subprocess.PIPE, SQLITE_TMPDIR=temporary)
+    with process, channel:
         assert process.stderr is not None
         try:
-            priority.lower(process.pid, priority.RQLITED)
-            with suppress(BrokenPipeError), open(process.stdin.fileno(), "wb", closefd=False) as to:
+            with suppress(ConnectionError), channel.makefile("wb") as buffered:
                 for command in chain(writes, (b"",)):
-                    to.write(len(command).to_bytes(4))
-                    to.write(command)
-            errors = process.stderr.read().decode(errors="replace").strip()
+                    buffered.writelines(framed(command))
+            errors = process.stderr.read(_ERROR_BYTES).decode(errors="replace").strip()
         except BaseException:
             process.kill()
             raise
@@ -110,17 +103,16 @@ def _apply(db: Any, request: commands.Request) -> None:
         db.execute("COMMIT")
 
 
-def _received(source: BinaryIO) -> Iterator[bytes]:
-    while (size := source.read(4)) != bytes(4):
-        command = source.read(int.from_bytes(size))
-        if len(size) < 4 or len(command) < int.from_bytes(size):
-            raise EOFError("the node has ended")
+def _received(channel: socket.socket) -> Iterator[bytes]:
+    while command := receive(channel):
         yield command
+    if command is None:
+        raise EOFError("the node has ended")
 
 
 def _main(file: Path) -> None:
-    limits.confine(limits.Allowance(_MEMORY, directory=file.parent))
-    apply(file, _received(sys.stdin.buffer))
+    channel = limits.enter(limits.Allowance(_MEMORY, directory=file.parent))
+    apply(file, _received(channel))
 
 
 def apply(file: Path, writes: Iterable[bytes]) -> None:

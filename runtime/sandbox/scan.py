@@ -6,9 +6,7 @@ each with a finding; that of a task is about an empty database.
 
 from __future__ import annotations
 
-import os
 import socket
-import sys
 import time
 from collections.abc import Callable
 from contextlib import closing
@@ -17,7 +15,6 @@ from typing import Final
 import apsw
 
 from runtime.confinement import limits
-from runtime.confinement.framing import READY, send
 from runtime.confinement.sql_limits import Limits
 from runtime.pages.outer import Damaged
 from runtime.pages.vfs import NoRoom
@@ -33,12 +30,8 @@ _FILES: Final = 3
 
 def start(bounds: Limits) -> socket.socket:
     """Confine this process, and return the channel to its node."""
-    channel = socket.socket(fileno=sys.stdin.fileno())
-    limits.end_with(os.getppid())
     apsw.randomness(1)
-    limits.confine(limits.Allowance.for_sql(bounds))
-    send(channel, READY)
-    return channel
+    return limits.enter(limits.Allowance.for_sql(bounds))
 
 
 def receive_files(channel: socket.socket) -> list[int]:

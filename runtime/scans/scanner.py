@@ -15,10 +15,8 @@ from __future__ import annotations
 
 import array
 import hashlib
-import os
 import socket
 import subprocess
-import sys
 from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import ExitStack, suppress
@@ -37,12 +35,12 @@ from protocol.ids import DatabaseName, Peer
 from protocol.state.node import NodeState
 from protocol.wire.records import Record, Version
 from runtime.confinement.framing import LENGTH, STARTS_S, framed
-from runtime.confinement.limits import environment
+from runtime.confinement.spawning import spawn
 from runtime.confinement.sql_limits import Limits
 from runtime.history.errors import HistoryError
 from runtime.history.handlers import past
 from runtime.history.service import Histories
-from runtime.machine import clock, cores, priority, randomness, threads
+from runtime.machine import clock, cores, randomness, threads
 from runtime.machine.directories import Directories
 from runtime.machine.file_stat import is_sealed
 from runtime.network import bounds
@@ -130,29 +128,14 @@ class ScanSandbox(Generic[T, F]):
     """A process for one application. Nothing that it sends is trusted beyond that application."""
 
     program: Program[T, F]
-    process: trio.Process
+    process: subprocess.Popen[bytes]
     channel: trio.SocketStream
 
     @classmethod
     async def start(cls, program: Program[T, F], limits: Limits) -> ScanSandbox[T, F]:
         """Raises OSError."""
-        ours, theirs = trio.socket.socketpair()
-        with ExitStack() as undo, theirs:
-            undo.callback(ours.close)
-            os.set_blocking(theirs.fileno(), True)
-            process = await trio.lowlevel.open_process(
-                [sys.executable, "-m", program.module, msgspec.json.encode(limits).decode()],
-                stdin=theirs.fileno(),
-                stdout=subprocess.DEVNULL,
-                stderr=subprocess.DEVNULL,
-                env=environment(),
-                # In a session of its own, the process does not get the Ctrl-C that is meant for the
-                # node.
-                start_new_session=True,
-            )
-            undo.pop_all()
-        priority.lower(process.pid, priority.RQLITED)
-        return cls(program, process, trio.SocketStream(ours))
+        process, ours = spawn(program.module, msgspec.json.encode(limits).decode())
+        return cls(program, process, trio.SocketStream(trio.socket.from_stdlib_socket(ours)))
 
     async def ready(self) -> None:
         """Raises OSError."""
@@ -199,7 +182,7 @@ class ScanSandbox(Generic[T, F]):
         self.channel.socket.close()
         self.process.kill()
         with trio.CancelScope(shield=True):
-            await self.process.wait()
+            await threads.run(self.process.wait)
 
 
 class Scanner(Generic[T, F]):

@@ -12,6 +12,9 @@ import asyncio
 import json
 import os
 import socket
+import subprocess
+import sys
+import threading
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
@@ -26,6 +29,7 @@ from runtime.confinement.sql_limits import Limits
 from runtime.fleet.tasks import QUERY, Query
 from runtime.gateway.pool import files, processes
 from runtime.gateway.pool.sandboxes import Sandboxes, Source
+from runtime.history.errors import ReplayFailed
 from runtime.history.replay import replay
 from runtime.machine import uploads
 from runtime.migrations.tasks import REHEARSAL, Task
@@ -177,9 +181,79 @@ def test_escape_attempts_succeed_on_a_kernel_that_cannot_confine(take_over: Take
     assert len(succeeded) == 18  # all but those for memory, the environment and descriptors
 
 
+@pytest.mark.parametrize("start", [run_query, run_replay])
+def test_sandbox_imports_nothing_from_the_working_directory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, start: Start
+) -> None:
+    """An import runs before the confinement, and ``torpor extract`` may run in any directory."""
+    (tmp_path / "apsw.py").write_text("raise SystemExit('planted')")
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("PYTHONSAFEPATH", raising=False)
+    start(tmp_path, stored(tmp_path / "db.sqlite", "CREATE TABLE t AS SELECT 1 AS a"))
+
+
+def test_scan_sandbox_outlives_the_idle_threads_of_its_node(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def run() -> None:
+        sandbox = await scanner.ScanSandbox.start(REHEARSAL, default_limits(tmp_path))
+        try:
+            await sandbox.ready()
+            # trio reuses the thread that has worked last, which then ends without its usual wait.
+            monkeypatch.setattr("trio._core._thread_cache.IDLE_TIMEOUT", 0)
+            (await trio.to_thread.run_sync(threading.current_thread)).join()
+            task = Task(Plan(), runs=False)
+            assert (await sandbox.run(task, (), task)).error == ""
+        finally:
+            await sandbox.end()
+
+    trio.run(run)
+
+
+ENDLESS_REPLAY = """
+import itertools, pathlib, sys
+from runtime.history.replay import replay
+replay(pathlib.Path(sys.argv[1]), itertools.repeat(b"\\x08\\x02"))
+"""
+
+
+def test_replay_that_reads_no_input_ends_with_its_node(tmp_path: Path) -> None:
+    with subprocess.Popen([sys.executable, "-c", ENDLESS_REPLAY, tmp_path / "db.sqlite"]) as node:
+        try:
+            asyncio.run(until((tmp_path / "db.sqlite").exists))
+            (sandbox,) = psutil.Process(node.pid).children()
+            sandbox.suspend()
+        finally:
+            node.kill()
+    with suppress(psutil.NoSuchProcess):
+        try:
+            asyncio.run(until(lambda: sandbox.status() == psutil.STATUS_ZOMBIE))
+        finally:
+            sandbox.kill()
+
+
+FLOOD = """
+import os
+try:
+    for _ in range(1000):
+        os.write(2, b"x" * 65536)
+except BrokenPipeError:
+    os._exit(1)
+"""
+
+
+def test_replay_cannot_fill_the_memory_of_its_node_with_errors(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "sitecustomize.py").write_text(FLOOD)
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path), os.pathsep)
+    with pytest.raises(ReplayFailed, match="xxx"):
+        run_replay(tmp_path, tmp_path / "db.sqlite")
+
+
 def test_every_program_that_confines_itself_is_attacked() -> None:
     root = Path(limits.__file__).parents[2]
-    confining = ("confine(", "sandbox.start(", "process.main(")
+    confining = ("confine(", "limits.enter(", "sandbox.start(", "process.main(")
     callers = {
         ".".join(file.relative_to(root).with_suffix("").parts)
         for file in root.glob("runtime/**/*.py")

@@ -10,14 +10,13 @@ import asyncio
 import contextlib
 import signal
 import socket
-import sys
+import subprocess
 from typing import Final, cast
 
 from attrs import define
 
-from runtime.confinement import limits
 from runtime.confinement.framing import LENGTH, READY, STARTS_S, framed
-from runtime.machine import priority
+from runtime.confinement.spawning import BUFFER, spawn
 
 _ITS_FAULT: Final = frozenset(
     {1, -signal.SIGXCPU, -signal.SIGSEGV, -signal.SIGBUS, -signal.SIGABRT}
@@ -26,45 +25,16 @@ _ITS_FAULT: Final = frozenset(
 exception, such as a MemoryError."""
 _LEAVES_S: Final = 1.0
 """How long a process may take to exit after closing its socket."""
-_BUFFER: Final = 4 << 20
-"""The size of a socket's buffer in each direction, in bytes. The system may allow less."""
 
 
 class Ended(Exception):
     """The process exited or timed out before it responded."""
 
 
-async def spawn(
-    theirs: socket.socket, module: str, *arguments: str, logs: bool = False
-) -> asyncio.subprocess.Process:
-    """Run ``module`` with this socket, which is closed here. With ``logs`` it inherits our standard
-    error, which it has to close before it sees anything of a tenant. Raises OSError."""
-    try:
-        process = await asyncio.create_subprocess_exec(
-            sys.executable,
-            "-m",
-            module,
-            *arguments,
-            stdin=theirs.fileno(),
-            stdout=asyncio.subprocess.DEVNULL,
-            stderr=None if logs else asyncio.subprocess.DEVNULL,
-            env=limits.environment(),
-            # The process must not get the Ctrl-C that is meant for the node.
-            start_new_session=True,
-        )
-    finally:
-        theirs.close()
-    return process
-
-
-def pair() -> tuple[socket.socket, socket.socket]:
-    """Return the two ends of a socket to a process: first the worker's, then the process's."""
-    ours, theirs = socket.socketpair()
-    # Use large buffers, because one side has to wait for the other each time a buffer is full.
-    for end in (ours, theirs):
-        end.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _BUFFER)
-    ours.setblocking(False)
-    return ours, theirs
+async def reap(process: subprocess.Popen[bytes]) -> None:
+    """Kill a process if it still runs, and wait for its end."""
+    process.kill()
+    await asyncio.to_thread(process.wait)
 
 
 class Channel(asyncio.Protocol):
@@ -131,7 +101,7 @@ class Channel(asyncio.Protocol):
         self._input += data
         if self._arrival is not None and not self._arrival.done():
             self._arrival.set_result(None)
-        elif len(self._input) > _BUFFER and not self._paused:  # nobody has asked for these bytes
+        elif len(self._input) > BUFFER and not self._paused:  # nobody has asked for these bytes
             self._paused = True
             self._transport.pause_reading()
 
@@ -145,43 +115,31 @@ class Channel(asyncio.Protocol):
 class Child:
     """One spawned sandbox process."""
 
-    process: asyncio.subprocess.Process
+    process: subprocess.Popen[bytes]
     channel: Channel
 
     @classmethod
     async def start(cls, module: str, *arguments: str) -> Child:
         """Start the program of this module, and wait until it is confined. Raises OSError."""
-        ours, theirs = pair()
-        channel = await Channel.over(ours)
-        try:
-            process = await spawn(theirs, module, *arguments)
-        except BaseException:
-            channel.close()
-            raise
-        # It works for one application, so it gets no higher priority than the databases of others.
-        priority.lower(process.pid, priority.RQLITED)
-        child = cls(process, channel)
-        try:
-            await child.channel.answer(len(READY), STARTS_S)
-        except Ended:
-            await child.end()
-            raise OSError(0, f"it ended before it was ready ({process.returncode})") from None
-        except BaseException:
-            await child.end()
-            raise
-        return child
+        process, ours = spawn(module, *arguments)
+        async with contextlib.AsyncExitStack() as undo:
+            undo.push_async_callback(reap, process)
+            channel = await Channel.over(ours)
+            undo.callback(channel.close)
+            with contextlib.suppress(Ended):
+                await channel.answer(len(READY), STARTS_S)
+                undo.pop_all()
+                return cls(process, channel)
+        raise OSError(0, f"it ended before it was ready ({process.returncode})")
 
     async def broke(self) -> bool:
         """Return whether the last message itself has ended the process, rather than something from
         outside. Call this after :class:`Ended`."""
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(_LEAVES_S):
-                return await self.process.wait() in _ITS_FAULT
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            return await asyncio.to_thread(self.process.wait, _LEAVES_S) in _ITS_FAULT
         return False
 
     async def end(self) -> None:
         """End the process, if it still runs."""
         self.channel.close()
-        with contextlib.suppress(ProcessLookupError):
-            self.process.kill()
-        await self.process.wait()
+        await reap(self.process)

@@ -11,6 +11,7 @@ import asyncio
 import contextlib
 import signal
 import socket
+import subprocess
 import threading
 from collections import deque
 from collections.abc import Sequence
@@ -21,8 +22,9 @@ from attrs import define, field
 
 from runtime.confinement.fork_server import ORDER
 from runtime.confinement.framing import READY, STARTS_S
-from runtime.gateway.pool.child import Channel, Ended, pair, spawn
-from runtime.machine import priority, processes
+from runtime.confinement.spawning import pair, spawn
+from runtime.gateway.pool.child import Channel, Ended, reap
+from runtime.machine import processes
 
 IDLE_S: Final = 30.0
 """How long a process waits for more work."""
@@ -37,21 +39,15 @@ _REFILL_S: Final = 0.02
 
 @define(eq=False)
 class _ForkServer:
-    process: asyncio.subprocess.Process
+    process: subprocess.Popen[bytes]
     control: socket.socket
     _numbers: count[int] = field(factory=count, init=False)
 
     @classmethod
     async def start(cls, module: str, arguments: Sequence[str]) -> _ForkServer:
         """Start a fork server, and wait until it is ready. Raises OSError."""
-        ours, theirs = pair()
-        try:
-            process = await spawn(theirs, module, *arguments, logs=True)
-        except BaseException:
-            ours.close()
-            raise
-        priority.lower_each(process.pid, priority.RQLITED)
-        server = cls(process, ours)
+        server = cls(*spawn(module, *arguments, stderr=None, forks=True))
+        server.control.setblocking(False)
         try:
             async with asyncio.timeout(STARTS_S):
                 received = await asyncio.get_running_loop().sock_recv(server.control, len(READY))
@@ -65,6 +61,7 @@ class _ForkServer:
     async def make(self) -> Confined:
         """A new process. Raises OSError."""
         ours, theirs = pair()
+        ours.setblocking(False)
         number = next(self._numbers) % 2**32
         try:
             socket.send_fds(self.control, [ORDER.pack(number, 0)], [theirs.fileno()])
@@ -97,9 +94,7 @@ class _ForkServer:
     async def end(self) -> None:
         """Kill the fork server, which ends all its children too."""
         self.control.close()
-        with contextlib.suppress(ProcessLookupError):
-            self.process.kill()
-        await self.process.wait()
+        await reap(self.process)
 
 
 @define(eq=False)

@@ -7,14 +7,12 @@ its files and writes in one folder.
 
 from __future__ import annotations
 
-import os
-import socket
 import sys
 from pathlib import Path
 from typing import Final
 
 from runtime.confinement import limits
-from runtime.confinement.framing import READY, TOO_LARGE, send
+from runtime.confinement.framing import TOO_LARGE, send
 from runtime.pages import convert
 from runtime.pages.outer import Damaged, OuterFile, opened
 from runtime.sandbox.files.dump import dump
@@ -61,10 +59,7 @@ def main(into: Path, sql_bytes: int, files: list[Path]) -> None:
     a database if that is 0. The process sends one message when it is confined. Its second message
     is empty if the copy is whole. Otherwise it is :data:`TOO_LARGE`, or says how the replica is
     damaged."""
-    channel = socket.socket(fileno=sys.stdin.fileno())
-    limits.end_with(os.getppid())
-    limits.confine(limits.Allowance(_MEMORY, directory=into.parent, readable=tuple(files)))
-    send(channel, READY)
+    channel = limits.enter(limits.Allowance(_MEMORY, directory=into.parent, readable=tuple(files)))
     answer = b""
     try:
         with opened(*files) as outer:

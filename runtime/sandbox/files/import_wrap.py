@@ -7,14 +7,13 @@ Here the tenant's pages are only blobs.
 
 from __future__ import annotations
 
-import os
 import socket
 import sys
 from pathlib import Path
 from typing import Final
 
 from runtime.confinement import limits
-from runtime.confinement.framing import READY, send
+from runtime.confinement.framing import send
 from runtime.machine.uploads import BUILT, INNER, UPLOADED
 from runtime.pages import convert
 
@@ -28,15 +27,11 @@ this."""
 def confine(place: Path, directory: Path, max_bytes: int) -> socket.socket:
     """Confine either process of the import in ``place``, so that it writes only in ``directory``.
     Returns the socket to its worker, which has been notified."""
-    channel = socket.socket(fileno=sys.stdin.fileno())
-    limits.end_with(os.getppid())
     upload = place / UPLOADED
     seconds = _SECONDS + upload.stat().st_size // _BYTES_A_SECOND
-    limits.confine(
+    return limits.enter(
         limits.Allowance(_MEMORY, 2 * max_bytes, seconds, directory=directory, readable=(upload,))
     )
-    send(channel, READY)
-    return channel
 
 
 def wrap(inner: Path, into: Path) -> None:
