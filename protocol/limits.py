@@ -421,6 +421,12 @@ UPLOAD_BACKOFF_MAX: Final = 60 * SECOND
 EVICT_PAUSE: Final = 100 * MILLISECOND
 """The minimum time between the beginnings of two evictions on one node."""
 
+
+def doubled(pause: int, longest: int, times: int = 1) -> int:
+    """Return a backoff's pause after it has doubled so many times, but at most ``longest``."""
+    return min(pause << min(times, 16), longest)
+
+
 assert OFFER_WINDOW + STORE_CREATION_WINDOW < CREATION_DEADLINE < REQUEST_DEADLINE < OFFER_LEASE
 assert (3 * KNOWN_NODES + RETIRED) * PEER_BYTES < MESSAGE_BYTES - 3_000, (
     "a heartbeat names known, reachable, joining, retired"

@@ -167,7 +167,7 @@ class Detector:
         if self._me not in self.verdicts:
             is_recent = self._now < self._held_until + limits.DEGRADED_HOLD_MAX
             relapsed = is_recent and cause == self._last_cause
-            longer = min(2 * self._hold, limits.DEGRADED_HOLD_MAX)
+            longer = limits.doubled(self._hold, limits.DEGRADED_HOLD_MAX)
             self._hold = longer if relapsed else limits.DEGRADED_HOLD
             self._last_cause = cause
         self._held_until = self._now + self._hold

@@ -99,9 +99,8 @@ def _request(turn: Turn, replica: Replica) -> None:
     node is at its limit of copies, is unhealthy, or has no room for the size in the last order.
     Also pause after several copies in a row were set aside, because whatever made them diverge is
     probably still there."""
-    pause = min(
-        limits.REBUILD_REPEAT << min(replica.membership.requests, 16), limits.REBUILD_REPEAT_MAX
-    )
+    requests = replica.membership.requests
+    pause = limits.doubled(limits.REBUILD_REPEAT, limits.REBUILD_REPEAT_MAX, times=requests)
     turn.after("rebuild", replica.incarnation, pause)
     resume = replica.membership.set_aside_at + limits.SET_ASIDE_PAUSE
     pauses = replica.membership.copies_set_aside > 1 and turn.now < resume

@@ -218,7 +218,7 @@ def next_backoff(turn: Turn, before: Backoff, least: int) -> Backoff:
     (µs) if the available nodes have changed, or nothing has failed for a long time."""
     live = available(turn)
     again = before.live == live and turn.now < before.until + limits.REPAIR_REPEAT_MAX
-    pause = min(2 * before.pause, limits.REPAIR_REPEAT_MAX) if again else least
+    pause = limits.doubled(before.pause, limits.REPAIR_REPEAT_MAX) if again else least
     return Backoff(turn.now + pause, live, pause)
 
 

@@ -145,7 +145,7 @@ def _schedule(turn: Turn, replica: Replica) -> None:
 def retry(turn: Turn, replica: Replica) -> None:
     """Compare again after a pause, which doubles each time."""
     work = turn.state.uploads[replica.incarnation]
-    work.backoff = min(2 * work.backoff or limits.UPLOAD_BACKOFF, limits.UPLOAD_BACKOFF_MAX)
+    work.backoff = limits.doubled(work.backoff, limits.UPLOAD_BACKOFF_MAX) or limits.UPLOAD_BACKOFF
     _compare(turn, replica)
 
 

@@ -268,9 +268,8 @@ def kill_soon(turn: Turn, replica: Replica) -> None:
 
 def retry_later(turn: Turn, replica: Replica) -> None:
     """Restart after a backoff that doubles with each failure."""
-    delay = min(
-        limits.RESTART_BACKOFF << min(replica.process.failures, 16), limits.RESTART_BACKOFF_MAX
-    )
+    failures = replica.process.failures
+    delay = limits.doubled(limits.RESTART_BACKOFF, limits.RESTART_BACKOFF_MAX, times=failures)
     turn.after("backoff", replica.incarnation, delay)
 
 

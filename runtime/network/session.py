@@ -34,16 +34,17 @@ from runtime.network.inbox import Inbox
 from runtime.network.outbox import Outbox
 from runtime.network.rpc import Rpc
 from runtime.requests.rates import Rates
+from torpor.backoff import Backoff
 
 log = structlog.stdlib.get_logger("transport")
 
 
 @define
-class _Backoff:
-    """When a peer is dialled again, and how long the pause after that is."""
+class _Redial:
+    """When a peer is dialled again, and how long the pauses after that are."""
 
-    until: float = 0.0
-    length: float = bounds.DIAL_INTERVAL
+    backoff: Backoff
+    at: float = 0.0
 
 
 class Session:
@@ -73,7 +74,7 @@ class Session:
         self._limit: Final = max_connections
         self._max_backoff: Final = discovery_interval
         self._writers: dict[str, trio.CancelScope] = {}
-        self._backoffs: dict[str, _Backoff] = {}
+        self._redials: dict[str, _Redial] = {}
         self._dialling: set[str] = set()
         self._dials = trio.CapacityLimiter(bounds.DIALS)
         self._changed = trio.Event()
@@ -140,7 +141,7 @@ class Session:
     def on_connected(self, peer: str, streams: direct.Direct) -> None:
         self._changed.set()
         self._changed = trio.Event()
-        self._backoffs.pop(peer, None)
+        self._redials.pop(peer, None)
         if peer in self._writers:
             return
         scope = self._writers[peer] = trio.CancelScope()
@@ -194,12 +195,13 @@ class Session:
         for peer in self._book.peers():
             if len(connected) + len(self._dialling) >= self._limit:
                 return
-            backoff = self._backoffs.setdefault(peer, _Backoff())
-            if peer not in connected and peer not in self._dialling and now >= backoff.until:
+            first = _Redial(Backoff(bounds.DIAL_INTERVAL, self._max_backoff))
+            redial = self._redials.setdefault(peer, first)
+            if peer not in connected and peer not in self._dialling and now >= redial.at:
                 self._dialling.add(peer)
-                self._nursery.start_soon(self._dial, peer, backoff)
+                self._nursery.start_soon(self._dial, peer, redial)
 
-    async def _dial(self, peer: str, backoff: _Backoff) -> None:
+    async def _dial(self, peer: str, redial: _Redial) -> None:
         try:
             async with self._dials:
                 for address in await self._resolved(peer):
@@ -218,8 +220,7 @@ class Session:
             self._dialling.discard(peer)
             # Add jitter to the backoff. Otherwise two nodes that reject each other's simultaneous
             # dials would go on doing so for ever.
-            backoff.until = trio.current_time() + backoff.length * random.uniform(0.5, 1.0)
-            backoff.length = min(self._max_backoff, 2 * backoff.length)
+            redial.at = trio.current_time() + redial.backoff.next() * random.uniform(0.5, 1.0)
 
     async def _resolved(self, peer: str) -> list[str]:
         found: list[str] = []

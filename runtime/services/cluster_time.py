@@ -29,6 +29,7 @@ from runtime.machine.clock import Clock, Estimate
 from runtime.network.network import Network
 from runtime.network.peer_query import PeerQuery
 from runtime.services.service import Service
+from torpor.backoff import Backoff
 
 TOLERANCE_NS: Final = 10**9
 """Clocks that differ by no more than this agree."""
@@ -134,16 +135,15 @@ class ClusterTime(Service):
     async def run(self) -> None:
         """Read the clocks periodically, and more often after a change, until cancelled."""
         awaited_until = trio.current_time() + AWAITED_S
-        pause = _POLL_S
+        backoff = Backoff(_POLL_S, INTERVAL_S)
         while True:
             wall = self._own().low
             boot = self._clock.estimate.boot
             known = self._state.known
             await self._round()
             if abs(self._clock.estimate.boot - boot) > _JUMP_NS:
-                pause = _POLL_S
-            due = trio.current_time() + pause
-            pause = min(2 * pause, INTERVAL_S)
+                backoff.reset()
+            due = trio.current_time() + backoff.next()
             while trio.current_time() < due:
                 self._wakeup = trio.Event()
                 with trio.move_on_at(timeouts.next_poll(_POLL_S)):
@@ -156,7 +156,7 @@ class ClusterTime(Service):
                     or self._state.known != known
                     or self._network.connected() != self._queried
                 ):
-                    pause = _POLL_S
+                    backoff.reset()
                     break
 
     async def _round(self) -> None:

@@ -77,6 +77,7 @@ from runtime.workers.process import (
     start,
 )
 from runtime.workers.public_tls import PublicTls
+from torpor.backoff import Backoff
 
 
 @define(eq=False)
@@ -440,7 +441,7 @@ class GatewayHost:
         return slot
 
     async def _supervise(self, slot: Slot) -> None:
-        backoff = _FIRST_BACKOFF_S
+        backoff = Backoff(_FIRST_BACKOFF_S, _LONGEST_BACKOFF_S)
         with slot.scope:
             while not self._stopping.is_set() and not slot.left.is_set():
                 began = trio.current_time()
@@ -448,18 +449,16 @@ class GatewayHost:
                 if self._stopping.is_set() or slot.left.is_set():
                     return
                 lasted = trio.current_time() - began
-                backoff = (
-                    _FIRST_BACKOFF_S
-                    if lasted > _LONGEST_BACKOFF_S
-                    else min(2 * backoff, _LONGEST_BACKOFF_S)
-                )
+                if lasted > _LONGEST_BACKOFF_S:
+                    backoff.reset()
+                pause = backoff.next()
                 log.warning(
                     "gateway worker ended",
                     exit_code=code,
                     lasted_s=round(lasted, 3),
-                    next_in_s=backoff,
+                    next_in_s=pause,
                 )
-                with trio.move_on_after(backoff):
+                with trio.move_on_after(pause):
                     await self._stopping.wait()
 
     async def _run_worker(self, slot: Slot) -> int | None:

@@ -26,6 +26,7 @@ from typing import Any, Final, TypeAlias, TypeVar
 import orjson
 from attrs import evolve, frozen
 
+from torpor.backoff import Backoff
 from torpor.calls import Call
 from torpor.errors import PREFIX, Problem, error_of
 
@@ -176,11 +177,12 @@ def conversation(
             informative of their last ones.
     """
     deadline, retry_deadline = now + timeout, now + min(retry_timeout, timeout)
-    pause = FIRST_PAUSE * (1 + chance)
+    backoff = Backoff(FIRST_PAUSE * (1 + chance), LONGEST_PAUSE)
     doubt = False  # This becomes true once an earlier try may have committed.
     latest: dict[str, Problem] = {}
     known_silent = gateways.silent.copy()
     while True:
+        pause = backoff.next()
         problem = None
         for peer in gateways.order(now):
             # While other gateways ask for a retry, a silent one is left for the last round.
@@ -223,15 +225,14 @@ def conversation(
         if now + wait > retry_deadline:
             raise error_of(problem)
         now = (yield Pause(wait)).now
-        pause = min(2 * pause, LONGEST_PAUSE)
 
 
 def pauses(tries: int) -> Iterator[float | None]:
     """The seconds to wait after each try of a transaction; None after the last one. They differ, so
     that two conflicting transactions do not collide again."""
+    backoff = Backoff(_FIRST_CONFLICT_PAUSE, _LONGEST_CONFLICT_PAUSE)
     for n in range(tries):
-        longest = min(_LONGEST_CONFLICT_PAUSE, _FIRST_CONFLICT_PAUSE * 2**n)
-        yield random.uniform(0, longest) if n + 1 < tries else None
+        yield random.uniform(0, backoff.next()) if n + 1 < tries else None
 
 
 def _backoff(pause: float, problem: Problem) -> float:

@@ -22,6 +22,7 @@ from protocol import limits
 from protocol.workers import LeaseGranted, LeaseWanted
 from runtime.channel.lag import Lag
 from runtime.machine.clock import suspended
+from torpor.backoff import Backoff
 
 RENEW_S: Final = limits.READ_LEASE / limits.SECOND / 2
 """A read that finds less of its lease left than this requests the next one."""
@@ -99,8 +100,8 @@ class Leases:
         """Return whether a lease comes in time that :meth:`covers` the time ``arrived``."""
         lease = self._of(incarnation)
         began = self._clock()
-        interval = _REPEAT_S + _LEASE_LAGS * self._lag.seconds
-        repeat_at = began + interval
+        backoff = Backoff(_REPEAT_S + _LEASE_LAGS * self._lag.seconds, float("inf"))
+        repeat_at = began + backoff.next()
         give_up_at = began + WAIT_S
         while self._leases.get(incarnation) is lease and not lease.has_failed:
             now = self._clock()
@@ -113,8 +114,7 @@ class Leases:
                 break
             if now >= repeat_at:
                 self._send(LeaseWanted(0, incarnation, again=True))
-                interval *= 2
-                repeat_at = now + interval
+                repeat_at = now + backoff.next()
             lease.granted.clear()
             with suppress(TimeoutError):
                 async with asyncio.timeout(min(repeat_at, give_up_at) - now):

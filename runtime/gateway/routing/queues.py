@@ -33,6 +33,7 @@ from runtime.machine import clock
 from runtime.requests.calls import Call
 from runtime.requests.operations import Operation
 from runtime.requests.problems import LOST_NODE, ApiError
+from torpor.backoff import Backoff
 
 _UNKNOWN: Final = ("stopping", "query-timeout", "members-unheard")
 """After an error of these types, a change that was sent to the node may still have happened."""
@@ -121,20 +122,16 @@ class Queues:
         if not failed_tries and (way := self._known_way(key)):
             return way
         until = min(deadline, asyncio.get_running_loop().time() + self._config.wait_timeout_s)
-        pause = (
-            min(_FIRST_PAUSE_S * 2 ** min(failed_tries - 1, 8), _LONGEST_PAUSE_S)
-            if failed_tries
-            else 0.0
-        )
+        backoff = Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S, failures=max(0, failed_tries - 1))
+        if failed_tries:
+            await self._pause(backoff.next(), until)
         while True:
-            if pause:
-                await self._pause(pause, until)
             until = await self._wait_once(key, until, deadline)
             if way := self._known_way(key):
                 return way
             # The gate closed again before this query could enter, or the node wrongly takes it for
             # open. Back off, to avoid a tight loop.
-            pause = min(2 * pause, _LONGEST_PAUSE_S) or _FIRST_PAUSE_S
+            await self._pause(backoff.next(), until)
 
     def _known_way(self, key: _Key) -> Permit | tuple[Hop, ...] | None:
         permit = self._gates.enter(key.app, key.name, passive=key.passive)

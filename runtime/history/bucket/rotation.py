@@ -28,6 +28,7 @@ from runtime.history.errors import HistoryError
 from runtime.network.peer_query import PeerQuery
 from runtime.services.local_node import LocalNode
 from runtime.services.service import Service
+from torpor.backoff import Backoff
 
 _POLL_S: Final = 2.0
 _BACKOFF_MAX_S: Final = 600.0
@@ -70,15 +71,14 @@ class SecretRotation(Service):
         if not self._secret.others:
             return
         await self._bucket.opened.wait()
-        pause = _POLL_S
+        backoff = Backoff(_POLL_S, _BACKOFF_MAX_S)
         while True:
             try:
                 await self._advance()
-                pause = _POLL_S
+                backoff.reset()
             except (HistoryError, OSError) as error:
                 self._report(f"The backup's secret is not rotated yet: {error}", _KEEP)
-                pause = min(2 * pause, _BACKOFF_MAX_S)
-            await trio.sleep(pause)
+            await trio.sleep(backoff.next())
 
     async def _advance(self) -> None:
         """Take the next steps of the rotation. Raises ``HistoryError`` and OSError."""

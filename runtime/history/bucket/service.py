@@ -44,6 +44,7 @@ from runtime.machine import clock, randomness
 from runtime.machine.directories import write_atomic
 from runtime.services.local_node import LocalNode
 from runtime.services.service import Erased, Service
+from torpor.backoff import Backoff
 
 T = TypeVar("T")
 
@@ -197,10 +198,10 @@ class Bucket(Service):
     async def run(self) -> None:
         """Open the bucket, retrying until that succeeds, and then run all background tasks until
         cancelled."""
-        backoff = _POLL_S
+        backoff = Backoff(2 * _POLL_S, _BACKOFF_MAX_S / 3)
         while not (await self.check_store() and await self._try("catalog", self._begin)):
             self._tried.set()
-            await trio.sleep(backoff := min(2 * backoff, _BACKOFF_MAX_S / 3))
+            await trio.sleep(backoff.next())
         self.opened.set()
         self._tried.set()
         async with trio.open_nursery() as nursery:
@@ -374,14 +375,14 @@ class Bucket(Service):
             self._tasks.start_soon(self._insist, history)
 
     async def _insist(self, history: str) -> None:
-        due, backoff = self._due[history], _POLL_S / 2
+        due, backoff = self._due[history], Backoff(_POLL_S, _BACKOFF_MAX_S)
         while history in self._state.replicas:
             due.again = False
             try:
                 await self._upload(history, due.through, checkpoints=due.checkpoints)
             except (HistoryError, OSError) as error:
                 self._fail(history, error)
-                await trio.sleep(backoff := min(2 * backoff, _BACKOFF_MAX_S))
+                await trio.sleep(backoff.next())
                 continue
             if not due.again:
                 break
@@ -525,7 +526,8 @@ class Bucket(Service):
         first is left to a database's coordinator, but only this member may know of the second. Two
         nodes at once would only waste requests (H8)."""
         growth = self._prefix.growth
-        pause = _POLL_S
+        backoff = Backoff(_POLL_S, _BACKOFF_MAX_S)
+        pause = backoff.next()
         while True:
             await trio.sleep(pause)
             if self._state.syncing:  # A syncing node may not know the newest bookmarks yet.
@@ -548,10 +550,10 @@ class Bucket(Service):
                     failure = error
             if failure is None:
                 self._errors.pop(_REWRITING, None)
-                pause = _POLL_S
-            else:
+                backoff.reset()
+            pause = backoff.next()
+            if failure is not None:
                 self._fail(_REWRITING, failure)
-                pause = min(2 * pause, _BACKOFF_MAX_S)
                 if not isinstance(failure, BucketError):
                     rest = _REWRITING_REST * (trio.current_time() - began)
                     pause = max(pause, min(rest, JOURNAL_S))
@@ -809,15 +811,18 @@ class Bucket(Service):
     async def _test_restores(self) -> None:
         """Survey the bucket at the start and before each test, and sooner while it has losses."""
         every = self._schedule.test_every or math.inf
-        due, backoff, pause = trio.current_time() + every, _POLL_S / 2, _RESURVEY_S
+        due = trio.current_time() + every
+        backoff = Backoff(_POLL_S, _BACKOFF_MAX_S)
+        resurvey = Backoff(_RESURVEY_S, _SWEEP_S)
         while True:
             try:
                 await self._survey()
             except (HistoryError, OSError) as error:
                 self._fail(_SURVEY, error)
-                await trio.sleep(backoff := min(2 * backoff, _BACKOFF_MAX_S))
+                await trio.sleep(backoff.next())
                 continue
             self._errors.pop(_SURVEY, None)
+            backoff.reset()
             if trio.current_time() >= due:
                 # A syncing node coordinates nothing, and would forget the tests that have failed.
                 while self._state.syncing:  # noqa: ASYNC110 (the engine has no callback)
@@ -830,9 +835,10 @@ class Bucket(Service):
                 for history in sorted({*self._failed_tests, *self._skipped_tests, *sample}):
                     await self._test_restore(history)
                 due = trio.current_time() + (min(every, JOURNAL_S) if self._failed_tests else every)
-            again = trio.current_time() + pause if self._suspected else math.inf
-            backoff, pause = _POLL_S / 2, min(2 * pause, _SWEEP_S) if self._losses else _RESURVEY_S
-            await trio.sleep_until(min(due, again))
+            again = trio.current_time() + resurvey.next()
+            if not self._losses:
+                resurvey.reset()
+            await trio.sleep_until(min(due, again) if self._suspected else due)
 
     async def _survey(self) -> None:
         """Compare the bucket's catalog with the directory, and then read the bucket as ``torpor

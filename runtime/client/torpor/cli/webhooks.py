@@ -33,6 +33,7 @@ from torpor import (
     Unavailable,
     changes,
 )
+from torpor.backoff import Backoff
 from torpor.cli.changed_rows import about, members
 from torpor.cli.output import echo, line
 from torpor.cli.target import Failures, Target, failed
@@ -154,8 +155,7 @@ class _Sender:
         """Post the changes of one database until it has no more."""
         page: Changes | None = None
         unsent = deque[tuple[str, bytes]]()
-        attempts = 0
-        backoff = 0.0
+        backoff = Backoff(_FIRST_BACKOFF_S, _LONGEST_BACKOFF_S)
         while page is not None or name in self.due:
             try:
                 async with self.permits:
@@ -168,25 +168,24 @@ class _Sender:
                     while unsent:
                         await self._post(http, *unsent[0])
                         unsent.popleft()
-                        attempts = 0
+                        backoff.reset()
             except (Unauthorized, Forbidden):
                 raise
             except (TorporError, httpx.HTTPError) as error:
                 self.due.add(name)
-                attempts += 1
+                pause = backoff.next()
                 cause = line(str(error).partition("\n")[0]) or type(error).__name__
-                if attempts == _ATTEMPTS and not self.forever:
+                if backoff.failures == _ATTEMPTS and not self.forever:
                     self.failures.add(name, cause)
                     break
-                backoff = min(2 * backoff, _LONGEST_BACKOFF_S) if attempts > 1 else _FIRST_BACKOFF_S
-                echo(f"{name}: the webhook is repeated in {backoff:g} s: {cause}", err=True)
-                await anyio.sleep(backoff)
+                echo(f"{name}: the webhook is repeated in {pause:g} s: {cause}", err=True)
+                await anyio.sleep(pause)
             else:
                 self.advance(page)
                 if page.more:
                     self.due.add(name)
                 page = None
-                attempts = 0
+                backoff.reset()
         self.active.remove(name)
 
     async def _post(self, http: httpx.AsyncClient, message_id: str, body: bytes) -> None:
