@@ -37,7 +37,7 @@ def main(serve: Serve) -> int:
     gc.collect()
     # Freezing makes a child copy less of the memory that it shares with this process.
     gc.freeze()
-    control.sendall(READY)
+    send(control, READY)
     running: dict[int, int] = {}
     killed: set[int] = set()
     while True:

@@ -26,7 +26,7 @@ def pair() -> tuple[socket.socket, socket.socket]:
 def spawn(
     module: str,
     *arguments: str,
-    stderr: int | None = subprocess.DEVNULL,
+    stderr: int = subprocess.DEVNULL,
     forks: bool = False,
     **variables: str,
 ) -> tuple[subprocess.Popen[bytes], socket.socket]:
@@ -36,8 +36,8 @@ def spawn(
     loop, or in a thread that waits for the process. trio's own threads end after ten idle seconds.
 
     Args:
-        stderr: With None it inherits ours, which it has to close before it sees a tenant's input.
-        forks: It is a fork server, whose children work for many databases.
+        forks: It is a fork server, whose children work for many databases. It inherits our standard
+            error, which it has to close before it sees anything of a tenant.
         variables: Additions to its environment. Of the node's variables, it has only those that the
             interpreter may need in order to start.
     """
@@ -54,7 +54,7 @@ def spawn(
                 [sys.executable, "-m", module, *arguments],
                 stdin=theirs,
                 stdout=subprocess.DEVNULL,
-                stderr=stderr,
+                stderr=None if forks else stderr,
                 env=needed | variables,
                 start_new_session=True,  # It must not get the Ctrl-C that is meant for the node.
             )

@@ -51,8 +51,6 @@ _APPEND_ENTRIES: Final = b"\x00"
 _REQUEST_VOTE: Final = b"\x01"
 _TIMEOUT_NOW: Final = b"\x03"
 """These are the types of Raft's RPCs."""
-TIMEOUT_NOW: Final = _RAFT + _TIMEOUT_NOW + msgspec.msgpack.encode({"ProtocolVersion": 3})
-"""All that a new connection sends for that RPC."""
 _BROKEN: Final = (OSError, trio.BrokenResourceError, msgspec.DecodeError)
 _STEPS: Final = 8
 _BUSY_AFTER: Final = 0.25

@@ -24,7 +24,7 @@ from runtime.machine.directories import ReplicaFiles
 from runtime.machine.ports import LOOPBACK, free_port
 from runtime.rqlited.binary import Binary
 from runtime.rqlited.preparation import StartSpec, Timers, arguments, environment
-from runtime.rqlited.raft import TIMEOUT_NOW
+from tests.rqlited.raft_messages import TIMEOUT_NOW
 
 CREATE: Final = "CREATE TABLE IF NOT EXISTS bench (id INTEGER PRIMARY KEY, value TEXT)"
 INSERT: Final = "INSERT INTO bench (value) VALUES ('x')"

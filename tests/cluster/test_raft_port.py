@@ -16,7 +16,6 @@ import trio
 
 from runtime.network import identity
 from runtime.rqlited import relay_server, tls
-from runtime.rqlited.raft import TIMEOUT_NOW
 from runtime.spawned.cluster import node_rpc
 from runtime.spawned.node import NodeDidNotStart, children
 from tests.cluster.actions import until_written, write_on
@@ -24,6 +23,7 @@ from tests.harness.network import Cable, cable, switch
 from tests.launcher import APP, Node, cluster, single_node
 from tests.ports import free_port
 from tests.rqlited.attacker import client
+from tests.rqlited.raft_messages import TIMEOUT_NOW
 from tests.waits import inspected, until_all, until_rows
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]

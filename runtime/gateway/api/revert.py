@@ -24,7 +24,7 @@ from runtime.gateway.api import bodies, statements
 from runtime.gateway.api.past import Past
 from runtime.gateway.database.gates import Permit
 from runtime.gateway.database.write_lock import effect_of, origin
-from runtime.gateway.pool.sandboxes import Crashed, Sandbox, Sandboxes, Source, restrict
+from runtime.gateway.pool.sandboxes import Crashed, Sandbox, Sandboxes, Source, restarted, restrict
 from runtime.gateway.routing.router import Local, Router
 from runtime.requests.calls import Access, Call, checked
 from runtime.requests.problems import ApiError, Retry
@@ -218,7 +218,7 @@ class _Revert:
     ) -> Reply:
         call, replica = self._call, self._local.replica
         if self._sandbox.source is not replica.source:
-            raise Retry(ApiError("unavailable", "the database's replica has restarted: retry"))
+            raise restarted()
         call.check()
         request = Request([Statement("", lexer.REVERT, [step])], key=self._work.key)
         restrict(request, call)

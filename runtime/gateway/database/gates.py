@@ -110,11 +110,6 @@ class Gates:
         self._shut = True
 
     @property
-    def in_flight(self) -> int:
-        """The number of queries in flight, of all databases."""
-        return sum(counts.in_flight for counts in self._counts.values())
-
-    @property
     def serving(self) -> bool:
         """Whether any query may enter at all."""
         return not self._shut and self.clock() < self._leased_until

@@ -11,7 +11,7 @@ import contextlib
 import signal
 import socket
 import subprocess
-from typing import Final, cast
+from typing import Final, Self, cast
 
 from attrs import define
 
@@ -29,12 +29,6 @@ _LEAVES_S: Final = 1.0
 
 class Ended(Exception):
     """The process exited or timed out before it responded."""
-
-
-async def reap(process: subprocess.Popen[bytes]) -> None:
-    """Kill a process if it still runs, and wait for its end."""
-    process.kill()
-    await asyncio.to_thread(process.wait)
 
 
 class Channel(asyncio.Protocol):
@@ -113,23 +107,26 @@ class Channel(asyncio.Protocol):
 
 @define(eq=False)
 class Child:
-    """One spawned sandbox process."""
+    """One spawned sandbox process, or a fork server."""
 
     process: subprocess.Popen[bytes]
     channel: Channel
+    control: socket.socket
+    """A duplicate of the channel's socket, over which file descriptors are sent."""
 
     @classmethod
-    async def start(cls, module: str, *arguments: str) -> Child:
-        """Start the program of this module, and wait until it is confined. Raises OSError."""
-        process, ours = spawn(module, *arguments)
+    async def start(cls, module: str, *arguments: str, forks: bool = False) -> Self:
+        """Start a program with :func:`spawn`, and wait until it is ready. Raises OSError."""
+        process, ours = spawn(module, *arguments, forks=forks)
         async with contextlib.AsyncExitStack() as undo:
-            undo.push_async_callback(reap, process)
-            channel = await Channel.over(ours)
+            undo.push_async_callback(_reap, process)
+            undo.enter_context(ours).setblocking(False)
+            channel = await Channel.over(ours.dup())
             undo.callback(channel.close)
             with contextlib.suppress(Ended):
                 await channel.answer(len(READY), STARTS_S)
                 undo.pop_all()
-                return cls(process, channel)
+                return cls(process, channel, ours)
         raise OSError(0, f"it ended before it was ready ({process.returncode})")
 
     async def broke(self) -> bool:
@@ -142,4 +139,10 @@ class Child:
     async def end(self) -> None:
         """End the process, if it still runs."""
         self.channel.close()
-        await reap(self.process)
+        self.control.close()
+        await _reap(self.process)
+
+
+async def _reap(process: subprocess.Popen[bytes]) -> None:
+    process.kill()
+    await asyncio.to_thread(process.wait)

@@ -11,7 +11,6 @@ import asyncio
 import contextlib
 import signal
 import socket
-import subprocess
 import threading
 from collections import deque
 from collections.abc import Sequence
@@ -21,9 +20,9 @@ from typing import Final
 from attrs import define, field
 
 from runtime.confinement.fork_server import ORDER
-from runtime.confinement.framing import READY, STARTS_S
-from runtime.confinement.spawning import pair, spawn
-from runtime.gateway.pool.child import Channel, Ended, reap
+from runtime.confinement.framing import STARTS_S
+from runtime.confinement.spawning import pair
+from runtime.gateway.pool.child import Channel, Child, Ended
 from runtime.machine import processes
 
 IDLE_S: Final = 30.0
@@ -38,25 +37,10 @@ _REFILL_S: Final = 0.02
 
 
 @define(eq=False)
-class _ForkServer:
-    process: subprocess.Popen[bytes]
-    control: socket.socket
-    _numbers: count[int] = field(factory=count, init=False)
+class _ForkServer(Child):
+    """Its end is also that of all its children."""
 
-    @classmethod
-    async def start(cls, module: str, arguments: Sequence[str]) -> _ForkServer:
-        """Start a fork server, and wait until it is ready. Raises OSError."""
-        server = cls(*spawn(module, *arguments, stderr=None, forks=True))
-        server.control.setblocking(False)
-        try:
-            async with asyncio.timeout(STARTS_S):
-                received = await asyncio.get_running_loop().sock_recv(server.control, len(READY))
-            if received != READY:
-                raise OSError(0, "it ended before it was ready")
-        except BaseException:
-            await server.end()
-            raise
-        return server
+    _numbers: count[int] = field(factory=count, init=False)
 
     async def make(self) -> Confined:
         """A new process. Raises OSError."""
@@ -90,11 +74,6 @@ class _ForkServer:
         # If sending fails, the fork server has ended, and all its children with it.
         with contextlib.suppress(OSError):
             self.control.send(ORDER.pack(number, signal_number))
-
-    async def end(self) -> None:
-        """Kill the fork server, which ends all its children too."""
-        self.control.close()
-        await reap(self.process)
 
 
 @define(eq=False)
@@ -226,7 +205,8 @@ class Processes:
 
     def _started(self) -> asyncio.Task[_ForkServer]:
         if self._server is None:
-            self._server = asyncio.create_task(_ForkServer.start(self.module, self.arguments))
+            start = _ForkServer.start(self.module, *self.arguments, forks=True)
+            self._server = asyncio.create_task(start)
         return self._server
 
     async def _made(self, again: bool = True) -> Confined:

@@ -73,7 +73,8 @@ class Source:
         return cls(f"empty {app}/{name}", (), cached=False)
 
 
-def _restarted() -> Retry:
+def restarted() -> Retry:
+    """Return the error for a job whose source was replaced."""
     return Retry(ApiError("unavailable", "the database's replica has restarted: retry"))
 
 
@@ -138,9 +139,9 @@ class Sandbox:
                     async with asyncio.timeout_at(deadline):
                         await loop.run_in_executor(None, self._give, paths)
                     if self.source.is_replaced:
-                        raise _restarted()
+                        raise restarted()
                 elif reply.status == "lost":
-                    raise _restarted()
+                    raise restarted()
                 elif reply.status != "stage":
                     if not 0 < len(reply.outcomes) <= len(job.requests):
                         raise Ended

@@ -32,7 +32,7 @@ from runtime.gateway.database.write_lock import (
     effect_of,
     origin,
 )
-from runtime.gateway.pool.sandboxes import Crashed, Sandbox, restrict
+from runtime.gateway.pool.sandboxes import Crashed, Sandbox, restarted, restrict
 from runtime.gateway.routing.router import Local, Router
 from runtime.gateway.routing.siblings import Siblings
 from runtime.machine import clock, randomness
@@ -343,7 +343,7 @@ class Sessions:
 
         def run(lock: WriterState | None, batches: int = 0) -> Awaitable[Reply]:
             if sandbox.source is not replica.source:
-                raise Retry(ApiError("unavailable", "the database's replica has restarted: retry"))
+                raise restarted()
             call.caller.check()
             restrict(request, call)
             message = SandboxJob(replica.source.name, [request], lock, batches, mode)

@@ -14,6 +14,7 @@ from protocol.limits import READ_LEASE, SECOND
 from protocol.workers import GateAck, LeaseGranted, Used
 from runtime.channel.frames import Gate, Hold
 from runtime.gateway.database.gates import REPORT_S, Gates, Permit
+from tests.gateway.database.permits import in_flight
 
 LEASE_S = 5.0
 
@@ -187,7 +188,7 @@ def test_P30_a_permit_released_twice_counts_once() -> None:
     s.update(2, is_open=False)
     for _ in range(3):
         s.gates.leave(permit)
-    assert s.gates.in_flight == 1
+    assert in_flight(s.gates) == 1
     assert s.acks == [(1, 0), (2, 2)], "the other one is still in flight: no vote"
     s.gates.leave(other)
     assert s.acks[-1] == (2, 0)
@@ -256,7 +257,7 @@ class AnyInterleaving(RuleBasedStateMachine):
                 assert frame.generation == generation, "only the newest generation speaks"
                 assert frame.in_flight == self.flying.get(frame.incarnation, 0)
         self.seen = len(self.station.sent)
-        assert self.station.gates.in_flight == sum(self.flying.values())
+        assert in_flight(self.station.gates) == sum(self.flying.values())
 
     @invariant()
     def an_enabled_vote_stays_enabled(self) -> None:

@@ -30,6 +30,7 @@ from runtime.requests.calls import Call, Caller
 from runtime.requests.problems import ApiError, Retry
 from runtime.sql import batch
 from runtime.sql.messages import GROUP, Outcome, Reply, SandboxJob, WriterState
+from tests.gateway.database.permits import in_flight
 from tests.pages.replica import LIMITS, Replica, Sandbox, request, rows_of, statements_of, stored
 
 LARGE = "INSERT INTO t VALUES (1, randomblob(1200000))"
@@ -155,7 +156,7 @@ def leader(tmp_path: Path) -> Iterator[Leader]:
     with closing(Replica(path)) as file, closing(Sandbox(file)) as sandbox:
         made = Leader(file, sandbox)
         yield made
-    assert made.gates.in_flight == 1, "a permit of the writer would keep the database awake"
+    assert in_flight(made.gates) == 1, "a permit of the writer would keep the database awake"
 
 
 def in_asyncio(test: Callable[..., Any]) -> Callable[..., None]:
