@@ -52,7 +52,7 @@ def spawn(
         try:
             process = subprocess.Popen(
                 [sys.executable, "-m", module, *arguments],
-                stdin=theirs,
+                stdin=theirs.fileno(),
                 stdout=subprocess.DEVNULL,
                 stderr=None if forks else stderr,
                 env=needed | variables,
