@@ -20,9 +20,10 @@ from typing import Final
 from attrs import define, field
 
 from runtime.confinement.fork_server import ORDER
-from runtime.confinement.framing import READY, STARTS_S
-from runtime.gateway.pool.child import Channel, Ended, pair, spawn
-from runtime.machine import priority, processes
+from runtime.confinement.framing import STARTS_S
+from runtime.confinement.spawning import pair
+from runtime.gateway.pool.child import Channel, Child, Ended
+from runtime.machine import processes
 
 IDLE_S: Final = 30.0
 """How long a process waits for more work."""
@@ -36,35 +37,15 @@ _REFILL_S: Final = 0.02
 
 
 @define(eq=False)
-class _ForkServer:
-    process: asyncio.subprocess.Process
-    control: socket.socket
-    _numbers: count[int] = field(factory=count, init=False)
+class _ForkServer(Child):
+    """Its end is also that of all its children."""
 
-    @classmethod
-    async def start(cls, module: str, arguments: Sequence[str]) -> _ForkServer:
-        """Start a fork server, and wait until it is ready. Raises OSError."""
-        ours, theirs = pair()
-        try:
-            process = await spawn(theirs, module, *arguments, logs=True)
-        except BaseException:
-            ours.close()
-            raise
-        priority.lower_each(process.pid, priority.RQLITED)
-        server = cls(process, ours)
-        try:
-            async with asyncio.timeout(STARTS_S):
-                received = await asyncio.get_running_loop().sock_recv(server.control, len(READY))
-            if received != READY:
-                raise OSError(0, "it ended before it was ready")
-        except BaseException:
-            await server.end()
-            raise
-        return server
+    _numbers: count[int] = field(factory=count, init=False)
 
     async def make(self) -> Confined:
         """A new process. Raises OSError."""
         ours, theirs = pair()
+        ours.setblocking(False)
         number = next(self._numbers) % 2**32
         try:
             socket.send_fds(self.control, [ORDER.pack(number, 0)], [theirs.fileno()])
@@ -93,13 +74,6 @@ class _ForkServer:
         # If sending fails, the fork server has ended, and all its children with it.
         with contextlib.suppress(OSError):
             self.control.send(ORDER.pack(number, signal_number))
-
-    async def end(self) -> None:
-        """Kill the fork server, which ends all its children too."""
-        self.control.close()
-        with contextlib.suppress(ProcessLookupError):
-            self.process.kill()
-        await self.process.wait()
 
 
 @define(eq=False)
@@ -231,7 +205,8 @@ class Processes:
 
     def _started(self) -> asyncio.Task[_ForkServer]:
         if self._server is None:
-            self._server = asyncio.create_task(_ForkServer.start(self.module, self.arguments))
+            start = _ForkServer.start(self.module, *self.arguments, forks=True)
+            self._server = asyncio.create_task(start)
         return self._server
 
     async def _made(self, again: bool = True) -> Confined:
