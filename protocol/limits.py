@@ -313,6 +313,9 @@ over two hours."""
 QUORUM_POLL: Final = 2 * SECOND
 """After this time, a waking member without a quorum requests the status of the other members,
 because they may be asleep."""
+LEADER_RETRY: Final = 11 * SECOND
+"""A Raft leader retries a member that was down at least this often. In hashicorp/raft, the interval
+doubles up to 10.24 s."""
 WAKE_REPEAT: Final = 2 * SECOND
 """A non-member repeats its wake intent this often, so that a lost one does not cost the
 deadline."""

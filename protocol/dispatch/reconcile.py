@@ -15,7 +15,7 @@ from protocol.drop import dropping, quarantine
 from protocol.hibernate import stopping, voting, wake
 from protocol.ids import Peer
 from protocol.local import bootstrap, endings, gates, hibernation
-from protocol.membership import change, join
+from protocol.membership import change, join, startup
 from protocol.planner import observe
 from protocol.reconfigure import coordinator, fence, orders
 from protocol.replica.transitions import Subject, fire
@@ -182,6 +182,7 @@ def on_status(turn: Turn, sender: Peer, message: ReplicaStatus) -> None:
         wake.call_sleeper(turn, replica, sender, message.slept)
     if message.state in SERVING:
         requests.bypass(turn, replica)
+        startup.await_leader(turn, replica)
 
 
 def leave(turn: Turn, replica: Replica) -> list[int]:

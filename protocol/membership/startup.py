@@ -67,6 +67,24 @@ def _is_delayed_by_lag(turn: Turn, replica: Replica) -> bool:
     return overload.lags(turn.state) and turn.now < began + timeout
 
 
+def await_leader(turn: Turn, replica: Replica) -> None:
+    """Renew the deadline of a start that only waits for its leader, given that another member
+    serves. A leader that could not reach this member for a while tries again only after a backoff,
+    which can be longer than the deadline. A restart would not shorten it."""
+    election = replica.process.election
+    if election is None or not replica.starting or not replica.process.runs:
+        return
+    if replica.membership.joining:
+        # A member that joins has the longer deadline of a copy.
+        return
+    if election.suspects:
+        # This member has campaigned, so the leader had gone. The next one has no backoff yet.
+        return
+    waits = election.state != "starting" and not election.leader
+    if waits and turn.now < replica.process.progressed_at + limits.LEADER_RETRY:
+        turn.after("wake", replica.incarnation, turn.state.config.wake_deadline)
+
+
 def _keep_requesting(turn: Turn, replica: Replica) -> None:
     """A member without data requests a copy as long as the others are awake. If they have not
     woken, it hibernates again, so that its repair is retried later."""

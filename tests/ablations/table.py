@@ -27,7 +27,7 @@ from protocol.create import coordinator
 from protocol.dispatch import outcomes
 from protocol.hibernate import current, stopping, voting
 from protocol.local import bootstrap, gates, hibernation
-from protocol.membership import join
+from protocol.membership import join, startup
 from protocol.replica import process
 from protocol.serve import routing, sealed
 from protocol.state.clocks import Context
@@ -389,6 +389,12 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         "a start that hung waits as one that failed does",
         off.hung_is_failed,
         "two_take_turns",
+    ),
+    Ablation(
+        "failed-start",
+        "a start fails while it waits for its leader's next retry",
+        off.replaced(startup, "await_leader", off.nothing),
+        "returns_to_busy_leaders",
     ),
     Ablation(
         "one-wake",

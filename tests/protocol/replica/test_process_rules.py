@@ -21,6 +21,7 @@ from tests.protocol.circumstances import (
     prepare_drop,
 )
 from tests.protocol.moments import (
+    Change,
     ago,
     both,
     but,
@@ -117,6 +118,26 @@ def test_member_without_a_replica_hibernates_at_the_wake_deadline_unless_it_can_
     replica = launches(NO_COPY).take(late).replica
     assert (replica.state, replica.process.state) == ("hibernating", "none")
     assert launches(NO_COPY).take(late, database(lost="damaged")).replica.state == "waking"
+
+
+def test_start_outlasts_the_backoff_of_a_leader_while_another_member_serves() -> None:
+    """The leader may contact this member only after ten seconds, and a wake has eight."""
+
+    def is_renewed(*changes: Change, state: str = "active", leader: str | None = "") -> bool:
+        trial = starting() if leader is None else starting(outcome(ip.LeaderChanged, leader=leader))
+        trial.state.timers.set("wake", trial.replica.incarnation, trial.now + limits.SECOND)
+        trial.take(sends("p1", ms.ReplicaStatus, SLEEP + 1, state), *changes)
+        return trial.due("wake") == limits.WAKE_DEADLINE
+
+    assert is_renewed()
+    assert is_renewed(database(process__progressed_at=ago(limits.LEADER_RETRY - 1)))
+    assert not is_renewed(database(process__progressed_at=ago(limits.LEADER_RETRY)))
+    assert not is_renewed(state="waking")
+    assert not is_renewed(database(joining=1))
+    assert not is_renewed(database(process__election=but(suspects=True)))
+    # A start may hang before Raft runs, or after its leader has contacted it.
+    assert not is_renewed(leader=None)
+    assert not is_renewed(leader="p1")
 
 
 def test_clients_get_the_cause_of_the_failure_at_the_wake_deadline() -> None:
