@@ -6,7 +6,7 @@ list of voters. So nobody founds the group, nobody joins it, and any majority ca
 A member may do that only once. With a blank log under its old node id it would vote for a member
 that lacks acknowledged writes. So it needs a permission, which is a durable row:
 
-    the store that made the offer learns the generation's first record   → the row is written
+    the store that the generation's first record names learns of it      → the row is written
     a start finds the row                                                → it writes the directory
     the directory is durable                                             → the row is erased
     a start finds no row                                                 → rqlited runs

@@ -456,15 +456,16 @@ def _choose(turn: Turn, work: ReconfigurationRound, waited: bool) -> None:
         or max([record.version.epoch, *(response.promised for response in got.values())]) + 1
     )
     version = Version(record.generation.number + 1, epoch, 0, state.store)
+    stores = _newest_stores(turn)
     if goal.recovers:
-        chosen = successor.recover(record, goal, work.offers, counted.values(), version)
+        chosen = successor.recover(record, goal, work.offers, stores, counted.values(), version)
         # Raise the promise too, or else the new record would look like evidence of a rollback
         # (P62).
         if record.incarnation in state.replicas:
             promises.fence(turn, state.replicas[record.incarnation], epoch)
     else:
         goal = FINISH if _abandoned(turn, work) else goal
-        chosen = successor.choose(record, goal, work.offers, counted.values(), version)
+        chosen = successor.choose(record, goal, work.offers, stores, counted.values(), version)
     if chosen is None or not chosen.members:
         detail = "no node has a copy of it, and the bucket has none; drop it to free its name"
         _fail(turn, work, detail if chosen is None else "no node takes it", "rejected")
@@ -479,6 +480,11 @@ def _choose(turn: Turn, work: ReconfigurationRound, waited: bool) -> None:
     request = AcceptRequest(record, work.token, work.epoch, chosen, sources)
     for peer in dict.fromkeys((*(listed.peer for listed in record.joined), *chosen.peers)):
         _request(turn, work, peer, request)
+
+
+def _newest_stores(turn: Turn) -> dict[Peer, str]:
+    stores = {peer: row.store for peer, row in turn.state.nodes.items()}
+    return {**stores, turn.me: turn.state.store}
 
 
 def _lease_ends(turn: Turn) -> int:

@@ -34,10 +34,11 @@ def on_generation(turn: Turn, replica: Replica) -> None:
     record, fence = replica.record, replica.fence
     if bootstrap.invited(turn, record):
         rollback.rejoined(turn, replica)
-    if rollback.may_promise(turn, replica.incarnation):
+    if rollback.may_promise(turn, replica.incarnation) and not _names_another_store(turn, record):
         bootstrap.allow(turn, replica)
     else:
-        # After a rollback, this member may have run the new generation and forgotten that (P67).
+        # This member may have run the new generation and forgotten that, or another process may run
+        # it under this member's node id (P67).
         bootstrap.forbid(turn, replica)
     fence.holds = fence.accepted is not None and (
         fence.accepted.successor.generation == record.generation
@@ -56,7 +57,18 @@ def may_bootstrap(turn: Turn, successor: Record) -> bool:
     """Return whether this node would bootstrap this successor, once it is published."""
     own, incarnation = successor.member(turn.me), successor.incarnation
     intact = incarnation in turn.state.replicas and rollback.may_promise(turn, incarnation)
-    return own is not None and (intact or bootstrap.invited(turn, successor))
+    if own is None or _names_another_store(turn, successor):
+        return False
+    return intact or bootstrap.invited(turn, successor)
+
+
+def _names_another_store(turn: Turn, record: Record) -> bool:
+    """Return whether the record gives this node's place to another store. That store may belong to
+    a second process under this peer id, which runs until the two are detected (P63). If both
+    bootstrapped, one member could vote twice in a term. A coordinator of 0.4 names no store for a
+    member that has made no offer."""
+    own = record.member(turn.me)
+    return own is not None and own.store not in ("", turn.state.store)
 
 
 def adopt(turn: Turn, record: Record) -> None:

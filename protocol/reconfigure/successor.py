@@ -60,10 +60,12 @@ def choose(
     record: Record,
     goal: Goal,
     offers: Mapping[Peer, Member],
+    stores: Mapping[Peer, str],
     responses: Collection[FenceResponse],
     version: Version,
 ) -> Record:
-    """Return the first record of the next generation. ``responses`` must be those of a majority."""
+    """Return the first record of the next generation. ``responses`` must be those of a majority.
+    ``stores`` has the newest known store of each node."""
     earlier, end = accepted(responses), newest(responses)
     if earlier is not None:
         return earlier
@@ -73,7 +75,7 @@ def choose(
         generation = evolve(record.generation, number=version.generation, evicted=True)
     else:
         generation = _after(record, end, origin, version.generation)
-    return _first_record(record, goal, offers, generation, version)
+    return _first_record(record, goal, offers, stores, generation, version)
 
 
 def overtaken(expected: Position | None, end: Position) -> bool:
@@ -91,6 +93,7 @@ def recover(
     record: Record,
     goal: Goal,
     offers: Mapping[Peer, Member],
+    stores: Mapping[Peer, str],
     responses: Collection[FenceResponse],
     version: Version,
 ) -> Record | None:
@@ -110,7 +113,8 @@ def recover(
         # The databases of a restored cluster serve before all of them are downloaded.
         evicted = record.generation.evicted and not record.members
         generation = evolve(_after(record, end, None, number), evicted=evicted)
-    return _first_record(record, goal, offers, generation, version._replace(generation=number))
+    version = version._replace(generation=number)
+    return _first_record(record, goal, offers, stores, generation, version)
 
 
 def unplaced(record: Record, generation: Generation, founder: Peer, replicas: int) -> Record:
@@ -122,7 +126,7 @@ def unplaced(record: Record, generation: Generation, founder: Peer, replicas: in
         preference = preference._replace(change=preference.change + 1, replicas=replicas)
     version = Version(generation.number, 1, 0, founder)
     empty = evolve(record, members=(), preference=preference)
-    return _first_record(empty, Goal(), {}, generation, version)
+    return _first_record(empty, Goal(), {}, {}, generation, version)
 
 
 def _after(record: Record, end: LogEnd, origin: Origin | None, number: int) -> Generation:
@@ -131,22 +135,31 @@ def _after(record: Record, end: LogEnd, origin: Origin | None, number: int) -> G
     return Generation(number, origin, max(end.index, record.generation.index), end)
 
 
-def _without_offer(member: Member, offers: Mapping[Peer, Member]) -> Member:
+def _without_offer(member: Member, offers: Mapping[Peer, Member], store: str) -> Member:
     """Return the entry of a member that has made no offer. The member keeps its address, unless
     another member has that address now and would be counted twice. In that case it gets a host name
-    that never resolves (RFC 2606), until it returns (P79)."""
+    that never resolves (RFC 2606), until it returns (P79).
+
+    The entry names a store, as an offer would. If the node was started twice, both processes would
+    otherwise bootstrap under its one node id (P12, P63)."""
     taken = any(offer.address == member.address for offer in offers.values())
-    return Member(member.peer, f"{member.peer}.invalid" if taken else member.host, member.raft)
+    host = f"{member.peer}.invalid" if taken else member.host
+    return Member(member.peer, host, member.raft, store=store)
 
 
 def _first_record(
     record: Record,
     goal: Goal,
     offers: Mapping[Peer, Member],
+    stores: Mapping[Peer, str],
     generation: Generation,
     version: Version,
 ) -> Record:
-    known = {member.peer: _without_offer(member, offers) for member in record.joined} | {**offers}
+    known = {
+        member.peer: _without_offer(member, offers, stores.get(member.peer, ""))
+        for member in record.joined
+    }
+    known.update(offers)
     peers = goal.members or [member.peer for member in record.joined]
     receipts = record.receipts
     if goal.key:

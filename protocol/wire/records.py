@@ -191,7 +191,7 @@ class Member:
     raft: int
     join: int = 0
     store: str = ""
-    """The store that offered to be among the first members of the generation (P12)."""
+    """The store that may bootstrap the generation as this member (P12)."""
 
     @property
     def address(self) -> str:

@@ -84,6 +84,8 @@ class Checks:
         ``members`` is not compared: it is a register of its own."""
         self._ran: set[str] = set()
         """The node ids under which an rqlited was started."""
+        self._bootstrapped_on: dict[str, str] = {}
+        """Node id → the machine that has begun to bootstrap under it."""
         self._token_generations: dict[str, int] = {}
         """Incarnation → the highest token generation that any node has stored, and so may have put
         into a token."""
@@ -358,7 +360,10 @@ class Checks:
     def _bootstraps(self, machine: Site, start: Start) -> None:
         """Check that a member which has run never begins again with a blank log (P12). The
         exception is a member whose store was rolled back, if too few other nodes can detect that
-        (P62)."""
+        (P62). Nor may two processes under one peer id both bootstrap, in whatever order (P63)."""
+        first = self._bootstrapped_on.setdefault(start.node_id, machine.name)
+        if first != machine.name:
+            raise Violation("P12", f"{machine.name} bootstraps {start.internal}, as {first} has")
         if start.node_id in self._ran and not self.quorums.unnoticed_rollback(machine):
             what = f"{start.internal} again ({start.incarnation})"
             raise Violation("P12", f"{machine.name} bootstraps {what}")

@@ -39,6 +39,10 @@ def lowest_node(state: NodeState, _record: Record) -> str:
     return min(state.known)
 
 
+def no_stores(_turn: Turn) -> dict[str, str]:
+    return {}
+
+
 def at_once(*_: object) -> int:
     return 0
 
@@ -119,6 +123,18 @@ RECONFIGURATION: Final[tuple[Ablation, ...]] = (
         "a member that has lost its log counts in the fence",
         replaced(member, "_has_log", always),
         "restore_with_a_lost_log",
+    ),
+    Ablation(
+        "P67",
+        "an intact member bootstraps although the record names another store",
+        replaced(fence, "_names_another_store", never),
+        "started_twice_and_repaired",
+    ),
+    Ablation(
+        "P67",
+        "the record names no store for a member that has made no offer",
+        replaced(coordinator, "_newest_stores", no_stores),
+        "started_twice_and_restored",
     ),
     Ablation(
         "P68",

@@ -45,8 +45,8 @@ def compare_only_hosts() -> Switch:
     return patch.object(observe, "moved", at_other_hosts)
 
 
-def unchanged(member: Member, _offers: object) -> Member:
-    return Member(member.peer, member.host, member.raft)
+def unchanged(member: Member, _offers: object, store: str) -> Member:
+    return Member(member.peer, member.host, member.raft, store=store)
 
 
 TAKEN_ADDRESS: Final = UnitTest(

@@ -11,12 +11,14 @@ from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import node
 from protocol.limits import MILLISECOND, SECOND
+from protocol.local import bootstrap
 from protocol.reconfigure import coordinator
 from protocol.wire.messages import (
     AcceptRequest,
     AcceptResponse,
     FenceResponse,
     Goal,
+    PrefetchRequest,
     PromiseRequest,
     RestoreRequest,
 )
@@ -278,6 +280,26 @@ def test_P66_fenced_member_promises_no_epoch_for_a_drop() -> None:
     request = PromiseRequest(disks.incarnation, 99, "drop", disks.record("p3").stamp)
     world.step("p3", ip.Received, sender="p2", message=request)
     assert world.state("p3").replicas[disks.incarnation].epochs.promise.epoch < 99
+
+
+@pytest.mark.parametrize(("store", "bootstraps"), [(None, True), ("", True), ("another", False)])
+def test_P67_intact_member_bootstraps_unless_the_record_names_another_store(
+    store: str | None, bootstraps: bool
+) -> None:
+    """The other store may be that of a second process under the same peer id (P63). p3 makes no
+    offer, so its entry has the store that the coordinator knows, or none if that runs 0.4."""
+    world = asleep()
+    disks = Disks(world)
+    world.lose = only(PrefetchRequest, "p3")
+    with pytest.MonkeyPatch.context() as patch:
+        if store is not None:
+            patch.setattr(coordinator, "_newest_stores", lambda _: {"p3": store})
+        assert disks.problem(disks.restore("p1")) is None
+    world.run(10 * MILLISECOND)
+    own = disks.record("p3").member("p3")
+    assert own is not None
+    assert own.store == (world.state("p3").store if store is None else store)
+    assert bootstrap.pending(world.state("p3").replicas[disks.incarnation]) == bootstraps
 
 
 def test_P67_member_of_a_hibernating_database_is_replaced_without_a_start() -> None:
