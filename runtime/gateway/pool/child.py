@@ -10,14 +10,13 @@ import asyncio
 import contextlib
 import signal
 import socket
-import sys
-from typing import Final, cast
+import subprocess
+from typing import Final, Self, cast
 
 from attrs import define
 
-from runtime.confinement import limits
 from runtime.confinement.framing import LENGTH, READY, STARTS_S, framed
-from runtime.machine import priority
+from runtime.confinement.spawning import BUFFER, spawn
 
 _ITS_FAULT: Final = frozenset(
     {1, -signal.SIGXCPU, -signal.SIGSEGV, -signal.SIGBUS, -signal.SIGABRT}
@@ -26,45 +25,10 @@ _ITS_FAULT: Final = frozenset(
 exception, such as a MemoryError."""
 _LEAVES_S: Final = 1.0
 """How long a process may take to exit after closing its socket."""
-_BUFFER: Final = 4 << 20
-"""The size of a socket's buffer in each direction, in bytes. The system may allow less."""
 
 
 class Ended(Exception):
     """The process exited or timed out before it responded."""
-
-
-async def spawn(
-    theirs: socket.socket, module: str, *arguments: str, logs: bool = False
-) -> asyncio.subprocess.Process:
-    """Run ``module`` with this socket, which is closed here. With ``logs`` it inherits our standard
-    error, which it has to close before it sees anything of a tenant. Raises OSError."""
-    try:
-        process = await asyncio.create_subprocess_exec(
-            sys.executable,
-            "-m",
-            module,
-            *arguments,
-            stdin=theirs.fileno(),
-            stdout=asyncio.subprocess.DEVNULL,
-            stderr=None if logs else asyncio.subprocess.DEVNULL,
-            env=limits.environment(),
-            # The process must not get the Ctrl-C that is meant for the node.
-            start_new_session=True,
-        )
-    finally:
-        theirs.close()
-    return process
-
-
-def pair() -> tuple[socket.socket, socket.socket]:
-    """Return the two ends of a socket to a process: first the worker's, then the process's."""
-    ours, theirs = socket.socketpair()
-    # Use large buffers, because one side has to wait for the other each time a buffer is full.
-    for end in (ours, theirs):
-        end.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _BUFFER)
-    ours.setblocking(False)
-    return ours, theirs
 
 
 class Channel(asyncio.Protocol):
@@ -131,7 +95,7 @@ class Channel(asyncio.Protocol):
         self._input += data
         if self._arrival is not None and not self._arrival.done():
             self._arrival.set_result(None)
-        elif len(self._input) > _BUFFER and not self._paused:  # nobody has asked for these bytes
+        elif len(self._input) > BUFFER and not self._paused:  # nobody has asked for these bytes
             self._paused = True
             self._transport.pause_reading()
 
@@ -143,45 +107,42 @@ class Channel(asyncio.Protocol):
 
 @define(eq=False)
 class Child:
-    """One spawned sandbox process."""
+    """One spawned sandbox process, or a fork server."""
 
-    process: asyncio.subprocess.Process
+    process: subprocess.Popen[bytes]
     channel: Channel
+    control: socket.socket
+    """A duplicate of the channel's socket, over which file descriptors are sent."""
 
     @classmethod
-    async def start(cls, module: str, *arguments: str) -> Child:
-        """Start the program of this module, and wait until it is confined. Raises OSError."""
-        ours, theirs = pair()
-        channel = await Channel.over(ours)
-        try:
-            process = await spawn(theirs, module, *arguments)
-        except BaseException:
-            channel.close()
-            raise
-        # It works for one application, so it gets no higher priority than the databases of others.
-        priority.lower(process.pid, priority.RQLITED)
-        child = cls(process, channel)
-        try:
-            await child.channel.answer(len(READY), STARTS_S)
-        except Ended:
-            await child.end()
-            raise OSError(0, f"it ended before it was ready ({process.returncode})") from None
-        except BaseException:
-            await child.end()
-            raise
-        return child
+    async def start(cls, module: str, *arguments: str, forks: bool = False) -> Self:
+        """Start a program with :func:`spawn`, and wait until it is ready. Raises OSError."""
+        process, ours = spawn(module, *arguments, forks=forks)
+        async with contextlib.AsyncExitStack() as undo:
+            undo.push_async_callback(_reap, process)
+            undo.enter_context(ours).setblocking(False)
+            channel = await Channel.over(ours.dup())
+            undo.callback(channel.close)
+            with contextlib.suppress(Ended):
+                await channel.answer(len(READY), STARTS_S)
+                undo.pop_all()
+                return cls(process, channel, ours)
+        raise OSError(0, f"it ended before it was ready ({process.returncode})")
 
     async def broke(self) -> bool:
         """Return whether the last message itself has ended the process, rather than something from
         outside. Call this after :class:`Ended`."""
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(_LEAVES_S):
-                return await self.process.wait() in _ITS_FAULT
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            return await asyncio.to_thread(self.process.wait, _LEAVES_S) in _ITS_FAULT
         return False
 
     async def end(self) -> None:
         """End the process, if it still runs."""
         self.channel.close()
-        with contextlib.suppress(ProcessLookupError):
-            self.process.kill()
-        await self.process.wait()
+        self.control.close()
+        await _reap(self.process)
+
+
+async def _reap(process: subprocess.Popen[bytes]) -> None:
+    process.kill()
+    await asyncio.to_thread(process.wait)
