@@ -21,5 +21,5 @@ def add_changes(
 ) -> None:
     """Add the services to the node. For ``secret``, see :class:`Feed`."""
     activity = Activity(node, supervisor.running)
-    logs = Logs(node.state, directories, histories, supervisor.run_of)
+    logs = Logs(directories, histories, supervisor.run_of)
     node.add(activity, Feed(node, histories, logs, activity, secret))

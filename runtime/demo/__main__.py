@@ -98,13 +98,11 @@ async def _demo(console: Console, directory: Path, result: Result, *, once: bool
     key, digest = new_key()
     console.print(f"starting {NODES} nodes …")
     settings = {
-        "database": {"replication_factor": NODES},
+        "database": {"replication_factor": NODES, "hibernation_timeout": HIBERNATION},
         "discovery": {"health_check_interval": "1s"},
     }
     ending = 0.0
-    async with spawned_cluster(
-        directory, NODES, {digest: APP}, settings, hibernation_timeout=HIBERNATION
-    ) as nodes:
+    async with spawned_cluster(directory, NODES, {digest: APP}, settings) as nodes:
         client = httpx.AsyncClient(timeout=30.0, verify=False)  # noqa: S501 (plain HTTP on loopback)
         client.headers["Authorization"] = f"Bearer {key}"
         async with client:

@@ -18,7 +18,6 @@ from contextlib import suppress
 from typing import Any, Final
 
 import msgspec
-import structlog
 import trio
 
 from protocol.cluster import directory
@@ -51,8 +50,6 @@ _SWAP: Final = (
 )
 
 Sets = tuple[MigrationSet, ...]
-
-log = structlog.stdlib.get_logger("migrations")
 
 
 class SetStore(Service):

@@ -32,7 +32,8 @@ log = structlog.stdlib.get_logger("transport")
 
 
 class Network:
-    """The node's :class:`runtime.node.execute.Transport`.
+    """Carries messages to other nodes. It never waits and never reports a loss, since the protocol
+    copes with lost messages.
 
     Args:
         identity: This node's key and the cluster secret.

@@ -461,7 +461,7 @@ async def assemble(
         decided=usage.decided,
         damaged=monitors.damage.report,
         raft_address=raft_address,
-        transport=network,
+        network=network,
         admitted=rotation.trusted,
     )
     node.on_record.append(executor.record_changed)

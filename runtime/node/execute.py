@@ -16,7 +16,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, NamedTuple, Protocol
+from typing import Any, Final, NamedTuple
 
 import structlog
 import trio
@@ -24,7 +24,7 @@ from attrs import evolve
 
 from protocol import effects, inputs
 from protocol.limits import CAMPAIGN_CHECK
-from protocol.wire.messages import Heartbeat, Message
+from protocol.wire.messages import Heartbeat
 from protocol.wire.records import Position
 from runtime.channel import frames
 from runtime.history.bucket.service import Bucket
@@ -34,6 +34,7 @@ from runtime.machine import threads, timeouts
 from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.machine.ports import Ports, PortsExhausted
 from runtime.machine.quota import AppLimits
+from runtime.network.network import Network
 from runtime.node.driver import monotonic
 from runtime.rqlited import contents, sealed_files
 from runtime.rqlited.http import RqliteError
@@ -72,15 +73,6 @@ class RolledBack(Halted):
     """Raised when the data directory has gone back in time (P71). The message is the evidence."""
 
 
-class Transport(Protocol):
-    """Carries messages to other nodes. It never waits and never reports a loss, since the protocol
-    copes with lost messages."""
-
-    def send(self, to: str, message: Message) -> None: ...
-
-    def broadcast(self, message: Message) -> None: ...
-
-
 class _Served(NamedTuple):
     """The fields of a :class:`frames.Gate` that describe its rqlited."""
 
@@ -97,8 +89,7 @@ class Executor:
     tasks, which outlives the driver's. ``names`` returns a page of an application's databases
     (R35). ``give_up`` takes a replica that the engine has removed. ``operator`` gets the answers to
     requests with negative numbers, and ``decided`` each decision. ``damaged`` gets the incarnation
-    of a replica that a worker has found damaged, and how. ``transport`` is None while this node
-    knows no other."""
+    of a replica that a worker has found damaged, and how."""
 
     def __init__(
         self,
@@ -118,8 +109,8 @@ class Executor:
         decided: Callable[[effects.Decision], None],
         damaged: Callable[[str, str], None],
         raft_address: str,
-        transport: Transport | None = None,
-        admitted: Callable[[tuple[bytes, ...]], tuple[bytes, ...]] = tuple,
+        network: Network,
+        admitted: Callable[[tuple[bytes, ...]], tuple[bytes, ...]],
     ) -> None:
         self._feed = feed
         self._processes = processes
@@ -137,7 +128,7 @@ class Executor:
         self._decided = decided
         self._damaged = damaged
         self._raft_address = raft_address
-        self._transport = transport
+        self._network = network
         self._admitted = admitted
         self._runs: dict[str, int] = {}
         self._scheduled: set[int] = set()
@@ -200,21 +191,20 @@ class Executor:
             if debugs:
                 log.debug("action", **_fields(action))
             self._do[type(action)](action)
-        if self._transport is not None:
-            for send in wanted.sends:
-                kind = type(send.message).__name__
-                if debugs:
-                    log.debug("action", kind=kind, to=send.to)
-                self.sent["direct"][kind] += 1
-                self._transport.send(send.to, send.message)
-            for message in wanted.broadcasts:
-                kind = type(message).__name__
-                self.sent["broadcast"][kind] += 1
-                if isinstance(message, Heartbeat):
-                    self.heartbeat = message
-                elif debugs:
-                    log.debug("action", kind=kind, to="all")
-                self._transport.broadcast(message)
+        for send in wanted.sends:
+            kind = type(send.message).__name__
+            if debugs:
+                log.debug("action", kind=kind, to=send.to)
+            self.sent["direct"][kind] += 1
+            self._network.send(send.to, send.message)
+        for message in wanted.broadcasts:
+            kind = type(message).__name__
+            self.sent["broadcast"][kind] += 1
+            if isinstance(message, Heartbeat):
+                self.heartbeat = message
+            elif debugs:
+                log.debug("action", kind=kind, to="all")
+            self._network.broadcast(message)
         for decision in wanted.decisions:
             render(decision)
             self._decided(decision)

@@ -14,7 +14,6 @@ from runtime.machine import threads
 from runtime.network.identity import DIRECTORY, SECRET
 from runtime.spawned.node import (
     NodeDidNotStart,
-    PortBlock,
     SpawnedNode,
     port_blocks,
     sections,
@@ -33,9 +32,6 @@ async def spawned_cluster(
     size: int,
     keys: Mapping[str, str],
     settings: Mapping[str, Mapping[str, Any]],
-    *,
-    hibernation_timeout: str = "60s",
-    blocks: Sequence[PortBlock] = (),
 ) -> AsyncGenerator[list[SpawnedNode]]:
     """Start a cluster, yield its nodes once it has formed, and stop them when the block ends.
 
@@ -44,22 +40,18 @@ async def spawned_cluster(
         size: The number of nodes.
         keys: The application of each API key, by the key's SHA-256.
         settings: Overrides for :func:`runtime.spawned.node.sections`.
-        hibernation_timeout: A duration such as ``"60s"``.
-        blocks: Ports for the databases of each node. Defaults to free ones.
 
     Raises:
         NodeDidNotStart: A node did not start, or the cluster did not form.
     """
-    blocks = blocks or port_blocks(size)
+    blocks = port_blocks(size)
     async with AsyncExitStack() as stack:
 
         async def start(number: int, founder: SpawnedNode | None) -> SpawnedNode:
             place = directory / f"node{number}"
             place.mkdir(parents=True)
             log, block = place / "node.log", blocks[number - 1]
-            its = sections(
-                place, keys, hibernation_timeout=hibernation_timeout, log=log, block=block
-            )
+            its = sections(place, keys, log=log, block=block)
             for section, values in settings.items():
                 its[section] = {**its.get(section, {}), **values}
             if founder is not None:

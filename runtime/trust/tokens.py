@@ -33,7 +33,6 @@ from runtime.trust.credentials import Issuer, TokenKey
 if TYPE_CHECKING:
     import jwt
 
-ALGORITHMS: Final = ("EdDSA", "HS256")
 LEAST_SECRET: Final = 32
 """The shortest secret for HS256, in bytes (RFC 7518, 3.2)."""
 _LONGEST: Final = 8_192

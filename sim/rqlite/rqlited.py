@@ -85,7 +85,6 @@ class Rqlited(Member):
         self._ready = ready
         self._on_exit = on_exit
         self._exiting = False
-        self._killed = False
         self._following = False
         self.directory = self._open(host)
 
@@ -456,7 +455,6 @@ class Rqlited(Member):
     def kill(self, cause: Cause = "killed") -> None:
         """End the process at once, as SIGKILL or a crash of its own does."""
         if self.alive:
-            self._killed = True
             self.end(-9, cause, "signal 9")
 
     def pause(self) -> None:
