@@ -161,11 +161,6 @@ class Writer:
         """Return the bytes that begin the segment. ``state`` is a :func:`checkpoint`."""
         return MAGIC + self.frame(cbor2.dumps(_encode_header(header))) + self.frame(state)
 
-    def step(self, given: Input, outcome: Effects | Exception) -> bytes:
-        """Return the frame of one step, which holds its input, and its effects or what it
-        raised."""
-        return self.frame(step_as_bytes(given, outcome))
-
     def frame(self, payload: bytes) -> bytes:
         """Return a frame with this payload, chained to all frames before it."""
         payload = packed(payload)

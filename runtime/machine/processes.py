@@ -16,7 +16,6 @@ import os
 import resource
 import signal
 import stat
-import time
 from collections.abc import Iterable
 from functools import cache
 from pathlib import Path
@@ -64,15 +63,6 @@ def rss_bytes(pid: int) -> int:
         return int(Path(f"/proc/{pid}/statm").read_bytes().split()[1]) * resource.getpagesize()
     except (OSError, IndexError):
         return 0
-
-
-def cpu_seconds(pid: int) -> float:
-    """Return the CPU time that a process has used, or 0 if it has exited."""
-    try:
-        # This is the clock id that clock_getcpuclockid(3) returns.
-        return time.clock_gettime(~pid << 3 | 2)
-    except OSError:
-        return 0.0
 
 
 def kill_at_eof(reading: int, pid: int) -> None:

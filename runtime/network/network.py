@@ -116,11 +116,6 @@ class Network:
         do."""
         return frozenset() if self._session is None else self._session.connected()
 
-    @property
-    def slots(self) -> int:
-        """The number of connections that hold a slot now."""
-        return 0 if self._session is None else self._session.slots
-
     def _outbox(self, peer: str) -> Outbox:
         outbox = self._outboxes.get(peer)
         if outbox is None:

@@ -132,10 +132,6 @@ class Session:
     def connected(self) -> frozenset[str]:
         return frozenset(self._writers)
 
-    @property
-    def slots(self) -> int:
-        return len(self._slots)
-
     # libp2p calls these when a connection begins or ends.
 
     def on_connected(self, peer: str, streams: direct.Direct) -> None:

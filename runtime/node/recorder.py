@@ -245,13 +245,6 @@ class Recorder:
             self._begin(follows=self._number)
         self.spent += time.perf_counter_ns() - began
 
-    def flush(self) -> None:
-        """Write everything now, however long the disk takes."""
-        self._finish_checkpoint(wait=True)
-        self._release(WAITING)
-        self._give()
-        self._ring.drain()
-
     async def _now_and_then(self) -> None:
         while True:
             self._finish_checkpoint()

@@ -201,12 +201,6 @@ class Supervisor:
         if current is not None and current.spec.run == run:
             current.terminate(kill_after)
 
-    def kill(self, incarnation: str, run: int) -> None:
-        """Send SIGKILL now. Does nothing if ``run`` is not the present run."""
-        current = self._runs.get(incarnation)
-        if current is not None and current.spec.run == run:
-            current.kill()
-
     async def probe(
         self,
         incarnation: str,

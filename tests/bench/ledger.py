@@ -30,7 +30,6 @@ import trio
 from attrs import define, field
 from rich.console import Console
 
-from runtime.machine.processes import cpu_seconds
 from runtime.rqlited.binary import find_binary
 from runtime.rqlited.preparation import Timers
 from runtime.spawned.cluster import node_rpc
@@ -73,6 +72,15 @@ Totals = Mapping[str, float]
 """CPU time in milliseconds by kind of process, or counts by their names."""
 Meter = Callable[[], Awaitable[Totals]]
 """Returns the totals so far."""
+
+
+def cpu_seconds(pid: int) -> float:
+    """Return the CPU time that a process has used, or 0 if it has exited."""
+    try:
+        # This is the clock id that clock_getcpuclockid(3) returns.
+        return time.clock_gettime(~pid << 3 | 2)
+    except OSError:
+        return 0.0
 
 
 @define

@@ -76,6 +76,13 @@ class Fed:
         self.recorder.record(given, wanted)
         return wanted
 
+    def flush(self) -> None:
+        """Write everything now, however long the disk takes."""
+        self.recorder._finish_checkpoint(wait=True)
+        self.recorder._release(WAITING)
+        self.recorder._give()
+        self.recorder._ring.drain()
+
     def ask(self, times: int = 1) -> None:
         """A request with an invalid name, which leaves nothing behind in the engine's state, and
         much in a recording."""
@@ -105,7 +112,7 @@ async def test_R65_recorder_ring_stays_within_its_bound_and_each_segment_replays
         fed.boot()
         while int(fed.files[-1].stem if fed.files else 0) < 12:
             fed.ask(5)
-            fed.recorder.flush()
+            fed.flush()
             assert fed.bytes <= 4 * 64 * KIB
     names = [path.name for path in fed.files]
     assert names[-1] == "000012.rec"
@@ -199,7 +206,7 @@ async def test_R65_a_state_larger_than_the_ring_is_recorded_and_encoded_outside_
             child = until_forked(fed)
             fed.ask(5)  # the state changes before the child has encoded it
             child.resume()
-            fed.recorder.flush()
+            fed.flush()
     monkeypatch.undo()
     assert len(checkpoint(fed.engine)) > 8 * 64 * KIB
     assert (fed.recorder.left_out, len(fed.files)) == (0, 3)
@@ -256,7 +263,7 @@ async def test_disk_failure_only_interrupts_the_recording(tmp_path: Path) -> Non
     async with fed.recorder.running():
         fed.boot()
         fed.ask(3)
-        fed.recorder.flush()
+        fed.flush()
         for path in fed.files:
             path.unlink()
         fed.directory.rmdir()
@@ -265,7 +272,7 @@ async def test_disk_failure_only_interrupts_the_recording(tmp_path: Path) -> Non
             fed.recorder.left_out == 0
         ):  # the open file takes what it is given; the next one cannot be made
             fed.ask(50)
-            fed.recorder.flush()
+            fed.flush()
         fed.ask(5)
         left_out = fed.recorder.left_out
         fed.directory.unlink()
@@ -286,7 +293,7 @@ async def test_recorder_skips_steps_if_its_directory_is_unusable(tmp_path: Path)
     fed = Fed(tmp_path / "recorder")
     async with fed.recorder.running():
         fed.boot()
-        fed.recorder.flush()
+        fed.flush()
         fed.ask(5)
         assert fed.recorder.left_out == 5
     assert fed.directory.read_text() == "a file is in the way"
@@ -295,7 +302,7 @@ async def test_recorder_skips_steps_if_its_directory_is_unusable(tmp_path: Path)
 async def test_a_node_that_never_took_a_step_leaves_no_recording(tmp_path: Path) -> None:
     fed = Fed(tmp_path / "recorder")
     async with fed.recorder.running():
-        fed.recorder.flush()
+        fed.flush()
     assert not fed.directory.exists()
 
 

@@ -114,6 +114,12 @@ class Run:
         self.supervisor.terminate(self.spec.incarnation, self.spec.run, 10)
         return await self.until_ended()
 
+    def kill(self) -> None:
+        """Send SIGKILL now, unless this run has ended."""
+        current = self.supervisor.run_of(self.spec.incarnation)
+        if current is not None and current.spec.run == self.spec.run:
+            current.kill()
+
     def client(self) -> Client:
         password = credentials.password_of(self.files)
         return Client("127.0.0.1", self.spec.http_port, password)

@@ -84,7 +84,7 @@ class Real:
         return (await self._running().stop()).cause
 
     async def _kill(self) -> str:
-        self.world.supervisor.kill(self.spec.incarnation, self.spec.run)
+        self._running().kill()
         return (await self._running().until_ended()).cause
 
     async def _snapshot(self) -> str:

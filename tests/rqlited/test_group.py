@@ -22,7 +22,7 @@ pytestmark = pytest.mark.real
 
 async def lose(g: Group, member: int) -> None:
     """The member's machine and its disk are gone."""
-    g.worlds[member].supervisor.kill(g.incarnation, g.specs[member].run)
+    g.runs[member].kill()
     await g.runs[member].until_ended()
     g.worlds[member].directories.set_aside(g.runs[member].files)
 
@@ -161,7 +161,7 @@ async def blank(g: Group, member: int) -> None:
     with socket.create_server(("127.0.0.1", 0)) as nobody:
         run = g.launch(member, "join", join=(f"127.0.0.1:{nobody.getsockname()[1]}",))
         await said(g, member, "join addresses")
-        g.worlds[member].supervisor.kill(g.incarnation, run.spec.run)
+        run.kill()
         await run.until_ended()
     assert raft_log.is_blank(run.files)
 

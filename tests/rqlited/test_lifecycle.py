@@ -118,7 +118,7 @@ async def test_P32_stop_for_another_run_is_ignored_and_a_repeated_stop_is_harmle
         run = await w.start("bootstrap")
         key, number = run.spec.incarnation, run.spec.run
         w.supervisor.terminate(key, number + 1, 0)
-        w.supervisor.kill(key, number - 1)
+        w.supervisor.terminate(key, number - 1, 0)
         w.supervisor.terminate("another", number, 0)
         async with run.client() as client:
             await client.strong_read(5)

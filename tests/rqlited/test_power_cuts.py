@@ -42,7 +42,7 @@ async def with_a_new_row(w: World, own: Disk) -> Run:
 
 
 async def reboot(run: Run, own: Disk) -> None:
-    run.supervisor.kill(INCARNATION, run.spec.run)
+    run.kill()
     await run.until_ended()
     own.remount()
 
@@ -117,7 +117,7 @@ async def test_snapshot_of_a_killed_rqlited_is_synced_after_its_exit(tmp_path: P
     with disk(tmp_path / "disk") as own:
         async with world(own.path / "data") as w:
             run = await with_a_new_row(w, own)
-            await interrupt_snapshot(w, lambda: w.supervisor.kill(INCARNATION, run.spec.run))
+            await interrupt_snapshot(w, run.kill)
             await run.until_ended()
             own.cut_power()
             own.remount()

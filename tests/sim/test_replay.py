@@ -16,7 +16,7 @@ from protocol.effects import Effects
 from protocol.hibernate import voting
 from protocol.local import gates
 from protocol.node import Node
-from protocol.recording import Header, Writer
+from protocol.recording import Header, Writer, step_as_bytes
 from protocol.state.replica import Replica
 from sim.__main__ import main
 from sim.scenario import loader
@@ -70,7 +70,7 @@ class Recorded:
         self._written += 1
         self.steps += 1
         with self.path.open("ab") as file:
-            file.write(self._writer.step(given, outcome))
+            file.write(self._writer.frame(step_as_bytes(given, outcome)))
 
 
 def a_life(directory: Path, length: int) -> Recorded:

@@ -38,7 +38,8 @@ def recorded(root: Path, peer: str, behind: int = 0) -> Path:
         )
         data = writer.begin(header, recording.checkpoint(node))
         data += b"".join(
-            writer.step(given, node.step(given)) for given in inputs[first : first + STEPS]
+            writer.frame(recording.step_as_bytes(given, node.step(given)))
+            for given in inputs[first : first + STEPS]
         )
         (root / peer / f"{number + 1:06d}.rec").write_bytes(data)
     return root / peer

@@ -37,7 +37,9 @@ def recorded() -> tuple[bytes, list[tuple[Any, Effects]]]:
         Solo().awake().asleep().query()
     writer = Writer()
     data = writer.begin(HEADER, recording.checkpoint(Node(Solo().config)))
-    return data + b"".join(writer.step(fed, wanted) for fed, wanted in steps), steps
+    return data + b"".join(
+        writer.frame(recording.step_as_bytes(fed, wanted)) for fed, wanted in steps
+    ), steps
 
 
 LIFE, STEPS = recorded()
@@ -60,7 +62,9 @@ ANY_INPUT = st.one_of([values(kind) for kind in inputs.Input.__args__])
 def test_every_input_can_be_recorded(input: Any) -> None:
     writer = Writer()
     data = (
-        writer.begin(HEADER, b"") + writer.step(input, NOTHING) + writer.step(input, KeyError("x"))
+        writer.begin(HEADER, b"")
+        + writer.frame(recording.step_as_bytes(input, NOTHING))
+        + writer.frame(recording.step_as_bytes(input, KeyError("x")))
     )
     first, second = recording.read(data).steps()
     assert first == recording.Step(input, b"")
@@ -106,7 +110,10 @@ def test_any_changed_byte_is_reported_as_damage(at: int, flip: int) -> None:
 
 def test_removed_step_is_reported_as_damage() -> None:
     writer = Writer()
-    frames = [writer.begin(HEADER, b""), *(writer.step(inputs.Tick(n), NOTHING) for n in range(3))]
+    frames = [
+        writer.begin(HEADER, b""),
+        *(writer.frame(recording.step_as_bytes(inputs.Tick(n), NOTHING)) for n in range(3)),
+    ]
     assert len(recording.read(b"".join(frames))) == 3
     with pytest.raises(RecordingError, match="damaged"):
         recording.read(b"".join([*frames[:2], frames[3]]))
