@@ -95,7 +95,7 @@ def add_history(
         limit=limit,
     )
     histories.wake = node.wake
-    histories.on_segment.append(on_segment)
+    histories.archiver.on_segment.append(on_segment)
     histories.archiver.on_archived = lambda incarnation, at: node.feed(Archived(0, incarnation, at))
     supervisor.archiver = histories.archiver
 

@@ -130,7 +130,7 @@ class Leftovers(Service):
                 for aside in found
             }
         self._files = {
-            key: self._files.get(key) or await threads.run(self.histories.usage, key)
+            key: self._files.get(key) or await threads.run(self.histories.history(key).usage)
             for key, note in notes.items()
             if note.archived
         }

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import contextlib
 import fcntl
-import math
 import os
 import resource
 import signal
@@ -25,6 +24,7 @@ import psutil
 import trio
 from attrs import frozen
 
+_KILL_S: Final = 5.0
 _EXIT_POLL_S: Final = 0.005
 """An orphan is not our child, so its exit can only be detected by polling."""
 
@@ -170,18 +170,14 @@ def stopped_threads(pid: int) -> frozenset[StoppedThread]:
     return frozenset(found)
 
 
-async def kill_all(targets: Iterable[Identity], within: float = 5.0) -> tuple[Identity, ...]:
+async def kill_all(targets: Iterable[Identity]) -> tuple[Identity, ...]:
     """SIGKILL processes that are not our children, and wait for them to exit. Returns those still
-    alive after ``within`` seconds (a hung disk); their directories must not be used."""
+    alive after :data:`_KILL_S` seconds (a hung disk); their directories must not be used."""
     left = tuple(targets)
     for who in left:
         send(who, signal.SIGKILL)
-    return await _wait_for_exit(left, within)
-
-
-async def _wait_for_exit(targets: tuple[Identity, ...], within: float) -> tuple[Identity, ...]:
-    deadline = trio.current_time() + (within if math.isfinite(within) else 3600.0)
-    left = tuple(who for who in targets if alive(who))
+    deadline = trio.current_time() + _KILL_S
+    left = tuple(who for who in left if alive(who))
     while left and trio.current_time() < deadline:
         await trio.sleep(_EXIT_POLL_S)
         left = tuple(who for who in left if alive(who))

@@ -9,6 +9,7 @@ from __future__ import annotations
 import importlib
 from collections import Counter
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final, cast
 
 import structlog
@@ -135,8 +136,9 @@ class Network:
         session = await threads.run(_load_session, abandon_on_cancel=True)
         listened = False
 
-        def up() -> None:
+        def up(current: Any) -> None:
             nonlocal listened
+            self._session = current
             if not listened:
                 listened = True
                 task_status.started()
@@ -153,13 +155,8 @@ class Network:
                 max_connections=self._max_connections,
                 discovery_interval=self._discovery_interval,
             )
-
-            def is_up(this: Any = current) -> None:
-                self._session = this
-                up()
-
             try:
-                await current.run(is_up)
+                await current.run(partial(up, current))
             except Exception as error:
                 taken = _listen_taken(error)
                 if taken is not None and not listened:

@@ -122,6 +122,7 @@ class Executor:
         self._limits = defaultdict[str, dict[str, int]](dict)
         self._directories = directories
         self._histories = histories
+        self._archiver = histories.archiver
         self._give_up = give_up
         self._bucket = bucket
         self._operator = operator
@@ -351,7 +352,7 @@ class Executor:
         at = Position(action.generation.number, index)
         # The last writes of an interrupted snapshot are still only in the log.
         with suppress(HistoryError):
-            await self._histories.archive(action.internal, action.incarnation, *at)
+            await self._archiver.archive(action.internal, action.incarnation, *at, checkpoint=False)
         try:
             await self._histories.materialize(action.incarnation, at, path, sources=action.sources)
         except HistoryError as error:
@@ -362,7 +363,7 @@ class Executor:
         generation, histories = action.generation, self._histories
         try:
             await histories.fetch(action.incarnation, generation, action.sources)
-            histories.begin(action.internal, action.incarnation, generation)
+            self._archiver.begin(action.internal, action.incarnation, generation)
             first = Position(generation.number, generation.index)
             await histories.materialize(action.incarnation, first, path, sources=action.sources)
         except HistoryError as error:
@@ -514,10 +515,10 @@ class Executor:
         through, last_write, error = action.through, 0, ""
         try:
             if action.request:
-                archive = self._histories.archiver.archive_committed
+                archive = self._archiver.archive_committed
                 through, last_write = await archive(*who, through, action.checkpoint)
             else:
-                await self._histories.archive(*who, through, action.checkpoint)
+                await self._archiver.archive(*who, through, action.checkpoint)
         except (HistoryError, OSError) as failure:
             error = str(failure)
         outcome = Position(action.generation, through), error, action.request, last_write
@@ -533,14 +534,14 @@ class Executor:
 
     def _begin_generation(self, action: effects.BeginGeneration) -> None:
         try:
-            self._histories.begin(action.internal, action.incarnation, action.generation)
+            self._archiver.begin(action.internal, action.incarnation, action.generation)
         except OSError as error:  # A bootstrap repeats this step.
             log.warning("generation not begun", database=action.internal, because=str(error))
 
     async def _read_log_end(self, action: effects.ReadLogEnd) -> None:
         who, end = (action.internal, action.incarnation, action.generation), None
         try:
-            end = await self._histories.log_end(*who)
+            end = await self._archiver.log_end(*who)
         except (HistoryError, OSError) as error:
             log.warning("end of the log not read", database=action.internal, because=str(error))
         self._report(inputs.LogEndRead(0, action.request, action.incarnation, end))

@@ -234,7 +234,8 @@ class GatewayHost:
                     for _ in range(self.workers):
                         self._add_slot()
                     host, port = listener.getsockname()[:2]
-                    self.url = self._url(listener)
+                    scheme = "http" if self.tls is None else "https"
+                    self.url = f"{scheme}://{Address(host, port)}"
                     task_status.started((host, port))
                 monitoring.cancel_scope.cancel()
         finally:
@@ -258,9 +259,6 @@ class GatewayHost:
             raise GatewayFailed(
                 f"the gateway cannot run SQL ({problem.detail}): see the node's log"
             ) from None
-
-    def _url(self, listener: socket.socket) -> str:
-        return f"{'http' if self.tls is None else 'https'}://{Address(*listener.getsockname()[:2])}"
 
     def _close(self) -> None:
         if self.internal is not None:

@@ -44,4 +44,4 @@ async def test_erasure_spares_an_incarnation_of_another_name_or_application(
         histories.history(incarnation).create()
     for incarnation in ("s1-2-bb", "s1-3-cc", "s1-4-dd"):
         await erasures.order(Erase(app="shop", name="users", incarnation=incarnation), None)
-    assert histories.ids() == ["s1-1-aa", "s1-3-cc", "s1-4-dd"]
+    assert histories.retention.ids() == ["s1-1-aa", "s1-3-cc", "s1-4-dd"]

@@ -66,7 +66,7 @@ async def test_any_node_materializes_a_position_from_the_segments_of_several_mem
     a.archive(1, 5)
     b.archive(4, 9)
     assert await c.rows(8) == upto(8)
-    assert c.histories.ids() == []
+    assert c.histories.retention.ids() == []
     cluster.down.add("b")
     with pytest.raises(Unavailable, match="b is down"):
         await c.rows(8)
@@ -95,11 +95,11 @@ async def test_H6_a_fork_needs_nothing_of_its_source_once_it_is_fetched(cluster:
     generation = Generation(origin=Origin(ID, Position(1, 4)))
     for place in (a, c):
         await place.histories.fetch(FORK, generation, ("a", "b"))
-        place.histories.begin("shop_fork", FORK, generation)
+        place.histories.archiver.begin("shop_fork", FORK, generation)
     assert a.own.file(first).samefile(a.histories.history(FORK).file(first))
     await a.histories.delete(ID)
     await b.histories.fetch(FORK, generation, ("c",))  # a member that comes late
-    b.histories.begin("shop_fork", FORK, generation)
+    b.histories.archiver.begin("shop_fork", FORK, generation)
     cluster.down.update(PEERS)
     for place in (a, b, c):
         assert await place.rows(1, history=FORK) == upto(4)
@@ -112,7 +112,7 @@ async def test_a_staged_file_of_many_pieces_reaches_another_node(cluster: Cluste
         db.executescript("CREATE TABLE t AS SELECT 7 AS n, randomblob(3500000) AS b")
     generation = Generation(origin=await a.histories.stage(file))
     await c.histories.fetch(FORK, generation, ("a",))
-    c.histories.begin("shop_fork", FORK, generation)
+    c.histories.archiver.begin("shop_fork", FORK, generation)
     cluster.down.add("a")
     assert await c.rows(1, history=FORK) == [7]
     assert c.histories.history(FORK).size(generation.origin) == file.stat().st_size
@@ -130,7 +130,7 @@ async def restored(cluster: Cluster) -> None:
     for place in (a, b):
         link = Segment(ID, 2, 12, 12, "link", START + 25 * HOUR // 2)
         place.own.file(evolve(link, origin=generation.origin, end=generation.end)).touch()
-        place.histories.begin("shop_users", ID, generation)
+        place.histories.archiver.begin("shop_users", ID, generation)
     cluster.publish(generation=generation)
     a.archive(12, 15, generation=2)
 
@@ -377,18 +377,18 @@ async def test_sweep_deletes_only_old_histories_that_no_database_can_claim(
     unknown.begin(Generation())
     dropped.path.joinpath("dropped.json").touch()
     await c.histories.retention.sweep()
-    assert len(c.histories.ids()) == 4
-    for history in c.histories.ids():
+    assert len(c.histories.retention.ids()) == 4
+    for history in c.histories.retention.ids():
         os.utime(c.histories.history(history).path, (0, 0))
     # A clock that was behind has dated the directories, so their times alone prove nothing.
     await c.histories.retention.sweep()
-    assert FORK in c.histories.ids()
+    assert FORK in c.histories.retention.ids()
     token = clock.CURRENT.set(clock.Clock(lambda: START + 1000 * HOUR))
     try:
         await c.histories.retention.sweep()
     finally:
         clock.CURRENT.reset(token)
-    assert c.histories.ids() == [unknown.id, dropped.id]
+    assert c.histories.retention.ids() == [unknown.id, dropped.id]
 
 
 async def with_new_replica(cluster: Cluster) -> Place:
@@ -412,7 +412,7 @@ async def test_reading_the_log_of_a_new_database_archives_nothing(
         files = place.histories.archiver.files(place.engine.state.replicas[ID].internal, ID, 1)
         assert files is not None
         files.raft_log.write_bytes(boltdb.new_file(2, bootstrap.LOWEST_INDEX + 1))
-    committed = await place.histories.committed(ID, Position(1, 1))
+    committed = await place.histories.archiver.committed(ID, Position(1, 1))
     assert committed == ([], Position(1, bootstrap.LOWEST_INDEX))
     assert place.own.segments() == []
 

@@ -215,7 +215,7 @@ class Journal:
                     if (cursor := self._cursors.get(incarnation)) is None:
                         cursor = await self._begin(incarnation, generation)
                     after = Position(generation, cursor.read)
-                    writes, through = await self._histories.committed(incarnation, after)
+                    writes, through = await self._histories.archiver.committed(incarnation, after)
                 if through.generation != generation:
                     break
                 cursor.read = max(cursor.read, through.index)
