@@ -48,11 +48,7 @@ def _nodes(text: str) -> int:
 
 
 def _scenario(arguments: argparse.Namespace) -> int:
-    try:
-        scenario = loader.load(loader.find(arguments.name))
-    except loader.ScenarioError as error:
-        print(error, file=sys.stderr)
-        return 2
+    scenario = loader.load(loader.find(arguments.name))
     if arguments.seed is not None and arguments.seed != scenario.seed:
         # Drop the digest in the file, because it holds only for the seed in the file.
         scenario = evolve(scenario, seed=arguments.seed, digest="")
@@ -177,26 +173,18 @@ def _corpus(_arguments: argparse.Namespace) -> int:
 
 
 def _same(arguments: argparse.Namespace) -> int:
-    try:
-        path = loader.find(arguments.name)
-        loader.load(path)
-    except loader.ScenarioError as error:
-        print(error, file=sys.stderr)
-        return 2
+    path = loader.find(arguments.name)
+    loader.load(path)
     divergence = determinism.divergence(path)
     print(divergence or "both processes produced identical traces")
     return 1 if divergence else 0
 
 
 def _shrink(arguments: argparse.Namespace) -> int:
-    try:
-        path = loader.find(arguments.name)
-        smaller = shrink.shrink(
-            loader.load(path), lambda text: print(text, flush=True), arguments.plays
-        )
-    except (loader.ScenarioError, shrink.NothingToShrink) as error:
-        print(error, file=sys.stderr)
-        return 2
+    path = loader.find(arguments.name)
+    smaller = shrink.shrink(
+        loader.load(path), lambda text: print(text, flush=True), arguments.plays
+    )
     target = Path(arguments.save) if arguments.save else path.with_suffix(".small.yaml")
     target.write_text(writer.dumps(smaller), encoding="utf-8")
     print(writer.dumps(smaller), end="")
@@ -205,11 +193,7 @@ def _shrink(arguments: argparse.Namespace) -> int:
 
 
 def _sweep(arguments: argparse.Namespace) -> int:
-    try:
-        scenario = loader.load(loader.find(arguments.name))
-    except loader.ScenarioError as error:
-        print(error, file=sys.stderr)
-        return 2
+    scenario = loader.load(loader.find(arguments.name))
     played = failures = 0
     for victim, number, effect, outcome in sweep.sweep(scenario):
         played += 1
@@ -356,7 +340,12 @@ def main(arguments: list[str] | None = None) -> int:
     workers.tune_gc()
     try:
         return int(chosen.run(chosen))
-    except (timeline.TimelineError, plan.PlanError) as error:
+    except (
+        loader.ScenarioError,
+        shrink.NothingToShrink,
+        timeline.TimelineError,
+        plan.PlanError,
+    ) as error:
         print(error, file=sys.stderr)
         return 2
     except KeyboardInterrupt:

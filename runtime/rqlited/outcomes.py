@@ -50,8 +50,8 @@ class Probe:
 
 
 @frozen
-class Snapshot:
-    """If ``ok``, the WAL is folded into the database file up to ``applied_index`` (P34)."""
+class Reached:
+    """The result of a snapshot or of a removal of voters, with the index that it has reached."""
 
     ok: bool
     applied_index: int = 0

@@ -20,7 +20,6 @@ from typing import Final
 
 import msgspec
 import trio
-from attrs import frozen
 
 from protocol import limits
 from protocol.inputs import FollowerState
@@ -30,6 +29,7 @@ from runtime.pages.protobuf import delimited, integer
 from runtime.rqlited import raft_log
 from runtime.rqlited.credentials import USER
 from runtime.rqlited.http import RqliteError
+from runtime.rqlited.outcomes import Reached
 from runtime.rqlited.running import Run
 from runtime.rqlited.tls import server_name
 
@@ -373,33 +373,25 @@ _QUORUM_TIMEOUT: Final = 1.0
 were ready a moment ago."""
 
 
-@frozen
-class Removal:
-    """The result of a removal."""
-
-    ok: bool
-    """True if none of the removed nodes is a voter any more, and a strong read has passed since."""
-    applied_index: int = 0
-    """The leader's own index after that read."""
-    error: str = ""
-
-
-async def remove(run: Run, node_ids: tuple[str, ...], within: float) -> Removal:
+async def remove(run: Run, node_ids: tuple[str, ...], within: float) -> Reached:
     """Remove these nodes, as the leader. All of it may take ``within`` seconds; after that a change
-    that was begun may still happen."""
+    that was begun may still happen.
+
+    The result is ``ok`` if none of the removed nodes is a voter any more, and a strong read has
+    passed since. Its index is the leader's own after that read."""
     try:
         with trio.fail_after(within):
             return await _remove(run, node_ids, within)
     except trio.TooSlowError:
-        return Removal(ok=False, error=f"not done within {within:g} s")
+        return Reached(ok=False, error=f"not done within {within:g} s")
     except (RqliteError, TooFewMembers, OSError) as error:
-        return Removal(ok=False, error=str(error))
+        return Reached(ok=False, error=str(error))
 
 
-async def _remove(run: Run, node_ids: tuple[str, ...], within: float) -> Removal:
+async def _remove(run: Run, node_ids: tuple[str, ...], within: float) -> Reached:
     store = await run.http.store(within)
     if not store.leads or run.spec.node_id in node_ids:
-        return Removal(ok=False, error="another member leads")
+        return Reached(ok=False, error="another member leads")
     removed = [node_id for node_id in node_ids if node_id in store.addresses]
     owners = {_owner(node_id) for node_id in node_ids}
     copying = [node_id for node_id in store.copying if _owner(node_id) in owners]
@@ -413,8 +405,8 @@ async def _remove(run: Run, node_ids: tuple[str, ...], within: float) -> Removal
     await run.http.strong_read(within)
     store = await run.http.store(within)
     if not store.leads or store.addresses.keys() & set(node_ids):
-        return Removal(ok=False, error="another member leads by now")
-    return Removal(True, store.fsm_index)
+        return Reached(ok=False, error="another member leads by now")
+    return Reached(True, store.fsm_index)
 
 
 def _owner(node_id: str) -> str:

@@ -25,7 +25,7 @@ from runtime.pages.snapshot_files import is_unfinished, require_full_snapshot
 from runtime.rqlited import raft_log, verification
 from runtime.rqlited.http import RqliteError, RqliteHttp, Store
 from runtime.rqlited.installs import Installs
-from runtime.rqlited.outcomes import Cause, Probe, Snapshot
+from runtime.rqlited.outcomes import Cause, Probe, Reached
 from runtime.rqlited.preparation import StartSpec
 from runtime.rqlited.usage import Usage
 
@@ -260,17 +260,17 @@ class Run:
         verification.mark(self.files)
         self.abort(cause, f"its replica is damaged: {because}")
 
-    async def snapshot(self, within: float) -> Snapshot:
+    async def snapshot(self, within: float) -> Reached:
         """Fold the WAL into the database file, and read the applied index. A large database gets
         more than ``within`` seconds: after a timeout the next snapshot copies all of it (P36), and
-        would time out as well."""
+        would time out as well. If the result is ``ok``, the WAL is folded up to its index (P34)."""
         within += self.snapshot_extra_s
         deadline = timeouts.now() + within
         try:
             with timeouts.fail_after(within):
                 await self.snapshot_lock.acquire()
         except trio.TooSlowError:
-            return Snapshot(ok=False, error=f"an earlier snapshot still goes on after {within:g} s")
+            return Reached(ok=False, error=f"an earlier snapshot still goes on after {within:g} s")
         in_doubt = False
         try:
             kept = await _kept(self.files)
@@ -295,7 +295,7 @@ class Run:
             await self.verify(_left(deadline))
             await threads.run(verification.store_witness, self.files, synced)
         except (RqliteError, OSError) as error:
-            return Snapshot(ok=False, error=str(error))
+            return Reached(ok=False, error=str(error))
         finally:
             if in_doubt:
                 self._mark_snapshot_failed()
@@ -304,7 +304,7 @@ class Run:
         if self.archiver is not None:
             with suppress(OSError):
                 self.archiver.after_snapshot(self)
-        return Snapshot(True, applied)
+        return Reached(True, applied)
 
     def _store_evidence(self) -> None:
         """Store what exposes the next snapshot if it is torn, or has missed an entry."""

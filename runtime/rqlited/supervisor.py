@@ -26,14 +26,14 @@ from runtime.rqlited.bootstrap import Materialize
 from runtime.rqlited.http import RqliteHttp
 from runtime.rqlited.lifecycle import ProcessConfig
 from runtime.rqlited.orphans import Orphan
-from runtime.rqlited.outcomes import Exit, Probe, Ready, Snapshot
+from runtime.rqlited.outcomes import Exit, Probe, Reached, Ready
 from runtime.rqlited.preparation import TEN_YEARS, StartSpec, Timers
-from runtime.rqlited.raft import Removal, remove
+from runtime.rqlited.raft import remove
 from runtime.rqlited.relay import Relay
 from runtime.rqlited.running import Archiver, Difference, Run
 from runtime.rqlited.verification import FromHistory, Replay
 
-__all__ = ["Exit", "Orphan", "Probe", "Ready", "Snapshot", "StartSpec", "Supervisor", "Timers"]
+__all__ = ["Exit", "Orphan", "Probe", "Reached", "Ready", "StartSpec", "Supervisor", "Timers"]
 
 LONG_LOG: Final = 8 << 20
 """Bytes of a write-ahead log that is due for a snapshot."""
@@ -249,24 +249,24 @@ class Supervisor:
 
     async def remove_voters(
         self, incarnation: str, node_ids: tuple[str, ...], within: float
-    ) -> Removal:
+    ) -> Reached:
         """Take these node ids out of the Raft configuration that this member leads. All of it may
         take ``within`` seconds."""
         current = self._runs.get(incarnation)
         if current is None or current.process is None:
-            return Removal(ok=False, error="not running")
+            return Reached(ok=False, error="not running")
         return await remove(current, node_ids, within)
 
-    async def snapshot(self, incarnation: str, timeout: float) -> Snapshot:  # noqa: ASYNC109 (as above)
+    async def snapshot(self, incarnation: str, timeout: float) -> Reached:  # noqa: ASYNC109 (as above)
         """Fold the WAL into the database file and read the applied index. This comes before a stop
         that shall leave a sealed file."""
         current = self._runs.get(incarnation)
         if current is None or current.process is None:
-            return Snapshot(ok=False, error="not running")
+            return Reached(ok=False, error="not running")
         if current.spec.replicated and (need := self._reserve.critical(incarnation)):
             # A statement may have failed already. The log still has it, but a snapshot would not.
             current.abort("disk", need)
-            return Snapshot(ok=False, error=need)
+            return Reached(ok=False, error=need)
         return await current.snapshot(timeout)
 
     def keep_quiet(self, incarnation: str, *, quiet: bool) -> None:

@@ -9,6 +9,7 @@ PYTHONHASHSEED cannot change it.
 from __future__ import annotations
 
 import hashlib
+from collections import deque
 from collections.abc import Callable, Iterable
 from itertools import zip_longest
 from typing import Any, Final, cast
@@ -105,10 +106,10 @@ class NoTrace(Trace):
 def first_divergence(left: Iterable[str], right: Iterable[str], context: int = 3) -> str | None:
     """Return a text that shows where two traces first differ, or None if they are the same. The
     text has the last ``context`` common lines, and then the first different line of each trace."""
-    common: list[str] = []
+    common = deque[str](maxlen=context)
     for number, (own_line, other) in enumerate(zip_longest(left, right), 1):
         if own_line != other:
-            shown = [f"  {line}" for line in common[-context:]]
+            shown = [f"  {line}" for line in common]
             ended = "(the trace ends here)"
             first, second = (ended if line is None else line for line in (own_line, other))
             return "\n".join(
@@ -116,6 +117,4 @@ def first_divergence(left: Iterable[str], right: Iterable[str], context: int = 3
             )
         assert own_line is not None
         common.append(own_line)
-        if len(common) > context:
-            del common[0]
     return None

@@ -53,7 +53,7 @@ from runtime.rqlited.binary import Binary
 from runtime.rqlited.confinement import ConfinementStatus
 from runtime.rqlited.http import Reply, RqliteError, RqliteHttp
 from runtime.rqlited.monitors.logs import LogMonitor
-from runtime.rqlited.raft import Removal
+from runtime.rqlited.outcomes import Reached
 from runtime.rqlited.running import Run
 from runtime.rqlited.supervisor import Supervisor
 from runtime.settings.load import Settings, load
@@ -707,9 +707,9 @@ class RaftSupervisor(Supervisor):
 
     async def remove_voters(
         self, incarnation: str, node_ids: tuple[str, ...], within: float
-    ) -> Removal:
+    ) -> Reached:
         if (process := self._process(incarnation)) is None or process.leader is not process:
-            return Removal(ok=False, error="another member leads")
+            return Reached(ok=False, error="another member leads")
         http = self.run_of(incarnation).http
         owners = {node_id.rpartition(".")[0] for node_id in node_ids}
         with suppress(RqliteError):
@@ -718,5 +718,5 @@ class RaftSupervisor(Supervisor):
                 if copies or server["ID"] in node_ids:
                     await http.remove(server["ID"], within)
             await http.strong_read(within)
-            return Removal(ok=True, applied_index=process.applied)
-        return Removal(ok=False, error="the leader has changed")
+            return Reached(ok=True, applied_index=process.applied)
+        return Reached(ok=False, error="the leader has changed")
