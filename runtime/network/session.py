@@ -78,7 +78,6 @@ class Session:
         self._dialling: set[str] = set()
         self._dials = trio.CapacityLimiter(bounds.DIALS)
         self._changed = trio.Event()
-        self._slots: Slots
         self._host: Host
         self._nursery: trio.Nursery
 
@@ -86,7 +85,7 @@ class Session:
         """Run until cancelled. ``up`` is called when the host listens and can receive broadcasts.
         Raises :class:`CannotListen`, or whatever ended libp2p."""
         async with trio.open_nursery() as self._nursery:
-            slots = self._slots = Slots(self._limit, self._inbox.known)
+            slots = Slots(self._limit, self._inbox.known)
             host = self._host = Host(
                 self._identity, self._listen, slots, self._inbox, self._nursery
             )

@@ -371,10 +371,6 @@ async def assemble(
         settings,
         supervisor=supervisor,
         gateway=gateway,
-        directories=means.directories,
-        reserve=reserve,
-        binary=means.binary,
-        confine=means.walls.confine,
         origin_size=origin_size,
     )
     node.add(

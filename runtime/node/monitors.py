@@ -16,11 +16,8 @@ from protocol.wire.records import Record
 from runtime.admin.raft_ports import RaftPorts
 from runtime.channel.frames import ShortOfDisk
 from runtime.machine import timeouts
-from runtime.machine.directories import Directories
 from runtime.machine.quota import AT_ITS_LIMIT, Quota
-from runtime.machine.reserve import DiskReserve
 from runtime.network.peer_query import PeerQuery
-from runtime.rqlited.binary import Binary
 from runtime.rqlited.monitors.bounds import INTERVAL_S, BoundsMonitor
 from runtime.rqlited.monitors.damage import DamageMonitor
 from runtime.rqlited.monitors.deleted import DeletedFilesMonitor
@@ -41,7 +38,6 @@ class Monitors(Service):
     """All monitors of one node.
 
     Args:
-        confine: Whether rqlited runs confined.
         origin_size: See :meth:`runtime.history.service.Histories.origin_size`.
     """
 
@@ -52,10 +48,6 @@ class Monitors(Service):
         *,
         supervisor: Supervisor,
         gateway: GatewayHost,
-        directories: Directories,
-        reserve: DiskReserve,
-        binary: Binary,
-        confine: bool,
         origin_size: Callable[[Record], int | None],
     ) -> None:
         self._state = state = node.state
@@ -63,6 +55,7 @@ class Monitors(Service):
         self._gateway = gateway
         self._supervisor = supervisor
         replicas = state.replicas
+        directories = supervisor.config.directories
 
         def size_of(app: str) -> int:
             return quotas.value(state, app, "size", settings.database.max_size_per_app)
@@ -88,7 +81,7 @@ class Monitors(Service):
         self._stalls = StallMonitor(supervisor)
         self._bounds = BoundsMonitor(
             supervisor,
-            reserve,
+            supervisor.config.reserve,
             settings.rqlite.max_memory,
             lambda shortage: gateway.take_writes(not shortage),
             on_room,
@@ -99,12 +92,7 @@ class Monitors(Service):
             DeletedFilesMonitor(supervisor),
             ReplicationMonitor(supervisor),
             ScrubMonitor(supervisor, directories, replicas, node.wake),
-            ProgramMonitor(
-                supervisor,
-                binary,
-                lambda error: node.feed(RqlitedChecked(0, error)),
-                confine=confine,
-            ),
+            ProgramMonitor(supervisor, lambda error: node.feed(RqlitedChecked(0, error))),
             _raft_ports(node),
         )
 

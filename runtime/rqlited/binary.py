@@ -46,7 +46,6 @@ _RUN_TIMEOUT: Final = 20.0
 """Seconds for ``-version`` and ``-h``: a cold disk has to read 33 MB first."""
 
 _VERSION: Final = re.compile(r"^rqlited v?((\d+)(?:\.(\d+)[\w.+-]*)?)", re.MULTILINE)
-_SQLITE: Final = re.compile(r"\bsqlite(\d+\.\d+\.\d+)\b")
 _FLAG: Final = re.compile(r"^\s+-([a-z][a-z0-9-]*)\b", re.MULTILINE)
 _SINCE_8_24_11: Final = "trace-profile"
 
@@ -66,8 +65,6 @@ class Binary:
     """The version, such as ``8.26.7``. An untested build may name only its major version, ``8``."""
     flags: frozenset[str]
     """The names of the command-line flags that the binary accepts, without the leading dash."""
-    sqlite: str = ""
-    """The version of its SQLite, if the binary names it."""
 
 
 def find_binary(setting: str = "", *, allow_untested: bool = False) -> Binary:
@@ -121,8 +118,7 @@ def _examine(path: Path, source: str, allow_untested: bool) -> Binary:
             f"{source} names {path}, which is not executable; try `chmod +x {path}`"
         )
     path = path.resolve()
-    output = _output(path, "-version")
-    found, sqlite = _VERSION.search(output), _SQLITE.search(output)
+    found = _VERSION.search(_output(path, "-version"))
     if found is None:
         raise RqlitedMissing(
             f"{path} ({source}) does not answer -version as rqlited does; name an {REQUIRED} there"
@@ -144,7 +140,7 @@ def _examine(path: Path, source: str, allow_untested: bool) -> Binary:
             f"use one of those, or set rqlite.allow_untested (or {ALLOW_UNTESTED}=1) to run this "
             "one anyway"
         )
-    return Binary(path, version, flags, sqlite[1] if sqlite else "")
+    return Binary(path, version, flags)
 
 
 def _is_pinned(path: Path) -> bool:

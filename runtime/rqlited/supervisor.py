@@ -78,13 +78,11 @@ class Supervisor:
         client: Callable[[str, int], RqliteHttp] = RqliteHttp,
     ) -> None:
         self._client = client
-        self._reserve = reserve or DiskReserve(directories.data_dir, 0)
-        self.long_log: Final = long_log
-        self._config = ProcessConfig(
+        self.config: Final = ProcessConfig(
             binary=binary,
             directories=directories,
             timers=Timers(heartbeat_timeout),
-            reserve=self._reserve,
+            reserve=reserve or DiskReserve(directories.data_dir, 0),
             long_log=long_log,
             confine=confine,
             secret=secret,
@@ -111,7 +109,7 @@ class Supervisor:
         """Kill the processes that an earlier process of the node left running, and return them.
         Call this when the node starts, before the first :meth:`run`."""
         assert not self._runs, "the sweep would stop our own children"
-        return await rqlited_orphans.sweep(self._config.directories, str(self._config.binary.path))
+        return await rqlited_orphans.sweep(self.config.directories, str(self.config.binary.path))
 
     async def run(
         self,
@@ -135,7 +133,7 @@ class Supervisor:
         run = self._runs[spec.incarnation] = Run(
             spec,
             self._client(LOOPBACK, spec.http_port),
-            self._config.directories.replica(spec.name, spec.incarnation),
+            self.config.directories.replica(spec.name, spec.incarnation),
             self.archiver,
         )
         match self._differences.get(spec.incarnation):
@@ -149,10 +147,8 @@ class Supervisor:
             if (maintained := self._maintained.get(spec.incarnation)) is not None:
                 await maintained.wait()
             if spec.mode == "bootstrap":
-                return await lifecycle.write_directory(run, self._config, materialize, on_progress)
-            ended = await lifecycle.supervise(
-                run, self._config, from_history, on_ready, on_progress
-            )
+                return await lifecycle.write_directory(run, self.config, materialize, on_progress)
+            ended = await lifecycle.supervise(run, self.config, from_history, on_ready, on_progress)
             self.failed_starts += not run.ready and ended.cause in ("binary_missing", "crashed")
             return ended
         finally:
@@ -263,7 +259,7 @@ class Supervisor:
         current = self._runs.get(incarnation)
         if current is None or current.process is None:
             return Reached(ok=False, error="not running")
-        if current.spec.replicated and (need := self._reserve.critical(incarnation)):
+        if current.spec.replicated and (need := self.config.reserve.critical(incarnation)):
             # A statement may have failed already. The log still has it, but a snapshot would not.
             current.abort("disk", need)
             return Reached(ok=False, error=need)
@@ -277,7 +273,7 @@ class Supervisor:
 
     def spare(self) -> int:
         """Bytes of the disk that are free beyond the reserve."""
-        return self._reserve.spare()
+        return self.config.reserve.spare()
 
     def run_of(self, incarnation: str) -> Run | None:
         """Return this incarnation's current run, which may have no process yet, or None."""
@@ -289,7 +285,7 @@ class Supervisor:
 
     def outdated(self) -> list[Run]:
         """The runs whose TLS identity follows from an older secret than the current one."""
-        current = self._config.secret()
+        current = self.config.secret()
         return [run for run in self._runs.values() if run.secret not in (b"", current)]
 
     def pids(self) -> dict[str, int]:

@@ -297,10 +297,6 @@ class Rqlited(Member):
         self.reading_until = max(self.reading_until, self._schedule.now + lasts)
         self.host.after(self, delay, timings.REQUEST_WORK, self._weak_done, number)
 
-    def write(self, reply: Reply, context: object, value: int) -> None:
-        """Insert one row, without a gateway."""
-        self.append(reply, context, Entry((value,)))
-
     def append(self, reply: Reply, context: object, entry: Entry) -> None:
         """Append an entry to the log. The answer comes once the entry is synced and applied."""
         if not self.listening:

@@ -107,7 +107,7 @@ async def test_excess_connections_of_one_peer_are_closed(
         assert (await says()).startswith("ready")
         await connect_new_peer(tmp_path, a, known=False)
         await served(a, b, "x")
-        assert len(a.network._session._slots) <= bounds.CONNECTIONS_PER_PEER * 3
+        assert len(a.network._session._host._slots) <= bounds.CONNECTIONS_PER_PEER * 3
 
 
 @pytest.mark.long

@@ -24,6 +24,7 @@ from protocol.node import Config, Node
 from protocol.wire import codec
 from runtime.machine import threads
 from runtime.network import identity
+from runtime.node import recorder as recorder_module
 from runtime.node.driver import Driver, EngineFailed
 from runtime.node.recorder import LAST_FLUSH, PAUSE, Recorder
 from runtime.node.store import Store
@@ -79,7 +80,7 @@ class Fed:
     def flush(self) -> None:
         """Write everything now, however long the disk takes."""
         self.recorder._finish_checkpoint(wait=True)
-        self.recorder._release(WAITING)
+        self.recorder._release(recorder_module.WAITING)
         self.recorder._give()
         self.recorder._ring.drain()
 

@@ -12,6 +12,7 @@ from protocol.effects import Mode, Start
 from protocol.inputs import Cause
 from protocol.limits import SECOND
 from sim.rqlite.disk import Directory, Disk
+from sim.rqlite.entries import Entry
 from sim.rqlite.host import Host
 from sim.rqlite.member import Member, Outcome
 from sim.rqlite.raft import Groups
@@ -81,7 +82,7 @@ class Stage:
 
     def _write(self, value: str) -> str:
         assert self.process is not None
-        self.process.write(self._replied, "write", int(value))
+        self.process.append(self._replied, "write", Entry((int(value),)))
         return self._until_seen()
 
     def _read(self) -> str:
@@ -256,7 +257,7 @@ class GroupStage:
             self.answers.append({"ok": "acknowledged", "reset": "unknown"}.get(outcome, outcome))
 
         self._until(lambda: self.running[self.leader].replayed)
-        self.running[self.leader].write(replied, None, int(value))
+        self.running[self.leader].append(replied, None, Entry((int(value),)))
         return ""
 
     def _answer(self, soon: str = "") -> str:

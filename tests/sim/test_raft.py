@@ -10,6 +10,7 @@ from attrs import evolve
 from protocol.effects import Start
 from protocol.limits import SECOND
 from sim.rqlite.disk import Disk
+from sim.rqlite.entries import Entry
 from sim.rqlite.host import Host
 from sim.rqlite.member import Outcome
 from sim.rqlite.raft import BACKOFF, Groups
@@ -61,7 +62,9 @@ class Three:
 
     def write(self, name: str, value: int) -> list[Outcome]:
         seen = list[Outcome]()
-        self.members[name].write(lambda _context, outcome, *_: seen.append(outcome), None, value)
+        self.members[name].append(
+            lambda _context, outcome, *_: seen.append(outcome), None, Entry((value,))
+        )
         self.run(3)
         return seen
 
@@ -131,7 +134,7 @@ def test_write_to_a_partitioned_leader_has_an_unknown_outcome_once_that_steps_do
     three = Three()
     leader = three.members[three.leader()]
     seen = list[Outcome]()
-    leader.write(lambda _context, outcome, *_: seen.append(outcome), None, 1)
+    leader.append(lambda _context, outcome, *_: seen.append(outcome), None, Entry((1,)))
     three.part(leader.host.name)
     assert not seen
     leader.raise_term()

@@ -11,6 +11,7 @@ from protocol.effects import Start, Write
 from protocol.limits import SECOND
 from sim.checks.client_history import History
 from sim.rqlite.disk import Disk
+from sim.rqlite.entries import Entry
 from sim.rqlite.host import Host, StartFault
 from sim.rqlite.raft import Groups
 from sim.rqlite.rqlited import Rqlited, bootstrap
@@ -83,10 +84,10 @@ def test_killed_rqlited_keeps_all_acknowledged_and_some_pending_writes() -> None
         machine.schedule.run(SECOND)
         answers = list[tuple[int, str]]()
         for value in (1, 2, 3, 4):
-            process.write(
+            process.append(
                 lambda value, outcome, *_, answers=answers: answers.append((value, outcome)),
                 value,
-                value,
+                Entry((value,)),
             )
             machine.schedule.run(machine.schedule.now + 1500)
         acknowledged = [value for value, outcome in answers if outcome == "ok"]
@@ -104,7 +105,7 @@ def test_P34_WAL_may_stay_non_empty_without_a_snapshot_after_the_last_write() ->
         machine = host(seed)
         process = rqlited(machine)
         machine.schedule.run(SECOND)
-        process.write(lambda *_: None, None, 1)
+        process.append(lambda *_: None, None, Entry((1,)))
         machine.schedule.run(2 * SECOND)
         process.terminate("test")
         machine.schedule.run(3 * SECOND)
@@ -144,8 +145,8 @@ def test_paused_process_responds_when_it_resumes() -> None:
     machine.schedule.run(SECOND)
     seen = list[int]()
     process.pause()
-    process.write(lambda value, *_: seen.append(value), 1, 1)
-    process.write(lambda value, *_: seen.append(value), 2, 2)
+    process.append(lambda value, *_: seen.append(value), 1, Entry((1,)))
+    process.append(lambda value, *_: seen.append(value), 2, Entry((2,)))
     machine.schedule.run(9 * SECOND)
     assert seen == []
     process.resume()

@@ -71,7 +71,7 @@ class LogMonitor:
         return run.is_serving and not unchanged and not run.snapshot_lock.locked()
 
     async def _shorten(self, run: Run) -> None:
-        files, long = run.files, self._supervisor.long_log
+        files, long = run.files, self._supervisor.config.long_log
         size, needed = run.unsnapshotted_bytes, run.installs.repeats
         if size < long and not needed and not _has_many_entries(files):
             self._short_at[run] = run.usage.uses

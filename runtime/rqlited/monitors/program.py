@@ -15,7 +15,6 @@ import trio
 from runtime.confinement import confined_start
 from runtime.machine import timeouts
 from runtime.rqlited import confinement
-from runtime.rqlited.binary import Binary
 from runtime.rqlited.supervisor import Supervisor
 
 INTERVAL_S: Final = 1.0
@@ -27,18 +26,12 @@ delay."""
 class ProgramMonitor:
     """``on_change(error)`` is called when the outcome changes. ``error`` is empty if it starts."""
 
-    def __init__(
-        self,
-        supervisor: Supervisor,
-        binary: Binary,
-        on_change: Callable[[str], None],
-        *,
-        confine: bool,
-    ) -> None:
+    def __init__(self, supervisor: Supervisor, on_change: Callable[[str], None]) -> None:
+        config = supervisor.config
         self._supervisor = supervisor
-        self._binary = binary
+        self._binary = config.binary
         self._on_change = on_change
-        self._confinement = confinement.bare(binary) if confine else None
+        self._confinement = confinement.bare(config.binary) if config.confine else None
         self._checked = self._fingerprint()
         self._error = ""
 
