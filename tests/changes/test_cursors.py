@@ -40,9 +40,7 @@ async def read(cluster: Cluster, record: Record, number: int, *, counted: int) -
             return counted, False
 
     a = cluster.places["a"]
-    logs = Counted(
-        a.engine.state, Directories(cluster.directory / "a"), a.histories, lambda _: None
-    )
+    logs = Counted(Directories(cluster.directory / "a"), a.histories, lambda _: None)
     return await logs.after(record, Cursor(ID, 1, number - 1, number))
 
 
