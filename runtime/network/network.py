@@ -9,6 +9,7 @@ from __future__ import annotations
 import importlib
 from collections import Counter
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final, cast
 
 import structlog
@@ -32,7 +33,8 @@ log = structlog.stdlib.get_logger("transport")
 
 
 class Network:
-    """The node's :class:`runtime.node.execute.Transport`.
+    """Carries messages to other nodes. It never waits and never reports a loss, since the protocol
+    copes with lost messages.
 
     Args:
         identity: This node's key and the cluster secret.
@@ -115,11 +117,6 @@ class Network:
         do."""
         return frozenset() if self._session is None else self._session.connected()
 
-    @property
-    def slots(self) -> int:
-        """The number of connections that hold a slot now."""
-        return 0 if self._session is None else self._session.slots
-
     def _outbox(self, peer: str) -> Outbox:
         outbox = self._outboxes.get(peer)
         if outbox is None:
@@ -139,8 +136,9 @@ class Network:
         session = await threads.run(_load_session, abandon_on_cancel=True)
         listened = False
 
-        def up() -> None:
+        def up(current: Any) -> None:
             nonlocal listened
+            self._session = current
             if not listened:
                 listened = True
                 task_status.started()
@@ -157,13 +155,8 @@ class Network:
                 max_connections=self._max_connections,
                 discovery_interval=self._discovery_interval,
             )
-
-            def is_up(this: Any = current) -> None:
-                self._session = this
-                up()
-
             try:
-                await current.run(is_up)
+                await current.run(partial(up, current))
             except Exception as error:
                 taken = _listen_taken(error)
                 if taken is not None and not listened:

@@ -371,10 +371,6 @@ async def assemble(
         settings,
         supervisor=supervisor,
         gateway=gateway,
-        directories=means.directories,
-        reserve=reserve,
-        binary=means.binary,
-        confine=means.walls.confine,
         origin_size=origin_size,
     )
     node.add(
@@ -461,7 +457,7 @@ async def assemble(
         decided=usage.decided,
         damaged=monitors.damage.report,
         raft_address=raft_address,
-        transport=network,
+        network=network,
         admitted=rotation.trusted,
     )
     node.on_record.append(executor.record_changed)

@@ -16,7 +16,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, NamedTuple, Protocol
+from typing import Any, Final, NamedTuple
 
 import structlog
 import trio
@@ -24,7 +24,7 @@ from attrs import evolve
 
 from protocol import effects, inputs
 from protocol.limits import CAMPAIGN_CHECK
-from protocol.wire.messages import Heartbeat, Message
+from protocol.wire.messages import Heartbeat
 from protocol.wire.records import Position
 from runtime.channel import frames
 from runtime.history.bucket.service import Bucket
@@ -34,6 +34,7 @@ from runtime.machine import threads, timeouts
 from runtime.machine.directories import Directories, ReplicaFiles
 from runtime.machine.ports import Ports, PortsExhausted
 from runtime.machine.quota import AppLimits
+from runtime.network.network import Network
 from runtime.node.driver import monotonic
 from runtime.rqlited import contents, sealed_files
 from runtime.rqlited.http import RqliteError
@@ -72,15 +73,6 @@ class RolledBack(Halted):
     """Raised when the data directory has gone back in time (P71). The message is the evidence."""
 
 
-class Transport(Protocol):
-    """Carries messages to other nodes. It never waits and never reports a loss, since the protocol
-    copes with lost messages."""
-
-    def send(self, to: str, message: Message) -> None: ...
-
-    def broadcast(self, message: Message) -> None: ...
-
-
 class _Served(NamedTuple):
     """The fields of a :class:`frames.Gate` that describe its rqlited."""
 
@@ -97,8 +89,7 @@ class Executor:
     tasks, which outlives the driver's. ``names`` returns a page of an application's databases
     (R35). ``give_up`` takes a replica that the engine has removed. ``operator`` gets the answers to
     requests with negative numbers, and ``decided`` each decision. ``damaged`` gets the incarnation
-    of a replica that a worker has found damaged, and how. ``transport`` is None while this node
-    knows no other."""
+    of a replica that a worker has found damaged, and how."""
 
     def __init__(
         self,
@@ -118,8 +109,8 @@ class Executor:
         decided: Callable[[effects.Decision], None],
         damaged: Callable[[str, str], None],
         raft_address: str,
-        transport: Transport | None = None,
-        admitted: Callable[[tuple[bytes, ...]], tuple[bytes, ...]] = tuple,
+        network: Network,
+        admitted: Callable[[tuple[bytes, ...]], tuple[bytes, ...]],
     ) -> None:
         self._feed = feed
         self._processes = processes
@@ -131,13 +122,14 @@ class Executor:
         self._limits = defaultdict[str, dict[str, int]](dict)
         self._directories = directories
         self._histories = histories
+        self._archiver = histories.archiver
         self._give_up = give_up
         self._bucket = bucket
         self._operator = operator
         self._decided = decided
         self._damaged = damaged
         self._raft_address = raft_address
-        self._transport = transport
+        self._network = network
         self._admitted = admitted
         self._runs: dict[str, int] = {}
         self._scheduled: set[int] = set()
@@ -200,21 +192,20 @@ class Executor:
             if debugs:
                 log.debug("action", **_fields(action))
             self._do[type(action)](action)
-        if self._transport is not None:
-            for send in wanted.sends:
-                kind = type(send.message).__name__
-                if debugs:
-                    log.debug("action", kind=kind, to=send.to)
-                self.sent["direct"][kind] += 1
-                self._transport.send(send.to, send.message)
-            for message in wanted.broadcasts:
-                kind = type(message).__name__
-                self.sent["broadcast"][kind] += 1
-                if isinstance(message, Heartbeat):
-                    self.heartbeat = message
-                elif debugs:
-                    log.debug("action", kind=kind, to="all")
-                self._transport.broadcast(message)
+        for send in wanted.sends:
+            kind = type(send.message).__name__
+            if debugs:
+                log.debug("action", kind=kind, to=send.to)
+            self.sent["direct"][kind] += 1
+            self._network.send(send.to, send.message)
+        for message in wanted.broadcasts:
+            kind = type(message).__name__
+            self.sent["broadcast"][kind] += 1
+            if isinstance(message, Heartbeat):
+                self.heartbeat = message
+            elif debugs:
+                log.debug("action", kind=kind, to="all")
+            self._network.broadcast(message)
         for decision in wanted.decisions:
             render(decision)
             self._decided(decision)
@@ -361,7 +352,7 @@ class Executor:
         at = Position(action.generation.number, index)
         # The last writes of an interrupted snapshot are still only in the log.
         with suppress(HistoryError):
-            await self._histories.archive(action.internal, action.incarnation, *at)
+            await self._archiver.archive(action.internal, action.incarnation, *at, checkpoint=False)
         try:
             await self._histories.materialize(action.incarnation, at, path, sources=action.sources)
         except HistoryError as error:
@@ -372,7 +363,7 @@ class Executor:
         generation, histories = action.generation, self._histories
         try:
             await histories.fetch(action.incarnation, generation, action.sources)
-            histories.begin(action.internal, action.incarnation, generation)
+            self._archiver.begin(action.internal, action.incarnation, generation)
             first = Position(generation.number, generation.index)
             await histories.materialize(action.incarnation, first, path, sources=action.sources)
         except HistoryError as error:
@@ -524,10 +515,10 @@ class Executor:
         through, last_write, error = action.through, 0, ""
         try:
             if action.request:
-                archive = self._histories.archiver.archive_committed
+                archive = self._archiver.archive_committed
                 through, last_write = await archive(*who, through, action.checkpoint)
             else:
-                await self._histories.archive(*who, through, action.checkpoint)
+                await self._archiver.archive(*who, through, action.checkpoint)
         except (HistoryError, OSError) as failure:
             error = str(failure)
         outcome = Position(action.generation, through), error, action.request, last_write
@@ -543,14 +534,14 @@ class Executor:
 
     def _begin_generation(self, action: effects.BeginGeneration) -> None:
         try:
-            self._histories.begin(action.internal, action.incarnation, action.generation)
+            self._archiver.begin(action.internal, action.incarnation, action.generation)
         except OSError as error:  # A bootstrap repeats this step.
             log.warning("generation not begun", database=action.internal, because=str(error))
 
     async def _read_log_end(self, action: effects.ReadLogEnd) -> None:
         who, end = (action.internal, action.incarnation, action.generation), None
         try:
-            end = await self._histories.log_end(*who)
+            end = await self._archiver.log_end(*who)
         except (HistoryError, OSError) as error:
             log.warning("end of the log not read", database=action.internal, because=str(error))
         self._report(inputs.LogEndRead(0, action.request, action.incarnation, end))

@@ -85,7 +85,6 @@ class Rqlited(Member):
         self._ready = ready
         self._on_exit = on_exit
         self._exiting = False
-        self._killed = False
         self._following = False
         self.directory = self._open(host)
 
@@ -298,10 +297,6 @@ class Rqlited(Member):
         self.reading_until = max(self.reading_until, self._schedule.now + lasts)
         self.host.after(self, delay, timings.REQUEST_WORK, self._weak_done, number)
 
-    def write(self, reply: Reply, context: object, value: int) -> None:
-        """Insert one row, without a gateway."""
-        self.append(reply, context, Entry((value,)))
-
     def append(self, reply: Reply, context: object, entry: Entry) -> None:
         """Append an entry to the log. The answer comes once the entry is synced and applied."""
         if not self.listening:
@@ -456,7 +451,6 @@ class Rqlited(Member):
     def kill(self, cause: Cause = "killed") -> None:
         """End the process at once, as SIGKILL or a crash of its own does."""
         if self.alive:
-            self._killed = True
             self.end(-9, cause, "signal 9")
 
     def pause(self) -> None:
