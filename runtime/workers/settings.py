@@ -29,7 +29,7 @@ def worker_config(settings: Settings) -> WorkerConfig:
     return WorkerConfig(
         keys={key.sha256: key.application for key in settings.security.api_keys},
         scopes={key.sha256: key.scope for key in settings.security.api_keys},
-        issuers=tuple(_read(issuer) for issuer in settings.security.jwt),
+        issuers=tuple(read(issuer) for issuer in settings.security.jwt),
         requests_per_second=gateway.max_requests_per_second,
         concurrent_requests=gateway.max_concurrent_requests,
         cold_reads=True,
@@ -64,7 +64,7 @@ def worker_config(settings: Settings) -> WorkerConfig:
     )
 
 
-def _read(issuer: JwtIssuer) -> Issuer:
+def read(issuer: JwtIssuer) -> Issuer:
     """The issuer with its key. Raises :class:`runtime.workers.bind.GatewayFailed`."""
     path = issuer.key_file
     try:

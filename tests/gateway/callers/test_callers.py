@@ -102,7 +102,7 @@ def test_R24_an_issuer_can_require_the_database_claim(tmp_path: Path) -> None:
     path.write_bytes(SECRET)
     path.chmod(0o600)
     strict = JwtIssuer("HS256", path, "torpor", database_claim="db", require_database_claim=True)
-    tokens = Tokens(issuers.read((strict,)), Clock())
+    tokens = Tokens((issuers.read(strict),), Clock())
     for text in (token(), token(database="t-4"), token(DB="t-4")):
         assert (
             problem(lambda text=text: tokens.verified(text).caller)
@@ -237,19 +237,19 @@ def test_R61_unusable_issuer_key_file_is_reported_with_its_path_and_cause(tmp_pa
     path = tmp_path / "secret"
     wanted = JwtIssuer("HS256", path, "torpor")
     with pytest.raises(GatewayFailed, match=f"security.jwt: {path} cannot be read: No such file"):
-        issuers.read((wanted,))
+        issuers.read(wanted)
     path.write_bytes(SECRET + b"\n")
     path.chmod(0o640)
     with pytest.raises(GatewayFailed, match=f"others may read it: chmod 600 {path}"):
-        issuers.read((wanted,))
+        issuers.read(wanted)
     path.chmod(stat.S_IRUSR | stat.S_IWUSR)
-    assert issuers.read((wanted,)) == (SHARED,)
-    assert SECRET.decode() not in repr(issuers.read((wanted,)))
+    assert issuers.read(wanted) == SHARED
+    assert SECRET.decode() not in repr(issuers.read(wanted))
     path.write_bytes(PUBLIC)
     with pytest.raises(GatewayFailed, match="HS256 needs a shared secret"):
-        issuers.read((wanted,))
+        issuers.read(wanted)
     path.chmod(0o644)
-    assert issuers.read((JwtIssuer("EdDSA", path, "torpor"),)) == (SIGNED,)
+    assert issuers.read(JwtIssuer("EdDSA", path, "torpor")) == SIGNED
 
 
 # --- keys -----------------------------------------------------------------------------------------
