@@ -16,6 +16,7 @@ import trio
 from attrs import Factory, define
 
 from runtime.rqlited import relay_server
+from runtime.rqlited.usage import BREAK_EVEN_S
 from runtime.spawned.cluster import formed
 from runtime.spawned.node import children
 from tests.cluster.actions import messages_sent
@@ -88,7 +89,8 @@ class QuietClients:
             with trio.move_on_after(5), suppress(httpx.TransportError):
                 if (await node.post("exec", name, "REPLACE INTO t VALUES (?)", row)).is_success:
                     self.written[name] += 1
-            await trio.sleep(self._chance.choice((0.05, 0.6)))
+            # After a short pause, a leader is not paused again within BREAK_EVEN_S of a write.
+            await trio.sleep(self._chance.choice((0.05, 2 * BREAK_EVEN_S)))
 
     async def read_on(self, nursery: trio.Nursery) -> None:
         while True:
