@@ -136,58 +136,7 @@ async def supervise(
     ``on_progress`` before that, whenever a long start has advanced. If this is cancelled, it first
     kills and reaps the process."""
     with ExitStack() as stack:
-        try:
-            await _prepare(run, config)
-            if not verification.is_trusted(run.files):
-                await _repair_snapshot(run, from_history, on_progress)
-            if run.settles_through and config.replay is not None:
-                await _settle(run, config, config.replay, on_progress)
-            _admit(run, config, stack)
-            own_snapshot = snapshot_end(run.files)
-            try:
-                stderr = await config.spawn(run, config, stack)
-            except OSError as error:
-                orphans.erase(run.files)
-                missing = f"{config.binary.path}: {error.strerror}"
-                raise _NotStarted("binary_missing", missing) from error
-        except _NotStarted as error:
-            return Exit(run.spec.run, None, error.cause, str(error)[:DETAIL], wal_empty=False)
-        assert run.process is not None
-        try:
-            _record_pid(run, config)
-            run.signal()  # A stop may have come before there was a process to signal.
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(run.kill_at_deadline)
-                if run.spec.join:
-                    nursery.start_soon(_bound_join, run)
-                nursery.start_soon(_await_ready, run, config, on_ready)
-                nursery.start_soon(
-                    _monitor_progress, run, on_progress, partial(_written, run.files)
-                )
-                drained = trio.Event()
-                nursery.start_soon(_drain, run, stderr, config, own_snapshot, drained)
-                await run.process.wait()
-                with trio.move_on_after(_LAST_LINES):
-                    await drained.wait()
-                nursery.cancel_scope.cancel()
-        finally:
-            with trio.CancelScope(shield=True):
-                if run.process.returncode is None:
-                    run.killed = True
-                    run.process.kill()
-                await run.process.wait()
-                await stderr.aclose()
-                if run.unsynced:
-                    # Only now is it certain that no power cut has torn an interrupted snapshot.
-                    with suppress(OSError):
-                        async with run.snapshot_lock:
-                            await run.sync_snapshot()
-                            await threads.run(sync_directory, run.files.path)
-            orphans.erase(run.files)
-        ended = _exit(run, run.process.returncode)
-        if run.abort_reason and ended.cause == "disk" and run.spec.replicated:
-            await threads.run(run.files.drop_database)
-        return ended
+        return await _supervise(run, config, stack, from_history, on_ready, on_progress)
 
 
 async def write_directory(
@@ -238,6 +187,66 @@ async def _write_directory(
         cause, detail = "disk", _describe(error)
         await threads.run(bootstrap.delete_unfinished, run.files)
     return Exit(run.spec.run, None, cause, detail[:DETAIL], wal_empty=False)
+
+
+async def _supervise(
+    run: Run,
+    config: ProcessConfig,
+    stack: ExitStack,
+    from_history: verification.FromHistory | None,
+    on_ready: Callable[[Ready], None],
+    on_progress: Callable[[], None],
+) -> Exit:
+    try:
+        await _prepare(run, config)
+        if not verification.is_trusted(run.files):
+            await _repair_snapshot(run, from_history, on_progress)
+        if run.settles_through and config.replay is not None:
+            await _settle(run, config, config.replay, on_progress)
+        _admit(run, config, stack)
+        own_snapshot = snapshot_end(run.files)
+        try:
+            stderr = await config.spawn(run, config, stack)
+        except OSError as error:
+            orphans.erase(run.files)
+            missing = f"{config.binary.path}: {error.strerror}"
+            raise _NotStarted("binary_missing", missing) from error
+    except _NotStarted as error:
+        return Exit(run.spec.run, None, error.cause, str(error)[:DETAIL], wal_empty=False)
+    assert run.process is not None
+    try:
+        _record_pid(run, config)
+        run.signal()  # A stop may have come before there was a process to signal.
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(run.kill_at_deadline)
+            if run.spec.join:
+                nursery.start_soon(_bound_join, run)
+            nursery.start_soon(_await_ready, run, config, on_ready)
+            nursery.start_soon(_monitor_progress, run, on_progress, partial(_written, run.files))
+            drained = trio.Event()
+            nursery.start_soon(_drain, run, stderr, config, own_snapshot, drained)
+            await run.process.wait()
+            with trio.move_on_after(_LAST_LINES):
+                await drained.wait()
+            nursery.cancel_scope.cancel()
+    finally:
+        with trio.CancelScope(shield=True):
+            if run.process.returncode is None:
+                run.killed = True
+                run.process.kill()
+            await run.process.wait()
+            await stderr.aclose()
+            if run.unsynced:
+                # Only now is it certain that no power cut has torn an interrupted snapshot.
+                with suppress(OSError):
+                    async with run.snapshot_lock:
+                        await run.sync_snapshot()
+                        await threads.run(sync_directory, run.files.path)
+        orphans.erase(run.files)
+    ended = _exit(run, run.process.returncode)
+    if run.abort_reason and ended.cause == "disk" and run.spec.replicated:
+        await threads.run(run.files.drop_database)
+    return ended
 
 
 def _exit(run: Run, code: int | None) -> Exit:
