@@ -37,10 +37,8 @@ Consistency = Literal["weak", "strong", "none"]
 Format = Literal["items", "rows"]
 
 
-Reading = Annotated[str, Meta(extra_json_schema={"minLength": 1, "examples": ["SELECT 1 AS x"]})]
-Writing = Annotated[
-    str, Meta(extra_json_schema={"minLength": 1, "examples": ["CREATE TABLE IF NOT EXISTS t (x)"]})
-]
+Reading = Annotated[str, Meta(extra_json_schema={"examples": ["SELECT 1 AS x"]})]
+Writing = Annotated[str, Meta(extra_json_schema={"examples": ["CREATE TABLE IF NOT EXISTS t (x)"]})]
 DryRun = Annotated[
     bool,
     Meta(description="Change nothing, and return what would have changed as `preview`."),
