@@ -59,6 +59,8 @@ def _in_subprocess(file: Path, writes: Iterable[bytes]) -> None:
             with suppress(ConnectionError), channel.makefile("wb") as buffered:
                 for command in chain(writes, (b"",)):
                     buffered.writelines(framed(command))
+            # The process must not wait for more, if it was `writes` that raised that error.
+            channel.shutdown(socket.SHUT_WR)
             errors = process.stderr.read(_ERROR_BYTES).decode(errors="replace").strip()
         except BaseException:
             process.kill()

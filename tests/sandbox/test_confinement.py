@@ -251,6 +251,17 @@ def test_replay_cannot_fill_the_memory_of_its_node_with_errors(
         run_replay(tmp_path, tmp_path / "db.sqlite")
 
 
+def test_replay_fails_if_its_history_is_on_a_file_system_that_loses_its_connection(
+    tmp_path: Path,
+) -> None:
+    def writes() -> Iterator[bytes]:
+        yield b"\x08\x02"
+        raise ConnectionAbortedError
+
+    with pytest.raises(ReplayFailed, match="EOFError"):
+        replay(tmp_path / "db.sqlite", writes())
+
+
 def test_every_program_that_confines_itself_is_attacked() -> None:
     root = Path(limits.__file__).parents[2]
     confining = ("confine(", "limits.enter(", "sandbox.start(", "process.main(")
