@@ -11,7 +11,7 @@ import trio
 
 from tests.cli.command import answer, torpor
 from tests.cluster.actions import two_replicas
-from tests.launcher import APP, DEBUG, Node, cluster, outcome
+from tests.launcher import APP, DEBUG, Node, cluster, event, outcome
 from tests.waits import inspected, until_asleep
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
@@ -57,15 +57,26 @@ async def test_database_with_one_of_two_replicas_damaged_is_recovered_as_the_sta
         assert (await inspected(nodes[1]))["replication_factor"] == 2
 
 
-@pytest.mark.parametrize(
-    ("files", "content"), [("rsnapshots/*.db", GARBAGE), ("raft.db", b"")], ids=["snapshot", "log"]
-)
+@pytest.mark.long
+async def test_only_replica_repairs_its_damaged_snapshot_without_an_operator(
+    tmp_path: Path,
+) -> None:
+    async with cluster(tmp_path, 1, hibernation_timeout="2s") as (node,):
+        await node.execute("users", "CREATE TABLE t AS SELECT 1 AS n")
+        await until_asleep([node], sealed=True)
+        (snapshot,) = node.data.glob(f"{APP}_users/*/rqlite/rsnapshots/*.db")
+        snapshot.write_bytes(GARBAGE)
+        await node.execute("users", "INSERT INTO t VALUES (2)")
+        await node.until(event("snapshot replaced"))
+        assert await node.rows("users", "SELECT n FROM t") == [{"n": 1}, {"n": 2}]
+
+
 @pytest.mark.long
 async def test_database_whose_only_replica_is_damaged_is_imported_as_the_status_advises(
-    tmp_path: Path, files: str, content: bytes
+    tmp_path: Path,
 ) -> None:
     async with cluster(tmp_path, 1, hibernation_timeout="2s") as nodes:
-        place = await damage(nodes, files, content, "import that db.sqlite")
+        place = await damage(nodes, "raft.db", b"", "import that db.sqlite")
         (file,) = place.glob("*/rqlite/db.sqlite")
         kept = shutil.copy(file, tmp_path)
         await answer(nodes[0], "drop", NAME, "--yes")

@@ -162,7 +162,7 @@ async def test_R61_survivor_of_two_nodes_rejects_requests_and_explains_the_missi
             assert refused.json()["detail"]
         refused = await left.post("exec", "another", "CREATE TABLE t (n INT)")
         assert refused.status_code == 503
-        assert "1 of 2 nodes responded" in refused.json()["detail"]
+        assert "reaches too few nodes" in refused.json()["detail"]
         assert len(left.rqliteds()) == 1
 
         since = len(left.lines)
