@@ -89,7 +89,7 @@ test-oldest: dev $(VENV)/.oldest ## The examples with the oldest Django and SQLA
 test-real: dev test-tools ## The other tests with real processes: clusters, other projects' clients, the browser
 	$(REAL) --tier real $(ARGS)
 
-long: dev test-tools django-tests ## What is too long for CI: more seeds, crash sweeps, Django's and SQLAlchemy's suites, sick nodes, chaos (at most 75 minutes)
+long: dev test-tools django-tests ## What is too long for CI: more seeds, crash sweeps, Django's and SQLAlchemy's suites, sick nodes, chaos (about 100 minutes on a slow machine)
 	$(COMPUTE) --tier long-slow --timeout 1200
 	$(MAKE) seeds SEEDS=500
 	$(REAL) --tier long-real --timeout 1200 -m "not alone"
