@@ -30,7 +30,7 @@ from runtime.rqlited import raft_log
 from runtime.rqlited.credentials import USER
 from runtime.rqlited.http import RqliteError
 from runtime.rqlited.outcomes import Reached
-from runtime.rqlited.running import Run
+from runtime.rqlited.running import Run, disconnect
 from runtime.rqlited.tls import server_name
 
 _RESPONSE_TIMEOUT: Final = limits.RAFT_PORT_TIMEOUT / limits.SECOND
@@ -127,7 +127,7 @@ async def _connect(address: str, context: ssl.SSLContext, name: str, service: by
     try:
         await stream.send_all(service)
     except BaseException:
-        plain.socket.close()
+        disconnect(stream)
         raise
     return stream
 
@@ -135,8 +135,10 @@ async def _connect(address: str, context: ssl.SSLContext, name: str, service: by
 @asynccontextmanager
 async def _connected(run: Run, address: str, service: bytes) -> AsyncGenerator[Stream]:
     stream = await _connect(address, _context_of(run), server_name(run.spec.incarnation), service)
-    with stream.transport_stream.socket:
+    try:
         yield stream
+    finally:
+        disconnect(stream)
 
 
 async def _receive(stream: Stream) -> bytes:
@@ -183,9 +185,11 @@ async def responds(
     """Whether the database's rqlited at this Raft address responds within so many seconds."""
     with trio.move_on_after(within), suppress(*_BROKEN):
         stream = await _connect(address, context, name, _CLUSTER_SERVICE)
-        with stream.transport_stream.socket:
+        try:
             await _command(stream, _NODE_URL)
             return True
+        finally:
+            disconnect(stream)
     return False
 
 
@@ -354,7 +358,7 @@ async def _report_of(run: Run, address: str) -> tuple[int, int]:
         try:
             report = await _term_and_index(stream)
         except BaseException:
-            stream.transport_stream.socket.close()
+            disconnect(stream)
             raise
         run.keep_connection(address, stream)
         return report

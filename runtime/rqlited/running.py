@@ -62,6 +62,15 @@ class Archiver(Protocol):
     def after_snapshot(self, run: Run) -> None: ...
 
 
+def disconnect(stream: trio.SSLStream[trio.SocketStream]) -> None:
+    """Close a connection to a Raft port, and free its buffers. The stream is unusable afterwards.
+
+    trio's stream refers to itself. If :mod:`runtime.node.collector` has frozen it meanwhile, no
+    collection finds that cycle, and about 40 KB would leak."""
+    stream.transport_stream.socket.close()
+    vars(stream).clear()
+
+
 @define(eq=False)
 class Run:
     """One run of an rqlited, whose process is starting or running."""
@@ -175,11 +184,11 @@ class Run:
         if self.leader == self.spec.node_id and address not in self.connections:
             self.connections[address] = stream
         else:
-            stream.transport_stream.socket.close()
+            disconnect(stream)
 
     def close_connections(self) -> None:
         while self.connections:
-            self.connections.popitem()[1].transport_stream.socket.close()
+            disconnect(self.connections.popitem()[1])
 
     async def probe(self, *, strong: bool, within: float) -> Probe:
         """Read the status, optionally after a strong read."""

@@ -2,6 +2,7 @@
 P54)."""
 
 import fcntl
+import gc
 import json
 import os
 import shutil
@@ -38,6 +39,29 @@ async def test_new_group_of_three_voters_survives_the_loss_of_one_disk(
         assert await g.rows(1) == [1]
         await g.insert(2, await g.leader())
         assert await g.rows(2) == [1, 2]
+
+
+async def test_closed_connections_to_raft_ports_are_freed_without_a_collection(
+    tmp_path: Path,
+) -> None:
+    """A node's collections skip old objects, so a cycle would leak (``runtime.node.collector``)."""
+
+    def count_streams() -> int:
+        return sum(type(tracked) is trio.SSLStream for tracked in gc.get_objects())
+
+    gc.collect()
+    before = count_streams()
+    gc.disable()
+    try:
+        async with group(tmp_path) as g:
+            await g.create()
+            run = g.runs[0]
+            context = raft.client_context(run.files.tls)
+            name = tls.server_name(run.spec.incarnation)
+            assert await raft.responds(g.address(1), context, name)
+            assert count_streams() == before
+    finally:
+        gc.enable()
 
 
 @pytest.mark.long
