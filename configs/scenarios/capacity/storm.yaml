@@ -16,7 +16,7 @@ workload:
 expect:
   - {answered: 110}
   - {error: busy}
-  - {max_wait: 25s}  # The first queries are a burst: up to 20s for admission, and then the start.
+  - {max_wait: 25s}  # The first queries are a burst: up to 22s for admission, and then the start.
   - {processes: 0, at: 90s}
   - {answered: all, database: storm/calm}
   - {slowest: 1s, database: storm/calm}

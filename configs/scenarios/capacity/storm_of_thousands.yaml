@@ -22,7 +22,7 @@ faults:
 expect:
   - {answered: 400}
   - {error: busy}
-  - {max_wait: 25s}  # The first queries are a burst: up to 20s for admission, and then the start.
+  - {max_wait: 25s}  # The first queries are a burst: up to 22s for admission, and then the start.
   - {processes: 0, at: 110s}
   - {processes: 0, at: 230s}
   - {answered: all, database: old/calm}
