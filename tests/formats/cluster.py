@@ -22,6 +22,7 @@ from typing import Final
 import trio
 
 from runtime.spawned.cluster import formed, node_rpc
+from tests.formats import ROOT
 from tests.harness import network
 from tests.launcher import APP, POLL_INTERVAL, Node, joining
 from torpor import AsyncAdmin, AsyncClient
@@ -143,10 +144,17 @@ async def _make(place: Path) -> None:
         (place / NOTES).write_text(json.dumps(await _work(place, nodes)))
 
 
+def _hide_checkout(place: Path) -> None:
+    """Replace the path of this checkout, which the killed node has recorded for each rqlited."""
+    for record in place.glob("node*/data/*/*/run.json"):
+        record.write_text(record.read_text().replace(str(ROOT), "/opt/torpor"))
+
+
 def main(into: Path) -> None:
     """Run a new cluster, and write its archive into the folder ``into``."""
     with TemporaryDirectory() as place:
         trio.run(_make, Path(place))
+        _hide_checkout(Path(place))
         names = ["bucket", "history.secret", NOTES, "node0/data", "node1/data", "node2/data"]
         # A gateway's certificate expires, and is made anew.
         options = ["--numeric-owner", "--sparse", "--exclude=gateway.pem"]
