@@ -3,7 +3,9 @@ the permission to trace the process."""
 
 from __future__ import annotations
 
+import ctypes
 import errno
+import os
 import re
 import subprocess
 import sys
@@ -12,6 +14,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final, Literal
 
+import psutil
 from attrs import Factory, define
 
 from tests import syscall_tracer
@@ -28,6 +31,26 @@ def below(directory: Path) -> str:
     So do those of the node's disk probe, whose file has no name."""
     probe = rf"\w+ {re.escape(str(directory))}/#"
     return rf"^(?!{probe}|fsync .*/rqlite/db\.sqlite(-wal)?$)\w+ {re.escape(str(directory))}/"
+
+
+_PIDFD_OPEN: Final = 434
+_PIDFD_GETFD: Final = 438
+
+
+@contextmanager
+def descriptor_of(pid: int, path: Path) -> Generator[int]:
+    """Duplicate the descriptor with which a process can write this file. The two share their
+    locks."""
+    files = psutil.Process(pid).open_files()
+    (number,) = (file.fd for file in files if file.path == str(path) and file.mode != "r")
+    syscall = ctypes.CDLL(None).syscall
+    process = syscall(_PIDFD_OPEN, pid, 0)
+    descriptor = syscall(_PIDFD_GETFD, process, number, 0)
+    os.close(process)
+    try:
+        yield descriptor
+    finally:
+        os.close(descriptor)
 
 
 class NotAttached(Exception):

@@ -9,6 +9,7 @@ Exit codes: 0 stopped on request; 1 the node had to end (its log says why); 2 it
 from __future__ import annotations
 
 import argparse
+import resource
 import sqlite3
 import sys
 from collections.abc import Callable, Generator, Iterator, Sequence
@@ -90,6 +91,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
             sys.stdout.write("torpor: the configuration is valid\n")
             return 0
         if not given.init:
+            # Each awake replica takes up to ten descriptors, and a shell's default limit is 1024.
+            _soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+            resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
             return _run(settings, given.config, founds=given.found, invites=given.invite)
         found(settings)
         place = settings.node.data_dir

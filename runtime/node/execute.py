@@ -254,6 +254,8 @@ class Executor:
 
     def _start(self, action: effects.Start) -> None:
         place = self._directories.replica(action.internal, action.incarnation)
+        if self._sealed_files.was_written(place):
+            self._supervisor.note_touch(place, "another program has written to its sealed file")
         # Record the start at once, before the next action reads the state of the sealed file.
         self._sealed_files.begins(place, self._supervisor.spare)
         if action.incarnation in self._served:

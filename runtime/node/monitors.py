@@ -128,11 +128,17 @@ class Monitors(Service):
             summary = f"{process} is stalled for {stall.seconds:.0f} s"
             detail = "It survives SIGKILL." if stall.killed else "It is about to be restarted."
             found.append(Finding("warning", "stalled", summary, detail))
-        if damaged := self._recently_damaged():
-            more = f" and {len(damaged) - 1} more" if len(damaged) > 1 else ""
-            summary = f"The replica of {damaged[0]}{more} needed a repair within the last hour"
+        if damaged := self._first_of(self._supervisor.recently_damaged()):
+            summary = f"The replica of {damaged} needed a repair within the last hour"
             detail = "Check the disk, and search the node's log for `replica damaged`."
             found.append(Finding("warning", "replica-damaged", summary, detail))
+        if touched := self._first_of(self._supervisor.recently_touched()):
+            summary = f"Another program has opened the files of {touched} within the last hour"
+            detail = (
+                "Keep backup tools and sqlite3 out of the data directory. For a safe copy, use "
+                "`torpor export`, or the backups in a bucket."
+            )
+            found.append(Finding("warning", "replica-touched", summary, detail))
         if self._bounds.shortage:
             detail = "It is too full to wake a database." if self._state.disk_exhausted else ""
             found.append(Finding("critical", "disk-full", self._bounds.shortage, detail))
@@ -151,12 +157,11 @@ class Monitors(Service):
     def metrics(self) -> dict[str, Any]:
         return {"writes_refused": int(bool(self._bounds.shortage))}
 
-    def _recently_damaged(self) -> list[str]:
-        return [
-            self._name(incarnation)
-            for incarnation in self._supervisor.recently_damaged()
-            if incarnation in self._state.records
-        ]
+    def _first_of(self, incarnations: list[str]) -> str:
+        """Name the first of these databases that still exists, and count the others. The result is
+        empty if none exists."""
+        names = [self._name(each) for each in incarnations if each in self._state.records]
+        return f"{names[0]} and {len(names) - 1} more" if len(names) > 1 else "".join(names)
 
     def _full(self) -> list[str]:
         """Return a sentence for each database and application that has reached its size limit."""

@@ -107,6 +107,12 @@ class State(NamedTuple):
     """Whether foreign keys are enforced by default."""
     head: int | None
 
+    @property
+    def commits(self) -> int:
+        """How many transactions have changed the file, as long as it has a head. Each one raises
+        either the fencing token or the count of batches by one (:mod:`runtime.sql.batch`)."""
+        return self.fencing_token + self.batches
+
 
 class AppliedMigration(NamedTuple):
     """A row of the table ``migrations``."""

@@ -25,6 +25,7 @@ from runtime.pages.wal_view import FilesReplaced, ViewLost, WalView
 
 FREE: Final = bytes(STORED)
 """What a page reads as if it has no row."""
+FOREIGN_WRITE: Final = "another program has written to its file"
 _INTERIOR, _LEAF = 5, 13
 _MAX_DEPTH: Final = 20
 _ALL_KEYS: Final = 1, 1 << 32
@@ -41,6 +42,10 @@ _PAUSE_S: Final = 0.001
 
 class Damaged(Exception):
     """The replica has missed a batch, or its bytes are wrong. The text says what was found."""
+
+
+class Touched(Damaged):
+    """Another program has changed the replica's files. The text says how."""
 
 
 class OuterFile:
@@ -100,6 +105,7 @@ class OuterFile:
         state = _read_state(self._view.page(layout.STATE_ROOT))
         if state.head is None:
             raise Damaged("it has missed a write")
+        _check_commits(state, self._view)
         self._parent = (1, 0, b"")
         if state.head != self.state.head:
             first = self._search(1)
@@ -251,10 +257,20 @@ def state_of(*paths: Path) -> State:
     with closing(WalView(_descriptors(paths))) as view:
         for _ in range(_STATE_TRIES):
             try:
-                return _read_state(view.recent_page(layout.STATE_ROOT))
+                state = _read_state(view.recent_page(layout.STATE_ROOT))
             except ViewLost:
                 time.sleep(_PAUSE_S)  # rqlited is committing, or is resetting its log.
+            else:
+                _check_commits(state, view)
+                return state
     raise ViewLost
+
+
+def _check_commits(state: State, view: WalView) -> None:
+    """Raise :class:`Touched` unless rqlited has made all commits. Checksums would not show another
+    program's write to a table that has none, or one that puts back an older version of a page."""
+    if state.head is not None and view.commits not in (None, state.commits % (1 << 32)):
+        raise Touched(FOREIGN_WRITE)
 
 
 def _descriptors(paths: Sequence[Path]) -> list[int]:

@@ -13,13 +13,17 @@ from __future__ import annotations
 import os
 import struct
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from runtime.pages.layout import PAGE, empty_file
 from runtime.pages.vfs import File
 
-_INDEX: Final = struct.Struct("=12xB3xII8x8s8x")
-"""A header of the index: whether it is initialized, frames, pages, salt. It is stored twice."""
+_INDEX: Final = struct.Struct("=8xIB3xII8x8s8x")
+"""A header of the index: commits, whether it is initialized, frames, pages, salt. It is stored
+twice."""
+_STAMP: Final = struct.Struct("=?3xI")
+_STAMP_AT: Final = 120
+"""SQLite locks the eight bytes at this offset of the index, but never reads or writes them."""
 _SALT: Final = slice(32, 40)
 _BACKFILL: Final = struct.Struct("=128xI")
 """How many frames a checkpoint has begun to copy into the database file."""
@@ -43,6 +47,27 @@ class FilesReplaced(Exception):
     """rqlited has deleted these files. It makes new ones when it starts or installs a snapshot."""
 
 
+class _Header(NamedTuple):
+    """A committed state: the salt of the log, its frames, and the pages of the database."""
+
+    salt: bytes
+    frames: int
+    pages: int
+    commits: int | None = None
+    """See :attr:`WalView.commits`."""
+
+
+def stamp(index: int, commits: int) -> bool:
+    """Record in a new index how many ``commits`` its database had before the index was made. SQLite
+    counts all later ones there, whoever makes them, and no checkpoint resets that count.
+
+    ``index`` is a descriptor. Returns False, and changes nothing, if the index has a stamp."""
+    is_stamped, _ = _STAMP.unpack(os.pread(index, _STAMP.size, _STAMP_AT))
+    if not is_stamped:
+        os.pwrite(index, _STAMP.pack(True, commits % (1 << 32)), _STAMP_AT)
+    return not is_stamped
+
+
 class WalView(File):
     """A state of the outer file. SQLite can open it as a file that is only read.
 
@@ -62,6 +87,9 @@ class WalView(File):
         bytes."""
         self._last_read = 0
         self._counter = 0
+        self.commits: int | None = None
+        """How many transactions have led to this state, modulo 2**32. It is None if that is
+        unknown, because there is no index with a :func:`stamp`, or after :meth:`rewind`."""
 
     def close(self) -> None:
         files, self._files = self._files, []
@@ -78,7 +106,7 @@ class WalView(File):
     def refresh(self) -> bool:
         """Move to the newest committed state, and return whether that is another one. Raises
         :class:`FilesReplaced`, and :class:`ViewLost` if the caller has to try again."""
-        salt, frames, pages = self._newest_state()
+        salt, frames, pages, self.commits = self._newest_state()
         if (salt, frames) == (self._salt, self._frames):
             return False
         self._move(salt, frames, pages)
@@ -87,13 +115,13 @@ class WalView(File):
     def rewind(self) -> None:
         """Move to the state of the database file without its log, as the last checkpoint has left
         it. Reads fail if another checkpoint has begun since. Raises as :meth:`refresh` does."""
-        salt, _, _ = self._newest_state()
-        self._move(salt, 0, 0)
+        self.commits = None
+        self._move(self._newest_state().salt, 0, 0)
 
     def recent_page(self, number: int) -> bytes:
         """Return the newest version of a page that most commits write. This usually reads only the
         end of the index, so nothing else may be read afterwards. Raises as :meth:`refresh` does."""
-        self._salt, frames, _ = self._newest_state()
+        self._salt, frames, _, self.commits = self._newest_state()
         self._newest = {}
         self._ahead = 0, b""
         for first in (max(0, frames - _RECENT_FRAMES), 0):
@@ -102,11 +130,10 @@ class WalView(File):
                 self._read_index(frames)
         return self.page(number)
 
-    def _newest_state(self) -> tuple[bytes, int, int]:
-        """Return the salt of the log, its committed frames, and the pages of the database."""
+    def _newest_state(self) -> _Header:
         if self._live and not all(os.fstat(file).st_nlink for file in self._files[::2]):
             raise FilesReplaced
-        return self._header() if self._live else (b"-", 0, 0)
+        return self._header() if self._live else _Header(b"-", 0, 0)
 
     def _move(self, salt: bytes, frames: int, pages: int) -> None:
         if salt != self._salt or frames < self._frames:
@@ -146,12 +173,15 @@ class WalView(File):
                 raise ViewLost
         return data
 
-    def _header(self) -> tuple[bytes, int, int]:
-        head = os.pread(self._files[2], 2 * _INDEX.size, 0)
-        if head and head[: _INDEX.size] == head[_INDEX.size :]:
-            initialized, frames, pages, salt = _INDEX.unpack_from(head)
+    def _header(self) -> _Header:
+        size = _STAMP_AT + _STAMP.size
+        head = os.pread(self._files[2], size, 0)
+        if len(head) == size and head[: _INDEX.size] == head[_INDEX.size : 2 * _INDEX.size]:
+            counted, initialized, frames, pages, salt = _INDEX.unpack_from(head)
+            is_stamped, earlier = _STAMP.unpack_from(head, _STAMP_AT)
             if initialized:
-                return salt, frames, pages
+                commits = (earlier + counted) % (1 << 32) if is_stamped else None
+                return _Header(salt, frames, pages, commits)
         raise ViewLost  # rqlited is writing the header just now.
 
     def _read_index(self, frames: int) -> None:

@@ -9,6 +9,6 @@ flags) first. ``running`` is one live process, and ``outcomes`` has the values r
 - Its files: ``wal``, ``contents``, ``raft_log``, ``sealed_files``. ``bootstrap`` writes those with
   which a new Raft group starts.
 - Whether those are right: ``verification`` checks the snapshot, and :mod:`runtime.pages.log_check`
-  the database.
+  the database. ``guard`` protects them from other programs.
 - Cleanup and rescue: ``orphans``, ``salvage``. Periodic checks: ``monitors``. ``installs`` notices
   a follower that never finishes installing a snapshot."""

@@ -80,6 +80,8 @@ _OPEN: Final = "node HTTP API available"
 _RESTORE: Final = "initiating node restore"
 """rqlited logs this line before it loads a snapshot: its own at the start, or one that it has
 received and stored."""
+_RESTORED: Final = "node restored in"
+"""rqlited logs this line once it has opened the database file that it has made of that snapshot."""
 _JOINED: Final = b"successfully joined cluster"
 
 TIMER_SLACK: Final = 0.001
@@ -214,6 +216,7 @@ async def _supervise(
     except _NotStarted as error:
         return Exit(run.spec.run, None, error.cause, str(error)[:DETAIL], wal_empty=False)
     assert run.process is not None
+    run.guard.pid = run.process.pid
     try:
         _record_pid(run, config)
         run.signal()  # A stop may have come before there was a process to signal.
@@ -235,6 +238,7 @@ async def _supervise(
                 run.killed = True
                 run.process.kill()
             await run.process.wait()
+            run.guard.close()
             await stderr.aclose()
             if run.unsynced:
                 # Only now is it certain that no power cut has torn an interrupted snapshot.
@@ -271,6 +275,7 @@ async def _prepare(run: Run, config: ProcessConfig) -> None:
                 "crashed", f"refused: process {others[0].pid} already runs on this directory"
             )
         prepare(config.directories, spec)
+        run.distrust_written_snapshot()
         if spec.mode == "join":
             await threads.run(make_durable, files)
         elif run.archiver is not None:
@@ -440,6 +445,8 @@ async def _drain(
         sends = run.installs.note(text)
         if sends or (_RESTORE in text and snapshot_end(run.files) != own_snapshot):
             verification.mark(run.files)
+        if _RESTORED in text:
+            run.watch_files()
         leader = run.leader
         if named := _LEADER.search(text):
             leader = named[1]
@@ -495,6 +502,7 @@ async def _await_ready(run: Run, config: ProcessConfig, on_ready: Callable[[Read
             shortest = _POLL_AFTER_LINE
             waiting_since = trio.current_time()
     store, batches = state
+    run.watch_files()
     # The kernel does not change the priority of a thread that is just being created, and Go creates
     # several in the moment after the spawn.
     priority.lower_each(run.process.pid, priority.RQLITED)

@@ -1,13 +1,15 @@
 """The state of one rqlited process, with the requests and signals that the node sends to it.
 
-Snapshots run one at a time, and a failed one is followed by a full one (P36). A reaped process is
-never signalled, since its pid may have been reused."""
+Snapshots run one at a time, and a failed one is followed by a full one (P36). Each needs the proof
+of :mod:`runtime.rqlited.guard` that it lacks no page. A reaped process is never signalled, since
+its pid may have been reused."""
 
 from __future__ import annotations
 
 import math
 import ssl
 from collections import deque
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple, Protocol
@@ -21,8 +23,10 @@ from runtime.machine import threads, timeouts
 from runtime.machine.directories import ReplicaFiles, WalState, sync_directory
 from runtime.pages import outer
 from runtime.pages.log_check import Anchor, Comparison, LogCheck, Unknown
-from runtime.pages.snapshot_files import is_unfinished, require_full_snapshot
+from runtime.pages.snapshot_files import is_unfinished, require_full_snapshot, snapshot_index
+from runtime.pages.wal_view import FilesReplaced, ViewLost
 from runtime.rqlited import raft_log, verification
+from runtime.rqlited.guard import FileGuard
 from runtime.rqlited.http import RqliteError, RqliteHttp, Store
 from runtime.rqlited.installs import Installs
 from runtime.rqlited.outcomes import Cause, Probe, Reached
@@ -41,6 +45,10 @@ class Difference(NamedTuple):
 
     lacks: int
     applied: int
+
+
+class Incomparable(RqliteError):
+    """A replica's file cannot be compared with its log at present."""
 
 
 class Archiver(Protocol):
@@ -79,6 +87,8 @@ class Run:
     http: RqliteHttp
     files: ReplicaFiles
     archiver: Archiver | None = None
+    on_touch: Callable[[str], None] = lambda _because: None
+    """Gets what another program has done to the files, each time that this is noticed."""
     began: float = field(factory=trio.current_time)
     preparing: trio.CancelScope = field(factory=trio.CancelScope)
     """A stop cancels this scope while there is no process yet that could get a signal."""
@@ -123,6 +133,7 @@ class Run:
     archived: int = 0
     """The highest index that its history had at the start, or 0 once its log has reached that."""
     log_check: LogCheck = Factory(lambda self: LogCheck(self.files), takes_self=True)
+    guard: FileGuard = Factory(lambda self: FileGuard(self.files), takes_self=True)
     damaged: bool = False
     """Whether :meth:`end_damaged` has ended the run."""
     difference: Difference | None = None
@@ -243,12 +254,18 @@ class Run:
         used now. ``within`` is the timeout in seconds of a request to rqlited."""
         compare = partial(threads.run, self.log_check.compare, abandon_on_cancel=True)
         try:
+            self.guard.check()
             comparison = await compare()
             if comparison.lacks is None:
                 return comparison
             applied = (await self.http.store(within)).fsm_index
             comparison = await compare()
-        except (Unknown, outer.Damaged) as error:
+        except outer.Touched as touch:
+            self.end_touched(str(touch))
+            raise RqliteError(str(touch)) from None
+        except (Unknown, OSError) as error:
+            raise Incomparable(str(error)) from error
+        except outer.Damaged as error:
             raise RqliteError(str(error)) from error
         if comparison.lacks is not None and comparison.differs(applied):
             because = f"its file differs from its log at entry {comparison.lacks} or later"
@@ -268,6 +285,45 @@ class Run:
         self.damaged = True
         verification.mark(self.files)
         self.abort(cause, f"its replica is damaged: {because}")
+
+    def watch_files(self) -> bool:
+        """Guard the files that rqlited has now, and restart it if another program has changed them.
+        Returns whether they are in place and nobody else has opened them since the last call."""
+        try:
+            self.guard.check()
+        except outer.Touched as touch:
+            self.end_touched(str(touch))
+            return False
+        except OSError:
+            return False
+        if was_opened := self.guard.was_opened():
+            self.on_touch("another program has opened its file")
+        return not was_opened
+
+    def distrust_written_snapshot(self) -> bool:
+        """Delete the witness if another program has written to the snapshot, so that a start
+        compares that with history. Returns whether it has. Raises OSError."""
+        if was_written := verification.was_written_since_witness(self.files):
+            self.on_touch("another program has written to its snapshot")
+            self.files.witness.unlink()
+        return was_written
+
+    def end_touched(self, because: str) -> None:
+        """Kill the process, because another program has changed its files. Its next start builds
+        new ones from the snapshot and the log."""
+        # A snapshot that is under way may lack pages. It keeps its mark, and so it is replaced.
+        self.unsynced = False
+        self.on_touch(because)
+        if not self.killed and self.can_restart:
+            log.error("replica restarted", database=self.files.name, because=because)
+            self.abort("crashed", because)
+
+    @property
+    def can_restart(self) -> bool:
+        """Whether the files exist from which a start builds the database. Otherwise the process may
+        have the last data (:mod:`runtime.rqlited.monitors.deleted`)."""
+        files = self.files
+        return files.marker.exists() and files.raft_log.exists() and snapshot_index(files) > 0
 
     async def snapshot(self, within: float) -> Reached:
         """Fold the WAL into the database file, and read the applied index. A large database gets
@@ -289,25 +345,34 @@ class Run:
                     kept = await self.archiver.before_snapshot(self, kept)
             # A snapshot would make a missed entry permanent.
             await self.verify(_left(deadline))
+            self.watch_files()
+            if self.distrust_written_snapshot():
+                self._require_full_snapshot()  # An incremental one would keep that write.
             self.unsynced = True
             await threads.run(self._store_evidence)
             in_doubt = True
+            self.guard.allow_checkpoints()
             await self.http.snapshot(kept, _left(deadline))
             if is_unfinished(self.files):
                 because = "rqlited has failed to checkpoint its snapshot"
                 self.end_damaged("crashed", because)
                 raise RqliteError(because)
+            # The mark ``unsynced`` must outlast this proof, so that a crash cannot skip it.
+            await self.guard.prove_snapshot()
             in_doubt = False
             synced = await self.sync_snapshot()
             applied = await self.applied_index(_left(deadline))
             # An entry may have failed since the first check. Then nothing may use this snapshot.
             await self.verify(_left(deadline))
             await threads.run(verification.store_witness, self.files, synced)
-        except (RqliteError, OSError) as error:
-            return Reached(ok=False, error=str(error))
+        except outer.Touched as touch:
+            self.end_touched(str(touch))
+            return Reached(ok=False, error=str(touch))
+        except (RqliteError, OSError, outer.Damaged, FilesReplaced, ViewLost) as error:
+            return Reached(ok=False, error=str(error) or "its files have changed meanwhile")
         finally:
             if in_doubt:
-                self._mark_snapshot_failed()
+                self._require_full_snapshot()
             self.snapshot_lock.release()
         self.raft_bytes_at_snapshot, self.installs = self.files.raft_log_bytes, Installs()
         if self.archiver is not None:
@@ -359,7 +424,7 @@ class Run:
         more. Statements that change nothing, or that SQLite rejects, are in Raft's alone."""
         return max(self.files.wal_bytes, self.files.raft_log_bytes - self.raft_bytes_at_snapshot)
 
-    def _mark_snapshot_failed(self) -> None:
+    def _require_full_snapshot(self) -> None:
         try:
             require_full_snapshot(self.files)
         except OSError as error:

@@ -59,6 +59,16 @@ class SealedFiles:
 
     _rests: dict[str, _Rest] = field(factory=dict[str, _Rest], init=False)
 
+    def was_written(self, place: ReplicaFiles) -> bool:
+        """Return whether another program has written to the file that the last run has sealed. This
+        is known only if the present process of the node has seen that file unchanged."""
+        if (kept := self._rest(place).kept) is None:
+            return False
+        stamp = _stamp(place.database)
+        # The stamps begin with the inode. Their last field also changes with the file's mode.
+        is_same_file = stamp[:1] == kept.stamp[:1]
+        return is_same_file and not is_sealed(str(place.database), kept.stamp[:3])
+
     def begins(self, place: ReplicaFiles, spare: Callable[[], int]) -> None:
         """A run of this database is about to begin. ``spare`` returns the free bytes of the disk:
         the old file is retained only if there is room for the new one twice."""

@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Final
 
+import structlog
 import trio
 from cachetools import TTLCache
 
@@ -41,6 +42,8 @@ LONG_LOG: Final = 8 << 20
 DAMAGE_KEPT_S: Final = 3600.0
 """How long the status names a damaged replica. Its repair takes only a moment, so a failing disk
 would otherwise show nowhere but in the log."""
+
+log = structlog.stdlib.get_logger("rqlited")
 
 
 class Supervisor:
@@ -102,6 +105,8 @@ class Supervisor:
         self.archiver: Archiver | None = None
         self._damaged = TTLCache[str, None](math.inf, DAMAGE_KEPT_S, trio.current_time)
         """The incarnations whose replicas were recently found damaged."""
+        self._touched = TTLCache[str, None](math.inf, DAMAGE_KEPT_S, trio.current_time)
+        """The incarnations whose files another program has recently opened or changed."""
         self.failed_starts = 0
         """How many processes could not be spawned, or crashed before they were ready."""
 
@@ -130,11 +135,13 @@ class Supervisor:
                 "has not ended"
             )
             return Exit(spec.run, None, "crashed", reason, wal_empty=False)
+        files = self.config.directories.replica(spec.name, spec.incarnation)
         run = self._runs[spec.incarnation] = Run(
             spec,
             self._client(LOOPBACK, spec.http_port),
-            self.config.directories.replica(spec.name, spec.incarnation),
+            files,
             self.archiver,
+            partial(self.note_touch, files),
         )
         match self._differences.get(spec.incarnation):
             case [earlier, later] if later.lacks <= earlier.applied:
@@ -169,6 +176,16 @@ class Supervisor:
     def recently_damaged(self) -> list[str]:
         """Return the incarnations whose replicas were found damaged within the last hour."""
         return [*self._damaged]
+
+    def note_touch(self, files: ReplicaFiles, because: str) -> None:
+        """Record for the status that another program has opened or changed this replica's files."""
+        if files.incarnation not in self._touched:
+            log.warning("replica touched", database=files.name, because=because)
+        self._touched[files.incarnation] = None
+
+    def recently_touched(self) -> list[str]:
+        """Return the incarnations for which :meth:`note_touch` was called within the last hour."""
+        return [*self._touched]
 
     async def while_stopped(self, incarnation: str, work: Callable[[], None]) -> bool:
         """Run ``work`` on a replica's files in a thread, unless they are in use. A start waits

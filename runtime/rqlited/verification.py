@@ -100,6 +100,21 @@ def has_witness(files: ReplicaFiles) -> bool:
     return snapshot is not None and snapshot == witnessed(files)
 
 
+def was_written_since_witness(files: ReplicaFiles) -> bool:
+    """Return whether another program has written to the snapshot that the witness names. rqlited
+    changes a snapshot only after the node has set the mark ``unsynced``, or replaces it with a
+    later one from its leader."""
+    witness = witnessed(files)
+    snapshot = newest_snapshot(files)
+    if witness is None or snapshot is None or files.unsynced.exists():
+        return False
+    try:
+        is_newer = snapshot[0].stat().st_mtime_ns > files.witness.stat().st_mtime_ns
+    except OSError:
+        return False
+    return (is_newer or is_unfinished(files)) and witness.at == snapshot_index(files)
+
+
 def may_be_torn(files: ReplicaFiles) -> bool:
     """Return whether the snapshot has been changed in place, and was not synced afterwards. rqlited
     durably publishes the new index before it changes a page, so a snapshot that still has its

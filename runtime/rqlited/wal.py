@@ -1,7 +1,7 @@
-"""Reads the size of a database and its active readers from SQLite's files.
+"""Reads the size of a database and its active readers from SQLite's files, and takes its locks.
 
 Opening the database would itself create a reader, which can make a snapshot fail (P36). So this
-module parses the WAL index (``db.sqlite-shm``) and tests its locks without taking any. See
+module parses the WAL index (``db.sqlite-shm``) and works on its locks directly. See
 https://sqlite.org/walformat.html, "The WAL-Index File Format"."""
 
 from __future__ import annotations
@@ -88,10 +88,16 @@ def _read(source: Path, at: int, count: int) -> bytes:
 _HEADER: Final = struct.Struct("=16xI")
 _MARKS: Final = struct.Struct("=5I")
 _MARKS_AT: Final = 100
-_LOCKS_AT: Final = 123
-"""The offset of the lock byte for the first read mark. The lock bytes of the other four follow
-it."""
 _FLOCK: Final = struct.Struct("hhqqi4x")
+
+# The bytes that SQLite locks. The first range is in the database, and the others in the index.
+SHARED_LOCK: Final = range((1 << 30) + 2, (1 << 30) + 512)
+WRITE_LOCK: Final = range(120, 121)
+CHECKPOINT_LOCK: Final = range(121, 122)
+READ_LOCKS: Final = range(123, 128)
+"""One byte for each read mark."""
+CONNECTION_LOCK: Final = range(128, 129)
+"""Every process that has the database open holds this lock."""
 
 
 @frozen
@@ -111,16 +117,68 @@ def readers(files: ReplicaFiles) -> Readers:
         index = os.pread(descriptor, _MARKS_AT + _MARKS.size, 0)
         (newest,) = _HEADER.unpack_from(index)
         marks = _MARKS.unpack_from(index, _MARKS_AT)
-        seen = [mark for slot, mark in enumerate(marks) if _locked(descriptor, _LOCKS_AT + slot)]
+        seen = [
+            mark
+            for slot, mark in enumerate(marks)
+            if holder(descriptor, READ_LOCKS[slot : slot + 1]) is not None
+        ]
     except struct.error as error:
         raise OSError("the index of the write-ahead log is not made yet") from error
     finally:
-        # Closing would release this process's locks on the file, but it holds none.
         os.close(descriptor)
     return Readers(newest, min(seen, default=None))
 
 
-def _locked(descriptor: int, byte: int) -> bool:
-    request = _FLOCK.pack(fcntl.F_WRLCK, os.SEEK_SET, byte, 1, 0)
-    kind, *_ = _FLOCK.unpack(fcntl.fcntl(descriptor, fcntl.F_GETLK, request))
-    return kind != fcntl.F_UNLCK
+def holder(descriptor: int, byte_range: range) -> int | None:
+    """Return the pid of one process that has locked any of these bytes, or None if none has. The
+    pid is not positive if it is unknown. The locks of this descriptor do not count."""
+    kind, *_, pid = _control(descriptor, fcntl.F_OFD_GETLK, fcntl.F_WRLCK, byte_range)
+    return None if kind == fcntl.F_UNLCK else pid
+
+
+def lock(descriptor: int, byte_range: range) -> None:
+    """Keep everybody from locking these bytes exclusively, until :func:`unlock` or until the
+    descriptor is closed. Raises BlockingIOError if somebody has such a lock."""
+    _control(descriptor, fcntl.F_OFD_SETLK, fcntl.F_RDLCK, byte_range)
+
+
+def unlock(descriptor: int, byte_range: range) -> None:
+    _control(descriptor, fcntl.F_OFD_SETLK, fcntl.F_UNLCK, byte_range)
+
+
+def _control(descriptor: int, command: int, kind: int, byte_range: range) -> tuple[int, ...]:
+    request = _FLOCK.pack(kind, os.SEEK_SET, byte_range.start, len(byte_range), 0)
+    return _FLOCK.unpack(fcntl.fcntl(descriptor, command, request))
+
+
+_PROGRESS: Final = struct.Struct("=12xB3xI12x4s92xI")
+"""The fields of the WAL index for :class:`Index`, after whether it is initialized."""
+_SALT_AT: Final = 16
+"""The offset of the first salt in the header of the WAL."""
+
+
+@frozen
+class Index:
+    """What the WAL index says about the present WAL."""
+
+    frames: int
+    resets: int
+    """The first salt, to which SQLite adds one each time that it begins the WAL anew."""
+    checkpointed: int
+    """How many of the frames a checkpoint has begun to copy into the database file."""
+
+
+def read_index(descriptor: int) -> Index:
+    """Read the WAL index with this descriptor. Raises OSError if SQLite has not made it yet."""
+    head = os.pread(descriptor, _PROGRESS.size, 0).ljust(_PROGRESS.size, b"\0")
+    initialized, frames, salt, checkpointed = _PROGRESS.unpack(head)
+    if not initialized:
+        raise OSError("the index of the write-ahead log is not made yet")
+    return Index(frames, int.from_bytes(salt), checkpointed)
+
+
+def has_its_frames(files: ReplicaFiles, descriptor: int) -> bool:
+    """Return whether the WAL is the one that the index with this descriptor describes. No
+    checkpoint may run meanwhile. Raises OSError."""
+    index = read_index(descriptor)
+    return not index.frames or _read(files.wal, _SALT_AT, 4) == index.resets.to_bytes(4)

@@ -25,6 +25,9 @@ A stage counts like any other batch, so a replica that has missed one never appl
 
 :func:`runtime.pages.log_check.row_after` recognizes fences and takeovers in the log by their
 text, and computes what they do. It has to know every form that a release has written.
+
+Every transaction that changes anything must raise either the token or the count by exactly one.
+Any other commit counts as another program's write (:attr:`runtime.pages.layout.State.commits`).
 """
 
 from __future__ import annotations
@@ -178,7 +181,8 @@ def takeover(writer: int) -> list[Sql]:
 
 def expiry(before: int) -> list[Sql]:
     """Return the statements that delete the idempotency keys from before this time, in Unix
-    seconds. They need no fence, because they are right whichever writer sends them."""
+    seconds. They are sent with a takeover, and need no fence, because they are right whichever
+    writer sends them."""
     expired = f"SELECT key FROM keys WHERE at < ? LIMIT {_KEYS_EXPIRED}"
     return [[_ERASE], [f"DELETE FROM keys WHERE key IN ({expired})", before], [_END_ERASE]]
 

@@ -24,7 +24,7 @@ from attrs import Factory, define
 
 from runtime.machine.directories import ReplicaFiles
 from runtime.pages.snapshot_files import FULL_NEEDED
-from runtime.rqlited import credentials
+from runtime.rqlited import credentials, wal
 from runtime.rqlited.http import RqliteHttp
 from runtime.spawned.cluster import formed, node_rpc
 from tests.history.bucket import backups
@@ -38,7 +38,7 @@ from tests.launcher import (
     end_application,
     event,
 )
-from tests.syscalls import Program, below, failing
+from tests.syscalls import Program, below, descriptor_of, failing
 from tests.waits import inspected, until, until_leader
 from torpor.cli.rpc import Rejected, Unreachable
 
@@ -248,7 +248,7 @@ async def test_snapshot_that_lacks_a_write_is_replaced_from_history(
     nodes: list[Node], role: str
 ) -> None:
     """A write may fail between the node's check and its snapshot. To get that order, the node is
-    suspended, and the test requests the snapshot."""
+    suspended, and the test gives up its checkpoint lock and requests the snapshot."""
     async with new_ledgers(nodes) as (ledger,):
         await ledger.hibernate()
         await ledger.heal()
@@ -258,12 +258,15 @@ async def test_snapshot_that_lacks_a_write_is_replaced_from_history(
         (process,) = victim.rqliteds()
         *flags, directory = process.cmdline()
         address = next(flag for flag in flags if flag.startswith("-http-addr="))
-        password = credentials.password_of(ReplicaFiles.around(Path(directory, "db.sqlite")))
+        files = ReplicaFiles.around(Path(directory, "db.sqlite"))
+        password = credentials.password_of(files)
         psutil.Process(victim.pid).suspend()
         try:
             with failing([process.pid]) as trace:
                 await ledger.write()
                 until(lambda: trace.ended)
+            with descriptor_of(victim.pid, files.wal_index) as index:
+                wal.unlock(index, wal.CHECKPOINT_LOCK)
             async with RqliteHttp("127.0.0.1", int(address.rpartition(":")[2]), password) as http:
                 await http.snapshot(100, WAIT_TIMEOUT)
         finally:

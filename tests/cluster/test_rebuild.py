@@ -166,8 +166,11 @@ async def test_rebuild_does_not_start_on_a_disk_without_enough_space(tmp_path: P
             # to this file. The Raft log would lose its hole whenever rqlited extends it.
             for node in others:
                 (file,) = node.data.glob("shop_users/*/rqlite/db.sqlite")
-                back.callback(os.truncate, file, file.stat().st_size)
+                before = file.stat()
+                back.callback(os.truncate, file, before.st_size)
                 os.truncate(file, shutil.disk_usage(tmp_path).total)
+                # With a new time, the node would restart the replica, and so get a small file back.
+                os.utime(file, ns=(before.st_atime_ns, before.st_mtime_ns))
             await small.start()
             await _until_shown(small, "status", "disk. A replica of shop/users needs")
         assert not small.rqliteds("shop_users")

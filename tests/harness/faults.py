@@ -243,6 +243,13 @@ async def fail_call(
         record(machine, "syscall", f"{errno.errorcode[error]} from {trace.failed}")
 
 
+def decay(descriptor: int, data: bytes, at: int) -> None:
+    """Change bytes of a file as a failing disk does. Unlike a program, it leaves the time alone."""
+    before = os.fstat(descriptor)
+    os.pwrite(descriptor, data, at)
+    os.utime(descriptor, ns=(before.st_atime_ns, before.st_mtime_ns))
+
+
 def flip_bytes(machine: Machine, chance: random.Random) -> None:
     """Flip a byte of a tenant's page in some of the machine's database files and snapshots."""
     machine.disk.heal()  # A write to a frozen disk would block the whole run.
@@ -260,7 +267,7 @@ def flip_bytes(machine: Machine, chance: random.Random) -> None:
             ]
             if leaves:
                 at = chance.choice(leaves) + chance.randrange(PAGE - STORED, PAGE)
-                os.pwrite(file.fileno(), bytes([contents[at] ^ 0xFF]), at)
+                decay(file.fileno(), bytes([contents[at] ^ 0xFF]), at)
                 record(
                     machine, "flip", f"a byte of {path.relative_to(machine.node.data)} is flipped"
                 )

@@ -21,7 +21,7 @@ from runtime.rqlited import running, verification
 from runtime.rqlited.http import RqliteError
 from runtime.sql import batch
 from runtime.sql.messages import ChangeSet, WriterState
-from tests.rqlited.rqlited_world import INCARNATION, Run, World, world
+from tests.rqlited.rqlited_world import INCARNATION, Run, World, without_proofs, world
 from tests.syscalls import failing
 
 pytestmark = [pytest.mark.real, pytest.mark.tools]
@@ -75,7 +75,7 @@ async def test_log_leads_to_the_row_that_SQLite_computes(tmp_path: Path) -> None
                 case 1:
                     await take_over(run, maybe_dated(chance, batch.end_of(epoch)))
                 case 2:  # rqlited compresses a request with this many statements.
-                    await run.to_raft_port(statements + [["DELETE FROM staged"]] * 600)
+                    await run.to_raft_port(statements + [["DELETE FROM staged WHERE 0"]] * 600)
                 case _:
                     await run.to_raft_port(statements)
             assert check.compare_quickly() == Comparison(row(run), None)
@@ -135,6 +135,8 @@ async def test_snapshot_whose_checkpoint_fails_silently_is_completed(
 ) -> None:
     for module in (running, verification, log_check) if ablated else ():
         monkeypatch.setattr(module, "is_unfinished", lambda _: False)
+    if ablated:
+        without_proofs(monkeypatch)  # They would notice the missing pages too.
     async with world(tmp_path) as w:
         run = await w.start()
         await run.to_raft_port(FIRST)

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any, Literal, NamedTuple
 from urllib.parse import quote
 
+import pytest
 import trio
 import uvloop
 from attrs import define, evolve, field
@@ -32,6 +33,7 @@ from runtime.requests.problems import ApiError
 from runtime.rqlited import credentials, tls
 from runtime.rqlited.binary import Binary, find_binary
 from runtime.rqlited.confinement import ConfinementStatus, choose
+from runtime.rqlited.guard import FileGuard
 from runtime.rqlited.http import RqliteError, RqliteHttp
 from runtime.rqlited.relay import Relay
 from runtime.rqlited.supervisor import LONG_LOG, Exit, Ready, StartSpec, Supervisor
@@ -65,6 +67,15 @@ def binary() -> Binary:
 @cache
 def confinement_status() -> ConfinementStatus:
     return choose("auto", binary())
+
+
+def without_proofs(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Have the node accept each snapshot without the proof that it lacks no page."""
+
+    async def accept(_guard: FileGuard) -> None:
+        pass
+
+    monkeypatch.setattr(FileGuard, "prove_snapshot", accept)
 
 
 class Client(RqliteHttp):

@@ -7,6 +7,7 @@ import os
 from pathlib import Path
 
 import pytest
+import trio
 
 from runtime.pages.snapshot_files import snapshot_index
 from runtime.rqlited.monitors import logs as rqlited_logs
@@ -79,7 +80,15 @@ async def test_long_transaction_in_rqlited_is_left_alone(
     async with world(tmp_path, long_log=LONG) as w:
         run = await w.start("bootstrap")
         await run.insert(1)
-        await w.hold_read_lock(run, 60)
+
+        async def read_for_ever() -> None:
+            endless = "WITH RECURSIVE s(i) AS (SELECT 1 FROM state UNION ALL SELECT i FROM s)"
+            async with run.client() as client:
+                await client.query(f"{endless} SELECT count(*) FROM s", 60, "none")
+
+        w.nursery.start_soon(read_for_ever)
+        while readers(run.files).oldest is None:  # noqa: ASYNC110
+            await trio.sleep(0.01)
         await run.grow(4 * LONG)
         await LogMonitor(w.supervisor).check()
         assert run.files.wal_bytes > 2 * LONG

@@ -92,6 +92,19 @@ def test_sealed_file_is_not_read_after_a_change_while_the_node_was_down(
     assert SealedFiles().describe(COPY, place, SEAL) == NO_COPY
 
 
+@pytest.mark.parametrize("change", CHANGES)
+def test_only_a_write_to_the_sealed_file_is_blamed_on_another_program(
+    tmp_path: Path, change: str
+) -> None:
+    place = at_rest(tmp_path)
+    resting = stopped(place)
+    place.database.chmod(0o400)
+    place.database.chmod(0o600)
+    assert not resting.was_written(place)
+    CHANGES[change](place)
+    assert resting.was_written(place) == (change in ("overwritten", "written through a log"))
+
+
 def test_no_seal_is_stored_for_a_file_that_could_not_be_synced(tmp_path: Path) -> None:
     place = at_rest(tmp_path)
     with patch("os.fsync", side_effect=OSError("disk")), pytest.raises(OSError, match="disk"):

@@ -14,7 +14,7 @@ from runtime.pages import snapshot_files
 from runtime.rqlited import contents, preparation
 from runtime.rqlited import running as rqlited_live
 from runtime.rqlited.http import RqliteError, RqliteHttp
-from tests.rqlited.rqlited_world import INCARNATION, Run, World, world
+from tests.rqlited.rqlited_world import INCARNATION, Run, World, without_proofs, world
 
 pytestmark = pytest.mark.real
 
@@ -82,8 +82,9 @@ async def test_P36_snapshot_after_a_failed_one_contains_all_rows(
 ) -> None:
     """The test also runs without the mark that forces a full snapshot. Rows are then lost, which
     shows that this version of rqlited has the hazard."""
-    # The snapshot that lacks rows also fails its checkpoint, which another rule would notice.
+    # The snapshot that lacks rows also fails its checkpoint, which other rules would notice.
     if not marked:
+        without_proofs(monkeypatch)
         monkeypatch.setattr(rqlited_live, "is_unfinished", lambda _: False)
         monkeypatch.setattr(rqlited_live, "require_full_snapshot", lambda _place: None)
     async with world(tmp_path) as w:

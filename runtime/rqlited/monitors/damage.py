@@ -8,11 +8,15 @@ rqlited builds its database file from its snapshot and its log at each start, an
 verified first (:mod:`runtime.rqlited.verification`). So a restart repairs most damage. It also
 makes another member the leader. If damage is found again, the log may have it, and the engine has
 the other members rebuild the replica.
+
+What another program has done to the files is neither in the snapshot nor in the log, so a restart
+always repairs that (:mod:`runtime.rqlited.guard`).
 """
 
 from __future__ import annotations
 
 import math
+from contextlib import suppress
 from typing import Final
 
 import trio
@@ -24,7 +28,7 @@ from runtime.pages.wal_view import FilesReplaced, ViewLost
 from runtime.rqlited import verification
 from runtime.rqlited.http import RqliteError
 from runtime.rqlited.monitors.pacing import visit
-from runtime.rqlited.running import Run
+from runtime.rqlited.running import Incomparable, Run
 from runtime.rqlited.supervisor import Supervisor
 
 INTERVAL_S: Final = 1.0
@@ -35,6 +39,9 @@ REBUILD_S: Final = 120.0
 too."""
 MEMORY_S: Final = 3600.0
 """Damage counts as found again for this long after a restart."""
+INCOMPARABLE_S: Final = 5.0
+"""A replica is restarted if no comparison with its log has been possible for so long, because it
+can confirm no write meanwhile. rqlited itself replaces its files within milliseconds."""
 
 
 class DamageMonitor:
@@ -46,6 +53,8 @@ class DamageMonitor:
         has the same for restarts."""
         self._intact: dict[Run, WalState | None] = {}
         """The state of each run's write-ahead log at its last good check."""
+        self._incomparable: dict[Run, float] = {}
+        """Since when no comparison of each run has been possible, by :func:`timeouts.now`."""
         self._due = trio.Event()
 
     async def run(self) -> None:
@@ -67,23 +76,31 @@ class DamageMonitor:
     async def check(self) -> None:
         runs = self._supervisor.running()
         self._intact = {run: self._intact[run] for run in runs if run in self._intact}
+        self._incomparable = {run: at for run, at in self._incomparable.items() if run in runs}
         await visit(runs, self._check)
 
     async def _check(self, run: Run) -> None:
         if not run.is_serving:
             return
+        is_alone = run.watch_files()
         state = run.wal_state
-        unchanged = run in self._intact and state == self._intact[run]
+        unchanged = is_alone and run in self._intact and state == self._intact[run]
         # A replica is paused only once it has applied its log.
         if unchanged and (run.paused or run.has_applied_log()):
             return
         self._intact.pop(run, None)
+        since = self._incomparable.pop(run, None)
         try:
-            if not run.paused:
+            if not (run.paused and is_alone):
                 await run.verify()
             await threads.run(_read, run.files, abandon_on_cancel=True)
         except (OSError, FilesReplaced, ViewLost):
             pass  # The next check tries again.
+        except Incomparable as error:
+            self._incomparable[run] = timeouts.now() if since is None else since
+            is_overdue = timeouts.now() - self._incomparable[run] >= INCOMPARABLE_S
+            if is_overdue and run.is_serving and run.can_restart:
+                run.end_damaged("crashed", str(error))
         except RqliteError as error:
             if isinstance(error.__cause__, outer.Damaged):
                 self._repair(run, str(error))
@@ -103,6 +120,13 @@ class DamageMonitor:
             self._due.set()
 
     def _repair(self, run: Run, because: str) -> None:
+        # A reader sees only the effect. If another program is the cause, the disk is not to blame,
+        # and no rebuild is needed.
+        with suppress(OSError, FilesReplaced, ViewLost, outer.Damaged):
+            try:
+                run.guard.check_contents()
+            except outer.Touched as touch:
+                run.end_touched(str(touch))
         if not run.is_serving:
             return
         incarnation, now = run.spec.incarnation, trio.current_time()

@@ -91,6 +91,10 @@ class LogMonitor:
                 taken = await self._supervisor.snapshot(files.incarnation, SNAPSHOT_S)
             if not taken.ok:
                 log.warning("snapshot failed", database=files.name, because=taken.error)
+        elif size >= TOO_LONG * long and run.guard.has_foreign_reader():
+            # The logs would grow for as long as that program likes. After a restart it reads a
+            # deleted file.
+            run.end_touched("another program has kept a read transaction open for too long")
 
 
 def _has_many_entries(files: ReplicaFiles) -> bool:

@@ -27,6 +27,7 @@ from runtime.rqlited import raft_log
 from runtime.spawned.cluster import formed, node_rpc
 from runtime.trust.key_ring import new_key
 from tests.harness import network
+from tests.harness.faults import decay
 from tests.harness.machines import Machine
 from tests.harness.power.run import TABLE, TIMEOUT, Rows, Run, Step, wait_for
 from tests.launcher import APP, POLL_INTERVAL, Node, event
@@ -238,7 +239,7 @@ async def repair(run: Run, name: str) -> None:
     replaced = _logged(target, "snapshot replaced", database=f"{APP}/{name}")
     for path in (files.database, *files.rqlite.glob(f"{SNAPSHOTS}/*.db")):
         with path.open("r+b", buffering=0) as file:
-            os.pwrite(file.fileno(), file.read().replace(b"filler BLOB", b"fuller BLOB"), 0)
+            decay(file.fileno(), file.read().replace(b"filler BLOB", b"fuller BLOB"), 0)
             os.fsync(file.fileno())
 
     async def read_on() -> None:
