@@ -242,7 +242,8 @@ class DegradationChanged:
 
 @frozen
 class Stopping:
-    """This process is shutting down, and exits once its last requests are answered (R68)."""
+    """This process was told to stop. It exits once the engine has set ``may_exit`` in its state,
+    and its last requests are answered (R68)."""
 
     now: int
 

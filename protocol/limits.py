@@ -81,6 +81,19 @@ HANDOVER_WINDOW: Final = 2 * SECOND
 New requests wait meanwhile, so this time does not grow with the lag."""
 HANDOVER_POLL: Final = 25 * MILLISECOND
 """The time between two steps of a handover."""
+HANDOVER_RETRY: Final = 500 * MILLISECOND
+"""After a cancelled handover, a stopping node serves the waiting requests for this long."""
+HANDOVERS_AT_ONCE: Final = 6
+"""A stopping node has at most this many successors elected at a time."""
+HANDOVER_FORCED_BACKOFF: Final = 40 * SECOND
+"""A leader that has to leave its database forces the handover once its backoff has grown to this
+time, which is at the third attempt."""
+STOP_NOTICE: Final = 2500 * MILLISECOND
+"""The time within which a load balancer notices that a node is not ready."""
+STOP_FORCES: Final = 2 * HANDOVER_WINDOW
+"""A node that has been stopping for this long forces its further handovers."""
+STOP_DEADLINE: Final = 9 * SECOND
+"""A stopping node gives up its remaining handovers after this time."""
 REPAIR_PACE: Final = 200 * MILLISECOND
 """The time between two removals of members from one awake database."""
 REPAIR_REPEAT: Final = 10 * SECOND
@@ -442,6 +455,7 @@ assert OFFER_WINDOW + REBUILD_WINDOW <= OFFERED_SPACE
 assert BURST < STANDING_WAIT, "or a standing queue would be taken for a new burst"
 assert MOST_STRETCH * CURRENT_TIMEOUT < CURRENT_LONGEST
 assert LAG_COUNTED // LAG_OF < LAG_STEP
+assert STOP_FORCES + 2 * HANDOVER_WINDOW + HANDOVER_RETRY < STOP_DEADLINE
 assert WAKE_REPEAT < WAKE_DEADLINE
 assert READ_LEASE < LEASE_PROMISE < min(SUPPORT_BINDS, LEASE)
 assert DRAIN_WINDOW < VOTE_WINDOW

@@ -70,7 +70,7 @@ def heartbeat(turn: Turn) -> Heartbeat:
         joining=tuple(peer for peer in known if peer != turn.me and not state.nodes[peer].joined),
         retired=tuple(sorted(state.retired)),
         twin=state.twin,
-        away=state.config.maintenance if state.stopping else 0,
+        away=max(1, state.config.maintenance) if state.stopping else 0,
         awaited=_awaited(turn),
         decommissioning=state.decommissioning,
         versions=state.versions,

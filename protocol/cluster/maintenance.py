@@ -1,23 +1,19 @@
 """Planned stops and decommissioning (R68).
 
-A node that shuts down announces it, and is not replaced before ``maintenance`` is over. A node that
-is being decommissioned gets no new replicas, and others take over those that it has
-(:mod:`protocol.planner.observe`). It keeps serving clients, and can be retired once it is empty.
-Only the node itself declares either, in its heartbeats, so no two nodes can disagree.
+A node that shuts down announces it, and is not replaced before ``maintenance`` is over
+(:mod:`protocol.dispatch.shutdown`). A node that is being decommissioned gets no new replicas, and
+others take over those that it has (:mod:`protocol.planner.observe`). It keeps serving clients, and
+can be retired once it is empty. Only the node itself declares either, in its heartbeats, so no two
+nodes can disagree.
 """
 
 from __future__ import annotations
 
 from protocol.cluster import health, liveness
 from protocol.ids import Peer
-from protocol.inputs import Decommission, Stopping
+from protocol.inputs import Decommission
 from protocol.turn import Turn
 from protocol.wire.messages import DecommissionOrder
-
-
-def on_stopping(turn: Turn, _stopping: Stopping) -> None:
-    turn.state.stopping = True
-    liveness.beat(turn)
 
 
 def expected(turn: Turn, peer: Peer) -> bool:
@@ -35,8 +31,9 @@ def is_decommissioning(turn: Turn, peer: Peer) -> bool:
 def yields(turn: Turn) -> bool:
     """Return whether this node leaves the Raft leadership to other members. A node that is
     unhealthy or being decommissioned does so, because its replicas can be replaced only while they
-    do not lead. So does a degraded node."""
-    return turn.state.decommissioning or not health.should_lead(turn, turn.me)
+    do not lead. So does a node that is degraded or stopping."""
+    is_leaving = turn.state.decommissioning or turn.state.stopping
+    return is_leaving or not health.should_lead(turn, turn.me)
 
 
 def on_decommission(turn: Turn, order: Decommission) -> None:

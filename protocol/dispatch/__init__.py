@@ -3,6 +3,7 @@
 These files stand above the features: they import several of them, and none imports them.
 
 - ``boot`` rebuilds the node's state from its stored rows after a restart.
+- ``shutdown`` hands the node's leaders over before it exits.
 - ``requests`` handles a worker's request for a database: it serves, wakes, creates or routes.
 - ``outcomes`` passes the result of an effect to the phase that waits for it.
 - ``reconcile`` brings the local replica in line with a record or another member's status.

@@ -35,7 +35,6 @@ def _group(turn: Turn, record: Record, lost: Collection[Peer]) -> Group:
 def awake(turn: Turn, replica: Replica) -> Group:
     """Describe an awake database's group, as the Raft leader's node knows it."""
     record, own, change = replica.record, replica.membership, replica.membership.change
-    step_begun = change is not None and change.step is not None
     group = evolve(
         _group(turn, record, lost(turn, replica)),
         voters=replica.process.voters,
@@ -46,7 +45,7 @@ def awake(turn: Turn, replica: Replica) -> Group:
         ),
         request=change and change.request,
         may_recruit=change is not None or not _roomless(turn, replica),
-        may_step_down=step_begun or not backs_off(turn, own.lead),
+        may_hand_over=not backs_off(turn, own.handover),
     )
     if (moving := move(turn, replica)) is not None:
         group = evolve(group, decommissioning=(moving.source.peer,))
@@ -107,7 +106,7 @@ def asleep(
 
 def _ranks(turn: Turn, group: Group) -> dict[Peer, Rank]:
     """Rank the members by their placement, if one of them may have to leave. Within a zone the Raft
-    leader leaves last, because it would have to step down."""
+    leader leaves last, because it would have to hand over."""
     record, ranks = group.record, dict[Peer, Rank]()
     if len(record.joined) <= record.wanted and not group.lost and not group.decommissioning:
         return ranks

@@ -56,7 +56,7 @@ class Group:
     request: Member | None = None
     """The replica whose join request is being handled, with its new address."""
     may_recruit: bool = True
-    may_step_down: bool = True
+    may_hand_over: bool = True
     """Each of these two flags is false during the backoff after a failed attempt of its kind."""
 
     # This field describes a group that changes by a reconfiguration.

@@ -109,8 +109,7 @@ def _remove(group: Group, peer: Peer) -> Step | None:
     if not enough(group.live, after) or _copying(group, after):
         return None
     if peer == group.me:
-        step = Step("step down", record.members, quorum_of=after, leaver=peer)
-        return step if group.may_step_down else None
+        return Step("hand over", record.members, leaver=peer) if group.may_hand_over else None
     return Step("remove", after.members, (record.node_id(leaver),), after, leaver=peer)
 
 

@@ -53,7 +53,7 @@ def poll(turn: Turn) -> bool:
     leaders = _leaders(turn)
     if not leaders or not balance.long_running:
         return False
-    if state.handover is not None or turn.now < balance.paused_until:
+    if state.handovers or turn.now < balance.paused_until:
         return True
     records = [state.records[incarnation] for incarnation in balance.long_running]
     replicas = [state.replicas[key] for key in balance.long_running if key in state.replicas]
@@ -124,7 +124,7 @@ def _hand_over(
     _, incarnation, successor = min(choices)
     period = turn.state.balance.periods[incarnation]
     period.handover = _note_attempt(turn, period.handover)
-    handover.begin(turn, turn.state.replicas[incarnation], successor, because)
+    handover.begin(turn, turn.state.replicas[incarnation], [successor], because)
     return True
 
 
@@ -132,7 +132,9 @@ def _may_hand_over(turn: Turn, replica: Replica) -> bool:
     """Return whether this member leads, and may give that up. A new leader waits, because its
     predecessor may be about to request a move from it."""
     election = replica.process.election
-    if election is None or not replica.leads or observe.move(turn, replica) is not None:
+    if election is None or not handover.may_begin(turn, replica):
+        return False
+    if observe.move(turn, replica) is not None:
         return False
     backoff = turn.state.balance.periods[replica.incarnation].handover
     return turn.now >= max(backoff.until, election.since + limits.MOVE_WINDOW)
@@ -172,8 +174,8 @@ def _uneven(more: int, fewer: int) -> bool:
 def _give_up_replica(
     turn: Turn, replicas: list[Replica], target: Peer, leaders: dict[Peer, int]
 ) -> None:
-    """Request the move of the smallest replica that fits. Only a follower moves, since the planner
-    would restart a leader, and with it end the open transactions."""
+    """Request the move of the smallest replica that fits. Only a follower moves, because the
+    leader carries out the move, and no other member knows of the request."""
     state, balance = turn.state, turn.state.balance
     movable = [
         replica

@@ -60,16 +60,17 @@ def serves(turn: Turn, record: Record) -> bool:
 
 
 def gateways(turn: Turn, record: Record) -> tuple[Hop, ...]:
-    """Return the gateways of the other live members, those with the fewest missed heartbeats first.
-    Each node breaks ties differently, so that the load spreads over the members."""
+    """Return the gateways of the other live members, those with the fewest missed heartbeats first,
+    and stopping nodes last. Each node breaks ties differently, so that the load spreads over the
+    members."""
     interval = turn.state.config.health_interval
-    ranked: dict[tuple[int, str], Hop] = {}
+    ranked: dict[tuple[bool, int, str], Hop] = {}
     for peer in _usable_members(turn, record):
         view = turn.state.peers.get(peer)
         if peer != turn.me and view is not None and view.gateway and is_live(turn, peer):
             missed = (turn.now - view.last_seen) // interval
             own = derived(b"", "hop", turn.me, record.incarnation, peer)
-            ranked[missed, own] = Hop(peer, view.gateway, view.fingerprint)
+            ranked[peer in turn.state.away, missed, own] = Hop(peer, view.gateway, view.fingerprint)
     return tuple(ranked[place] for place in sorted(ranked))
 
 

@@ -279,7 +279,10 @@ class NodeState:
     decommissioning: bool = False
     """Whether this node is being decommissioned. The flag is durable (R68)."""
     stopping: bool = False
-    """Whether this process is about to end (R68)."""
+    stopping_since: int = 0
+    """Whether this process was told to stop, and when (R68)."""
+    may_exit: bool = False
+    """Whether it has finished preparing for that (:mod:`protocol.dispatch.shutdown`)."""
     forgotten: dict[str, dict[Peer, int]] = Factory(dict[str, dict[Peer, int]])
     """For each incarnation whose promises were lost with an earlier store, the promises
     that the other members have reported (P62). The keys are durable."""
@@ -296,7 +299,8 @@ class NodeState:
     rebalancing: Backoff = Factory(Backoff)
     """Rebalancing may begin at ``until``, if the nodes are still the same then."""
     balance: Balance = Factory(Balance)
-    handover: Handover | None = None
+    handovers: dict[str, Handover] = Factory(dict[str, Handover])
+    """The handovers that are under way, by incarnation."""
     unreplicated: dict[str, Backoff] = Factory(dict[str, Backoff])
     """For each sleeping database of which this node is a member without data, when the node next
     reports that."""

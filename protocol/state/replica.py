@@ -101,6 +101,8 @@ class ProcessState:
     """When the runtime has reported that nobody needs this rqlited, or 0 if it is in use."""
     paused_at: int = 0
     """When the replica was paused, or 0. Its log cannot change while this stays the same."""
+    handover_ended_at: int = 0
+    """When this member's last handover ended, or 0."""
     promised_to: Peer = ""
     promised_until: int = 0
     """Until this time, the node ``promised_to`` may serve reads because this member has vouched for
@@ -288,8 +290,8 @@ class MembershipState:
     """The backoff after a failed repair of the hibernating database."""
     refused: set[Peer] = Factory(set[Peer])
     """The nodes that could not take a copy, since the last backoff."""
-    lead: rounds.Backoff = Factory(rounds.Backoff)
-    """The backoff after this node has stepped down as the leader (R68)."""
+    handover: rounds.Backoff = Factory(rounds.Backoff)
+    """The backoff after this leader has tried to hand over, because it has to leave (R68)."""
 
 
 @define

@@ -76,15 +76,18 @@ class Leadership:
 class Handover:
     """A leader's attempt to pass its leadership on (:mod:`protocol.replica.handover`)."""
 
-    incarnation: str
-    successor: Peer
+    peers: tuple[Peer, ...]
+    """The members that may take over, the best first."""
+    forced: bool
     began: int
     until: int
     """When the gate opens again, if no leader has been elected by then."""
     drained_at: int = 0
-    """When the last query has ended, or 0."""
-    requested: bool = False
-    """Whether the successor's pre-vote has been requested."""
+    """When the last query has ended, or was no longer waited for. It is 0 until then."""
+    invited: set[Peer] = Factory(set[Peer])
+    """The members whose pre-vote has been requested."""
+    successor: Peer = ""
+    """The member whose pre-vote the leader has supported, or empty."""
 
 
 @define
@@ -167,11 +170,11 @@ class Step:
     - ``admit``: ``joiner`` gets a slot, perhaps that of ``leaver``, and joins the Raft group.
     - ``purge``: Raft has voters that the record does not list (P52).
     - ``remove``: ``leaver`` is one member too many.
-    - ``step down``: this leader has to leave, and cannot remove its own vote.
+    - ``hand over``: this leader has to leave, and cannot remove its own vote.
     - ``recruit``: a slot is free; request offers from the other nodes.
     - ``nominate``: write the candidates into the record, without ``leaver``."""
 
-    kind: Literal["admit", "purge", "remove", "step down", "recruit", "nominate"]
+    kind: Literal["admit", "purge", "remove", "hand over", "recruit", "nominate"]
     members: tuple[Member, ...]
     """The members after the step."""
     remove_voters: tuple[str, ...] = ()

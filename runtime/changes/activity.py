@@ -107,7 +107,7 @@ class Activity(Service):
                 self._wanted = trio.Event()
                 await self._wanted.wait()
             self._poll()
-            if self._state.stopping:
+            if self._state.may_exit:
                 self._release(*self._waiting)
             runs = any(self._is_awaited(run) for run in self._watched_runs() if not run.paused)
             await trio.sleep(RUNNING_POLL_S if runs else IDLE_POLL_S)

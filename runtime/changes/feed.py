@@ -158,7 +158,7 @@ class Feed(Service):
                 seen = activity.last_sign(name)
                 page = await self._read(_Read(record.incarnation, cursor, current=not given.wait))
             batches = batches_of(page, big_integers_as_text=given.big_integers == "text")
-            if batches or page.more or trio.current_time() >= deadline or self._state.stopping:
+            if batches or page.more or trio.current_time() >= deadline or self._state.may_exit:
                 return operations.Changes(batches, self._signed(page.cursor), page.more)
             cursor = page.cursor
             await activity.wait(name, deadline, lambda seen=seen: activity.last_sign(name) > seen)
@@ -248,7 +248,7 @@ class Feed(Service):
             names, token = activity.watch_all(app) if signs is None else signs, activity.token
             for pattern in (given.match, caller.databases):
                 names = [name for name in names if fnmatchcase(name, pattern)]
-            if names or signs is None or trio.current_time() >= deadline or self._state.stopping:
+            if names or signs is None or trio.current_time() >= deadline or self._state.may_exit:
                 return operations.ChangedDatabases(sorted(names), signs is None, token)
             await activity.wait((app, ""), deadline, lambda: False)
 

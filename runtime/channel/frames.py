@@ -84,6 +84,8 @@ class Lease:
     """Until which monotonic time a load balancer may use this node, and why not later (P82)."""
     degraded: frozenset[str] = frozenset()
     """The nodes that are degraded."""
+    stopping: bool = False
+    """Whether this node was told to stop. It still serves, but a load balancer should avoid it."""
 
 
 @frozen
@@ -190,6 +192,14 @@ class Hold:
     incarnation: str
     run: int
     seconds: float
+
+
+@frozen
+class Drain:
+    """The node is about to close its ports. The worker ends each client's connection after the work
+    that it has begun, and responds with :class:`Unpinned` once that work is done."""
+
+    number: int
 
 
 @frozen
@@ -389,7 +399,8 @@ class Alive:
 
 @frozen
 class Unpinned:
-    """The worker's response to :class:`SnapshotPending` or :class:`Hold`, for the host."""
+    """The worker's response to :class:`SnapshotPending`, :class:`Hold` or :class:`Drain`, for the
+    host."""
 
     worker: int
     number: int
@@ -465,6 +476,7 @@ ToWorker = (
     | LeaseGranted
     | SnapshotPending
     | Hold
+    | Drain
     | TokenKeys
     | Forget
     | Answer

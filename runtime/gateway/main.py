@@ -24,6 +24,7 @@ from typing import Final, cast
 import uvloop
 from attrs import frozen
 
+from protocol import limits
 from protocol.workers import (
     Described,
     ExtendWake,
@@ -40,6 +41,7 @@ from runtime.channel.frames import (
     Answer,
     Cancel,
     ChannelBroken,
+    Drain,
     Echo,
     FrameReader,
     FromWorker,
@@ -198,8 +200,7 @@ class Components:
 
 
 _CANCELLED: Final = "an operator has cancelled the statements and sessions of this database"
-_BALANCER_S: Final = 2.5
-"""The time within which a load balancer notices that this node is not ready."""
+_BALANCER_S: Final = limits.STOP_NOTICE / limits.SECOND
 _UNPIN_TRIES: Final = 200
 _ORPHANED_S = 0.3
 """How long requests in flight may take after the node has died. The next node needs the port."""
@@ -405,6 +406,7 @@ class Worker:
                 parts.gates.protocol = frame.protocol
                 parts.gates.ready_until = frame.ready_until
                 parts.gates.not_ready = frame.not_ready
+                parts.gates.stopping |= frame.stopping
                 parts.router.avoid(frame.degraded)
                 self._channel.send(Alive(parts.gates.worker))
             case Echo():
@@ -461,6 +463,9 @@ class Worker:
             case Cancel():
                 parts.admission.cancel(frame.app, frame.name, _CANCELLED)
                 parts.sessions.cancel(frame.app, frame.name, _CANCELLED)
+            case Drain() if self._server is not None:
+                drained = Unpinned(parts.gates.worker, frame.number)
+                self._server.drain(lambda: self._channel.send(drained))
             case Leave():
                 parts.router.leave()
                 self.end(frame.drain_s, frame.idle_s)

@@ -115,6 +115,7 @@ class GrayFailures(Service):
             ready_until=self._ready_until if own is None else 0.0,
             not_ready=REASONS[own or "unresponsive"],
             degraded=frozenset(verdicts),
+            stopping=self._node.state.stopping,
         )
 
     def problems(self) -> list[Finding]:

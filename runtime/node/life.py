@@ -1,8 +1,9 @@
 """The life of a node's process, from its first clean-up to its ordered end.
 
 No rqlited of this node may run when the engine boots, so those that an earlier process left are
-ended first. The end is in order and bounded: the node takes no new request, those in flight
-end, then every rqlited is stopped, and nothing is left behind.
+ended first. The end is in order, and takes at most 15 s. The node fails ``/readyz`` and hands its
+leaders over, while it still serves. Then it takes no new request, those in flight end, every
+rqlited is stopped, and nothing is left behind.
 
     processes (nursery: rqlited tasks, which outlive everything else)
       control (nursery: driver, gateway, network, the operator's socket, the features' services)
@@ -39,11 +40,18 @@ from runtime.workers.workers import NotRestarted
 STATUS: Final = "node.json"
 """A file for tools in the data directory, which exists while the node serves. It has the node's
 pid, peer id, gateway address and own addresses."""
+PREPARATION: Final = 10.0
+"""Seconds for which a stopping node may still serve. The engine needs less for its handovers,
+unless the disk hangs."""
+CLIENTS: Final = 3.0
+"""Seconds of that time for the requests in flight, once the load balancer sends no more."""
 STOP: Final = 1.5
-"""Seconds from SIGTERM to SIGKILL for each rqlited when the node stops. With the drain before it,
-the end takes less than 5 s. The Raft logs survive a SIGKILL; only a seal does not."""
+"""Seconds from SIGTERM to SIGKILL for each rqlited when the node stops. The Raft logs survive a
+SIGKILL; only a seal does not."""
 FLUSH: Final = 1.0
 """Seconds for the services to finish, for example for the last writes to reach the bucket."""
+POLL: Final = 0.02
+"""Seconds between two checks of the state of a stopping engine, which has no callback."""
 WITNESS: Final = 5.0
 """Seconds for which a start waits for the bucket to show whether the data directory has gone back
 in time (P71). Afterwards the node serves, but writes nothing to the bucket until it knows."""
@@ -157,15 +165,29 @@ async def _serve(means: Prerequisites, parts: Parts, stop: Stop) -> None:
         stop.hung_up = lambda: None
         with trio.CancelScope() as scope:
             control.start_soon(_hurry, stop, scope)
-            # The driver still runs, since requests in flight wait for its answers. Its goodbye
-            # reaches the other nodes before the workers have ended.
-            parts.driver.feed(Stopping(0))
+            # The driver still runs unless it has halted, since requests in flight wait for it.
+            with trio.move_on_after(PREPARATION):
+                await _prepare_exit(parts, stop)
             await parts.gateway.stop_accepting()
             with trio.move_on_after(FLUSH):
                 for service in parts.node.services:
                     await service.flush()
         control.cancel_scope.cancel()
     status.unlink(missing_ok=True)
+
+
+async def _prepare_exit(parts: Parts, stop: Stop) -> None:
+    """Move the node's clients and leaders elsewhere (:mod:`protocol.dispatch.shutdown`)."""
+    state = parts.node.state
+    is_announced = False
+    parts.driver.feed(Stopping(0))
+    while stop.halted is None and not state.may_exit:
+        await trio.sleep(POLL)
+        if state.stopping and not is_announced:
+            is_announced = True
+            parts.gateway.send(None, parts.gateway.lease())
+    if stop.halted is None:
+        await parts.gateway.drain(CLIENTS)
 
 
 async def _announce(

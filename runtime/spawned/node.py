@@ -27,7 +27,7 @@ from runtime.node.life import STATUS
 from runtime.settings.node_names import name_of
 
 START_TIMEOUT: Final = 30.0
-STOP_TIMEOUT: Final = 10.0
+STOP_TIMEOUT: Final = 30.0
 """Seconds from SIGTERM until a node is killed. That is twice as long as a node promises to take."""
 Start = Callable[[Sequence[str], Mapping[str, str], int | None], Awaitable[trio.Process]]
 """Starts a process that is a node, with its arguments, its environment and the descriptor of its

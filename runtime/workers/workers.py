@@ -31,6 +31,7 @@ from runtime.channel.frames import (
     SNAPSHOT_WAIT_S,
     Alive,
     Audited,
+    Drain,
     Echo,
     EndPoll,
     FromWorker,
@@ -97,7 +98,7 @@ class PendingSnapshots:
     """Delays Raft snapshots. A snapshot checkpoints the database, and a session that reads an older
     state would lose it."""
 
-    send: Callable[[SnapshotPending | Hold], Iterable[int]]
+    send: Callable[[SnapshotPending | Hold | Drain], Iterable[int]]
     """Sends a frame to all workers that serve, and returns their numbers."""
     _last: int = 0
     _running: dict[int, _PendingSnapshot] = field(factory=dict[int, _PendingSnapshot], init=False)
@@ -108,7 +109,7 @@ class PendingSnapshots:
         return await self.confirmed(lambda number: SnapshotPending(number, file), SNAPSHOT_WAIT_S)
 
     async def confirmed(
-        self, frame: Callable[[int], SnapshotPending | Hold], within: float
+        self, frame: Callable[[int], SnapshotPending | Hold | Drain], within: float
     ) -> bool:
         """Whether every worker responds to the frame within so many seconds."""
         self._last += 1
@@ -313,6 +314,13 @@ class GatewayHost:
             worker.send(pack(Leave(self.longest_s, IDLE_S)))
         else:
             worker.process.terminate()
+
+    async def drain(self, within: float) -> None:
+        """Wait for at most ``within`` seconds until the work that clients have begun is done.
+
+        The ports stay open meanwhile, because a load balancer may take a closed port for a dead
+        machine, and cut off the requests in flight."""
+        await self.snapshots.confirmed(Drain, within)
 
     async def stop_accepting(self) -> None:
         """Stop all workers, and return when they are reaped. After SIGTERM their requests may

@@ -30,7 +30,7 @@ STEPS: Final = (
         "member rejoining",
     ),
     *("RemoveVoters", "VotersRemoved", "member replaced", "member readmitted", "copy begun"),
-    *("copy complete", "leader stepped down", "member left", "replaced here", "database dropped"),
+    *("copy complete", "handover begun", "member left", "replaced here", "database dropped"),
 )
 
 

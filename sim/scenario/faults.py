@@ -32,7 +32,7 @@ from protocol.inputs import (
     SetPreference,
     Stopping,
 )
-from protocol.limits import MILLISECOND
+from protocol.limits import MILLISECOND, SECOND, STOP_DEADLINE
 from protocol.wire.records import Origin, Record
 from sim import timings
 from sim.rqlite.host import StartFault, StartFaultKind
@@ -48,9 +48,8 @@ from sim.world.network import NORMAL, Conditions, Link, links
 from sim.world.node import NodeProcess
 from sim.world.world import World
 
-GOODBYE: Final = 50 * MILLISECOND
-"""The minimum time that a real node takes to shut down. In this time it can announce that it is
-stopping."""
+STOP_POLL: Final = 50 * MILLISECOND
+"""The interval at which a stopping node checks whether its engine lets it exit."""
 NO_TARGET: Final = "no target"
 """The reason shown for a fault that found no target."""
 
@@ -320,18 +319,32 @@ class Faults:
         self._come_back(machine, fault)
 
     def start(self, machine: Machine, fault: Fault) -> None:
+        if machine.node is not None and machine.node.engine.state.stopping:
+            # An operator who does not want to wait for the exit sends a second SIGTERM.
+            machine.stop_node()
         up = machine.node is not None and machine.node.alive
         self._note(machine, fault, "the node is started", NO_TARGET if up else "")
         machine.start_node()
 
     def stop(self, machine: Machine, fault: Fault) -> None:
         self._note(machine, fault, "the node is stopped", _signal(machine, "SIGTERM"))
-        if machine.node is not None and machine.settings.config.maintenance:
-            machine.node.feed(Stopping)
-            self._after(GOODBYE, machine.stop_node)
-        else:
-            machine.stop_node()
-        self._come_back(machine, fault)
+        node = machine.node
+        back_at = self._world.schedule.now + (fault.back or 0)
+
+        def exit_when_ready() -> None:
+            if node is not None and node.alive:
+                if not node.engine.state.may_exit and self._world.schedule.now < deadline:
+                    self._after(STOP_POLL, exit_when_ready)
+                    return
+                machine.stop_node()
+            if fault.back is not None:
+                delay = max(0, back_at - self._world.schedule.now)
+                self._after(delay, lambda: self._start_again(machine))
+
+        deadline = self._world.schedule.now + STOP_DEADLINE + SECOND
+        if node is not None and node.alive:
+            node.feed(Stopping)
+        exit_when_ready()
 
     def install(self, machine: Machine, fault: Fault) -> None:
         self._note(machine, fault, f"the {fault.target} release is installed")

@@ -149,13 +149,15 @@ class Executor:
             self._pauses.campaign(action, rqlited, deadline, transfer=transfer)
 
     def _is_handed_over(self, incarnation: str, leader: str) -> bool:
-        """Return whether the leader has requested this campaign, and runs and admits no query."""
+        """Return whether the leader has requested this campaign, and admits no query. Only a
+        forced handover may leave queries running."""
         replica = self._node.engine.state.replicas.get(incarnation)
         election = replica.process.election if replica is not None else None
         site = self.machine.sites.get(leader)
         if site is None or election is None or not election.invited_until:
             return False
-        return all(worker.is_drained(incarnation) for worker in site.accepting)
+        is_drained = all(worker.is_drained(incarnation) for worker in site.accepting)
+        return is_drained or site.forces_handover(incarnation)
 
     def check_leader(self, action: effects.CheckLeader) -> None:
         self._pauses.check_leader(action)

@@ -172,6 +172,10 @@ class Machine(Site):
             worker.stop()
         self._stop_rqlited()
 
+    def forces_handover(self, incarnation: str) -> bool:
+        work = self.node.engine.state.handovers.get(incarnation) if self.node else None
+        return work is not None and work.forced
+
     def halt_node(self, node: NodeHandle) -> None:
         """Stop the node permanently, even if a fault or a supervisor would restart it (P63,
         P64)."""

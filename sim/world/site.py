@@ -190,6 +190,10 @@ class Site(ABC):
         """Stop the node with SIGTERM."""
 
     @abstractmethod
+    def forces_handover(self, incarnation: str) -> bool:
+        """Return whether the node hands this database over although queries may be running."""
+
+    @abstractmethod
     def replace_disk(self, node: NodeHandle) -> None:
         """Stop this node process, whose disk has gone back in time, and apply the remedy (P71)."""
 

@@ -1,11 +1,12 @@
-"""Ablations of the balancing of awake replicas and leaders."""
+"""Ablations of handovers, and of the balancing of awake replicas and leaders."""
 
 from __future__ import annotations
 
 import operator
 from typing import Final
 
-from protocol.cluster import placement
+from protocol.cluster import maintenance, placement
+from protocol.dispatch import shutdown
 from protocol.ids import Peer
 from protocol.local import gates
 from protocol.reconfigure import rebalance, rebalance_awake
@@ -33,6 +34,24 @@ BALANCE: Final[tuple[Ablation, ...]] = (
         "transactions begin while the successor may still campaign",
         replaced(handover, "_stay_closed", nothing),
         "handover_loses_its_successor",
+    ),
+    Ablation(
+        "R68",
+        "a node stops without handing its leaders over",
+        replaced(shutdown, "_has_to_hand_over", never),
+        "stop_hands_over",
+    ),
+    Ablation(
+        "R68",
+        "a node stops before a load balancer has noticed",
+        replaced(shutdown, "_expects_clients", never),
+        "stop_hands_over",
+    ),
+    Ablation(
+        "R68",
+        "a stopping node campaigns like any other",
+        replaced(maintenance, "yields", never),
+        "stopping_node_wins_no_election",
     ),
     Ablation(
         "rebalancing",

@@ -179,8 +179,8 @@ REPLACEMENT: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "R68",
-        "a decommissioning leader does not step down",
-        replaced(change, "_step_down", nothing),
+        "a decommissioning leader does not hand over",
+        replaced(change, "_hand_over", nothing),
         "decommission",
     ),
     Ablation(

@@ -1,89 +1,179 @@
-"""An operator takes a machine of a real cluster out of service, and no client notices (R68).
+"""An operator restarts each node of a busy cluster, and then replaces one. No request fails (R68).
 
-The clients repeat a write under its key, as Torpor's own clients do: where the leader changes, the
-outcome of a write that is just under way may be unknown."""
+The clients speak libSQL's protocol through HAProxy with the shipped file. Like libSQL's own, they
+send no idempotency key, and never retry."""
 
 from __future__ import annotations
 
+import random
+from collections import Counter
+from collections.abc import Awaitable, Callable
 from pathlib import Path
+from typing import Any, Final
 
+import httpx
 import pytest
 import trio
 
-from runtime.spawned.cluster import node_rpc
-from tests.cluster.actions import until_written, write_on
-from tests.launcher import APP, cluster, event, merged
+from runtime.spawned.cluster import formed, node_rpc
+from tests import balancer
+from tests.cli.command import torpor
+from tests.gateway.tls_world import Authority
+from tests.launcher import POLL_INTERVAL, Node, cluster, event, join
 from tests.ports import free_port
-from tests.waits import until_asleep, until_leader, until_one
-from torpor import AsyncClient
 
-pytestmark = [pytest.mark.real, pytest.mark.slow]
+pytestmark = [pytest.mark.real, pytest.mark.tools]
+
+INSERT: Final = "INSERT INTO t VALUES (1)"
+THINK_S: Final = 0.15
+"""The time for which a transaction is idle, and between two requests of a client."""
 
 
-async def test_R68_no_query_fails_while_the_node_of_the_leader_is_decommissioned(
-    tmp_path: Path,
-) -> None:
-    three = {"replication_factor": 3}
-    async with cluster(tmp_path, 4, hibernation_timeout="4s", roomy=True, database=three) as nodes:
-        await nodes[0].execute("users", "CREATE TABLE t (n INT)")
-        leader = await until_leader(nodes)
-        view = await until_one(leader, lambda seen: seen["phase"] == "active" and seen["leader"])
-        members = {member["peer"] for member in view["members"]}
-        (other,) = (node for node in nodes if node.peer not in members)
-        written: list[int] = []
+class Clients:
+    """Sends the requests, and remembers how they have ended."""
 
+    def __init__(self, http: httpx.AsyncClient) -> None:
+        self.http = http
+        self.inserted = Counter[str]()
+        self.failures: list[str] = []
+        self.seconds: list[float] = []
+        self.is_over = False
+
+    async def send(self, tenant: str, sql: str, baton: str | None = None, *, close: bool) -> Any:
+        requests = [{"type": "execute", "stmt": {"sql": sql}}]
+        if close:
+            requests.append({"type": "close"})
+        began = trio.current_time()
+        body = {"baton": baton, "requests": requests}
+        response = await self.http.post(f"/db/{tenant}/v2/pipeline", json=body)
+        self.seconds.append(trio.current_time() - began)
+        assert response.is_success, response.text
+        assert "error" not in response.json()["results"][0], response.text
+        return response.json()
+
+    async def count(self, tenant: str) -> int:
+        response = await self.send(tenant, "SELECT count(*) FROM t", close=True)
+        return int(response["results"][0]["response"]["result"]["rows"][0][0]["value"])
+
+    async def read(self, tenant: str) -> None:
+        acknowledged = self.inserted[tenant]
+        assert await self.count(tenant) >= acknowledged
+
+    async def write(self, tenant: str) -> None:
+        await self.send(tenant, INSERT, close=True)
+        self.inserted[tenant] += 1
+
+    async def post(self, tenant: str) -> None:
+        """Write through Torpor's own API, whose gateways add no idempotency key either."""
+        began = trio.current_time()
+        response = await self.http.post(
+            "/v1/database/sql", json={"database": tenant, "sql": INSERT}
+        )
+        self.seconds.append(trio.current_time() - began)
+        assert response.is_success, response.text
+        self.inserted[tenant] += 1
+
+    async def transact(self, tenant: str) -> None:
+        response = await self.send(tenant, "BEGIN IMMEDIATE", close=False)
+        response = await self.send(tenant, INSERT, response["baton"], close=False)
+        await trio.sleep(THINK_S)
+        await self.send(tenant, "COMMIT", response["baton"], close=True)
+        self.inserted[tenant] += 1
+
+    async def _attempt(self, work: Callable[[str], Awaitable[None]], tenant: str) -> None:
+        try:
+            await work(tenant)
+        except (AssertionError, httpx.TransportError) as error:
+            self.failures.append(f"{work.__name__} of {tenant}: {error!r}")
+
+    async def keep_transacting(self, tenant: str) -> None:
+        """Begin each transaction as soon as the last has ended, so that one is always open."""
+        while not self.is_over:
+            await self._attempt(self.transact, tenant)
+
+    async def keep_sending(self, tenants: list[str]) -> None:
+        """Begin each request on time, whether or not the earlier ones have ended."""
+        choose = random.Random(0).choice
         async with trio.open_nursery() as nursery:
-            for node in (*nodes, *nodes):
-                nursery.start_soon(write_on, node, written)
-            await until_written(written, 20)
-            await node_rpc(other, "decommission", peer=leader.peer)
-            await other.until(event("copy complete"), within=60)
-            await leader.until(event("replaced here"))
-            await until_written(written, 20)
-            nursery.cancel_scope.cancel()
-        rows = await leader.rows("users", "SELECT n FROM t ORDER BY n")
-        assert [row["n"] for row in rows] == list(range(len(written)))
-        rest = await until_asleep(nodes, sealed=True)
-        assert leader.peer not in {member["peer"] for member in rest["members"]}
-        (problem,) = (await node_rpc(leader, "status"))["problems"]
-        assert f"stop it, then torpor node retire {leader.directory.name}" in problem["text"]
-        leader.process.terminate()
-        await leader.process.wait()
-        await other.until(event("node shutting down", peer=leader.peer))
-        await node_rpc(other, "retire", peer=leader.peer)
-        problems = (await node_rpc(other, "status"))["problems"]
-        assert [
-            problem["kind"] for problem in problems if problem["kind"] != "secret-exposed"
-        ] == []
+            while not self.is_over:
+                work = choose((self.read, self.write, self.post, self.transact))
+                nursery.start_soon(self._attempt, work, choose(tenants))
+                await trio.sleep(THINK_S)
 
 
-async def test_R68_no_query_fails_during_a_rolling_restart(tmp_path: Path) -> None:
+async def wait(node: Node) -> None:
+    code, text = await torpor(node, "node", "wait", "--timeout", "3m")
+    assert code == 0, text
+
+
+async def restart_each(nodes: list[Node]) -> None:
+    for node in nodes:
+        await wait(node)
+        since = len(node.lines)
+        assert await node.stop() == 0
+        last = await node.until(event("node may exit"), since=since)
+        assert last["because"].startswith("0 leaders")
+        await node.start()
+        await formed(nodes)
+
+
+async def replace_busiest(nodes: list[Node]) -> None:
+    """Add a node, and decommission the one that leads the most databases."""
+    await join(nodes, 1)
+    new = nodes[-1]
+    await wait(new)
+    views = await node_rpc(new, "nodes")
+    peer = max(views, key=lambda view: view["leaders"])["peer"]
+    (leaver,) = (node for node in nodes if node.peer == peer)
+    since = len(leaver.lines)
+    await node_rpc(new, "decommission", peer=peer)
+    advice = f"stop it, then torpor node retire {leaver.directory.name}"
+    with trio.fail_after(300):
+        while advice not in str((await node_rpc(leaver, "status"))["problems"]):  # noqa: ASYNC110
+            await trio.sleep(10 * POLL_INTERVAL)
+    assert leaver.count(event("handover complete"), since=since)
+    assert await leaver.stop() == 0
+    await node_rpc(new, "retire", peer=peer)
+    problems = (await node_rpc(new, "status"))["problems"]
+    assert {problem["kind"] for problem in problems} <= {"secret-exposed"}
+
+
+async def maintain(directory: Path, tenant_count: int, **settings: Any) -> Clients:
+    """Restart and replace nodes under load, and check that no request has failed or was lost."""
+    authority = Authority()
+    certificate, key = authority.pair(host=balancer.HOST).write(directory)
+    tls = {"tls_certificate": str(certificate), "tls_key": str(key), "tls_by_proxy": False}
     each = [{"gateway": {"listen": f"127.0.0.1:{free_port()}"}} for _ in range(3)]
-    async with cluster(tmp_path, each=each) as nodes:
-        await nodes[0].execute("users", "CREATE TABLE t (n INT)")
-        gateways, written = [node.gateway for node in nodes], list[int]()
-        over = trio.Event()
+    tenants = [f"t{number}" for number in range(tenant_count)]
+    async with cluster(directory, each=each, gateway=tls, replayed=False, **settings) as nodes:
+        headers = {"Authorization": f"Bearer {nodes[0].key}"}
+        with balancer.haproxy(directory, nodes, authority) as url:
+            async with httpx.AsyncClient(base_url=url, headers=headers, timeout=35) as http:
+                clients = Clients(http)
+                for tenant in tenants:
+                    await clients.send(tenant, "CREATE TABLE t (n INT)", close=True)
+                clients.seconds.clear()
+                async with trio.open_nursery() as nursery:
+                    nursery.start_soon(clients.keep_sending, tenants)
+                    nursery.start_soon(clients.keep_transacting, tenants[0])
+                    await restart_each(nodes)
+                    await replace_busiest(nodes)
+                    clients.is_over = True
+                assert clients.failures == []
+                for tenant in tenants:
+                    assert await clients.count(tenant) == clients.inserted[tenant]
+    return clients
 
-        async def use(first: int) -> None:
-            peers = gateways[first:] + gateways[:first]
-            async with AsyncClient(APP, peers, nodes[0].key, timeout=60) as client:
-                database = client.database("users")
-                while not over.is_set():
-                    written.append(n := len(written))
-                    await database.execute("INSERT INTO t VALUES (?)", [n], idempotency_key=True)
-                    assert (await database.query("SELECT n FROM t WHERE n = ?", [n])).rows
-                    await trio.sleep(0.02)
 
-        async with trio.open_nursery() as nursery:
-            for first in range(3):
-                nursery.start_soon(use, first)
-            for node in nodes:
-                node.process.terminate()
-                await node.process.wait()
-                at = len(node.lines)
-                await node.start()
-                await node.until(merged, since=at)
-                await until_one(node, lambda seen: seen["state"] == "active" and seen["open"])
-            over.set()
-        rows = await nodes[0].rows("users", "SELECT n FROM t ORDER BY n")
-        assert [row["n"] for row in rows] == written
+async def test_R68_rolling_restart_and_decommission_fail_no_request(tmp_path: Path) -> None:
+    await maintain(tmp_path, 4)
+
+
+@pytest.mark.long
+@pytest.mark.alone
+async def test_R68_maintenance_with_60_tenants_delays_no_request_by_3_s(tmp_path: Path) -> None:
+    schedules = {"health_check_interval": "10s", "discovery_interval": "30s"}
+    clients = await maintain(tmp_path, 60, database={"max_databases": 63}, discovery=schedules)
+    slowest = [round(seconds, 2) for seconds in sorted(clients.seconds)[-5:]]
+    print(f"{len(clients.seconds)} requests; the slowest took {slowest} s")
+    assert max(clients.seconds) <= 3

@@ -28,5 +28,4 @@ expect:
   - {never: move requested, after: 55s}
   - {never: handover begun, after: 55s}
   - {never: handover cancelled}
-  - {never: leader stepped down}
   - {answered: all, within: 1s}

@@ -15,7 +15,7 @@ workload:
 faults:
   - {backup: disk, node: n1, at: 5990ms}
   - {backup: disk, node: n2, at: 5990ms}
-  - {stop: node, node: n3, at: 6100ms, back: 18900ms}
+  - {kill: node, node: n3, at: 6100ms, back: 18900ms}
   - {rollback: disk, node: n1, at: 10s, back: 1s}
   - {rollback: disk, node: n2, at: 10s, back: 1s}
 expect:

@@ -1,11 +1,11 @@
 title: Two machines are rolled back to before a creation, and create the name again (P15)
 story: |
-  myapp/users is created on n3, which stops before the next heartbeats. Then n1 and n2 are both
+  myapp/users is created on n3, which is killed before the next heartbeats. Then n1 and n2 are both
   restored from backups of the moment before. No node can detect that, so their client creates a
   second database of that name. When n3 returns, every node chooses the same winner, which serves
   all clients. The other is quarantined: its rqlited is stopped, its data is kept, and every node
   reports it.
-seed: 4
+seed: 1
 lasts: 68s
 nodes: {count: 3, replication_factor: 1, health_interval: 1s, hibernation_timeout: 6s}
 workload:
@@ -18,7 +18,7 @@ workload:
 faults:
   - {backup: disk, node: n1, at: 13990ms}
   - {backup: disk, node: n2, at: 13990ms}
-  - {stop: node, node: n3, at: 14100ms, back: 18900ms}
+  - {kill: node, node: n3, at: 14100ms, back: 18900ms}
   - {rollback: disk, node: n1, at: 18s, back: 1s}
   - {rollback: disk, node: n2, at: 18s, back: 1s}
 expect:

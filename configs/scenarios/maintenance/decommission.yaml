@@ -1,6 +1,6 @@
 title: A node is decommissioned while its clients keep working (R68)
 story: |
-  An operator decommissions n1, which leads the database. It steps down, n4 replaces it, and n1
+  An operator decommissions n1, which leads the database. n4 gets a replica, n1 hands over, and
   discards its replica. No query fails, not even at n1.
 seed: 6
 nodes:
@@ -14,7 +14,7 @@ workload:
 faults:
   - {decommission: node, node: n2, source: n1, at: 10s}
 expect:
-  - {seen: leader stepped down, node: n1, after: 10s}
+  - {seen: handover begun, node: n1, after: 10s}
   - {seen: candidate nominated, after: 10s}
   - {seen: copy complete, node: n4, at: 20s}
   - {seen: replaced here, node: n1, at: 20s}

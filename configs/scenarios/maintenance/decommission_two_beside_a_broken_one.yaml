@@ -17,7 +17,7 @@ faults:
   - {decommission: node, node: n1, source: n1, at: 15s}
   - {decommission: node, node: n1, source: n3, at: 15s}
 expect:
-  - {never: leader stepped down, at: 80s}
+  - {never: handover begun, at: 80s}
   - {slowest: 700ms, at: 80s}
   - {seen: replaced here, node: n1, after: 80s}
   - {seen: replaced here, node: n3, after: 80s}

@@ -16,7 +16,7 @@ faults:
   - {crash: machine, node: n2, at: 15s, back: 65s}
   - {decommission: node, node: n1, source: n1, at: 20s}
 expect:
-  - {never: leader stepped down, at: 80s}
+  - {never: handover begun, at: 80s}
   - {never: repair begun, at: 80s}
   - {never: candidate nominated, at: 80s}
   - {seen: replaced here, node: n1, after: 80s, times: 2}

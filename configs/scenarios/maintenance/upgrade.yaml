@@ -15,7 +15,7 @@ faults:
   - {install: old, node: n2, at: 16s}
   - {finalize: upgrade, node: n1, at: 19s}
   - {install: new, node: n2, at: 20s}
-  - {stop: node, node: n3, at: 23s, back: 6s}
+  - {stop: node, node: n3, at: 22s, back: 7s}
   - {finalize: upgrade, node: n1, at: 28s}
   - {finalize: upgrade, node: n1, at: 35s}
   - {install: old, node: n2, at: 38s}

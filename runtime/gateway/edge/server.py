@@ -11,9 +11,10 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
+from runtime.gateway.edge.accepted import Accepted
 from runtime.gateway.edge.listener import Listener
 
 _POLL_S: Final = 0.02
@@ -21,7 +22,8 @@ _POLL_S: Final = 0.02
 
 
 class Server:
-    """Accepts connections from its creation until :meth:`leave`."""
+    """Accepts connections from its creation until :meth:`leave`. The first of the ``listeners`` is
+    the one for clients."""
 
     def __init__(self, listeners: Sequence[Listener]) -> None:
         self._listeners = listeners
@@ -29,6 +31,22 @@ class Server:
         self._idle_until = self._until = math.inf
         for listener in listeners:
             listener.start()
+
+    def drain(self, drained: Callable[[], None]) -> None:
+        """End each client's connection after the work that it has begun, and then call ``drained``.
+        New connections are still served, but not waited for."""
+        listener = self._listeners[0]
+
+        def poll(connections: set[Accepted]) -> None:
+            busy = {each for each in connections & listener.connections if not each.idle}
+            if busy:
+                asyncio.get_running_loop().call_later(_POLL_S, poll, busy)
+            else:
+                drained()
+
+        for connection in list(listener.connections):
+            connection.leave()
+        poll(listener.connections)
 
     def leave(self, drain_s: float, idle_s: float) -> None:
         """Stop in three steps: accept nothing more from now on, close idle connections after

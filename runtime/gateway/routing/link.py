@@ -31,7 +31,7 @@ from runtime.requests.calls import CLIENT_LEFT, Call, Sink, Ticket
 from runtime.requests.problems import ApiError
 from runtime.requests.shares import Tenant
 from runtime.sql import work as messages
-from runtime.sql.messages import encode
+from runtime.sql.messages import Request, Step, encode
 from runtime.sql.work import Export, Problem, Work
 
 PIECE: Final = 64 << 10
@@ -278,10 +278,11 @@ class Link(_Frames):
                 self._send(Kind.CANCEL, number)
 
     def abandon(self, incarnation: str) -> None:
-        """Fail the calls that were submitted with this incarnation, with :class:`Abandoned`."""
-        for number, pending in [*self._pending.items()]:
-            if pending.incarnation == incarnation:
-                self._finish(number, Abandoned("another leader was elected meanwhile"))
+        """Fail the calls that were submitted with this incarnation, with :class:`Abandoned`. Their
+        results are still expected, because one may have begun a session."""
+        for pending in self._pending.values():
+            if pending.incarnation == incarnation and not pending.answer.done():
+                pending.answer.set_exception(Abandoned("another leader was elected meanwhile"))
 
     def retire(self) -> None:
         """Take no further calls, and close the link after the last result."""
@@ -332,10 +333,24 @@ class Link(_Frames):
                 del self._pending[number]
             if not pending.answer.done():
                 self._deliver(pending, kind, message)
+            elif kind == Kind.RESULT:
+                self._close_unclaimed(pending, message)
         elif kind == Kind.LEAVING:
             self.retire()
         elif kind == Kind.HELLO:
             self._greeted.set()
+
+    def _close_unclaimed(self, pending: _Pending, result: bytes) -> None:
+        """Close the session that an abandoned call has begun. No client has its token, so it would
+        keep the write lock until its timeout, while the repeated call waits for that lock."""
+        work = pending.work
+        if not isinstance(work, Request) or work.step is None or work.resumes:
+            return
+        if session := messages.RESULTS[Request].decode(result).session:
+            step = Step(session, work.step.number + 1, close=True)
+            call = msgspec.structs.replace(pending.call, ticket=Ticket())
+            closing = Request([], database=work.database, step=step)
+            self._submit(next(self._numbers), call, closing, "").cancel()
 
     def _deliver(self, pending: _Pending, kind: int, message: bytes) -> None:
         try:

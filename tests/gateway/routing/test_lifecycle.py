@@ -3,6 +3,7 @@ is stopped. They use real workers and a real rqlited."""
 
 from __future__ import annotations
 
+import math
 import os
 import signal
 import subprocess
@@ -18,7 +19,7 @@ import pytest
 import trio
 
 from protocol.workers import DatabaseRequest, ExtendWake, GateAck, WorkerJoined, WorkerLeft
-from runtime.channel.frames import Answer, MigrationSets
+from runtime.channel.frames import Answer, Lease, MigrationSets
 from runtime.channel.worker_config import WorkerConfig
 from runtime.requests.problems import ApiError
 from runtime.sql.sets import MigrationSet
@@ -40,8 +41,10 @@ from tests.gateway.gateway_world import (
     rqliteds,
 )
 from tests.gateway.proxy import behind_proxy
+from tests.launcher import WAIT_TIMEOUT
 from tests.migrations.sandbox import numbered
 from tests.ports import free_port
+from tests.sql.hrana import Socket
 
 pytestmark = pytest.mark.real
 
@@ -276,6 +279,28 @@ async def test_stopping_gateway_answers_requests_in_flight_and_leaves_no_worker(
         assert len(world.engine.of(WorkerLeft)) == 2
         with pytest.raises(httpx.ConnectError):
             await client.get("/healthz")
+
+
+async def test_R68_stopping_gateway_is_not_ready_and_waits_for_the_transaction_of_a_WebSocket(
+    rqlited: Rqlited,
+) -> None:
+    in_thread = trio.to_thread.run_sync
+    async with gateway({("one", "users"): rqlited.url}) as world, world.client() as client:
+        with await in_thread(Socket, world.address, "users", world.keys["one"]) as opened:
+            await in_thread(opened.run, "BEGIN IMMEDIATE")
+            world.host.send(None, Lease(stopping=True))
+            await world.host.flush()
+            assert kind_of(await client.get("/readyz")) == "stopping"
+
+            with trio.move_on_after(0.5) as waiting:
+                await world.host.drain(math.inf)
+            assert waiting.cancelled_caught
+            assert (await client.get("/healthz")).is_success
+            await in_thread(opened.run, "CREATE TABLE t (v)")
+            await in_thread(opened.run, "COMMIT")
+            assert (await in_thread(opened.receive))["code"] == 1001
+        with trio.fail_after(WAIT_TIMEOUT):
+            await world.host.drain(math.inf)
 
 
 async def test_R61_taken_port_gives_a_one_line_error_that_names_it(

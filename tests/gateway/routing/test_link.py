@@ -19,7 +19,7 @@ from runtime.gateway.routing.forwarding import Forwarding
 from runtime.gateway.routing.link import PIECE, Abandoned, Answer, IncomingLink, Link
 from runtime.requests.calls import Call, Caller
 from runtime.requests.problems import ApiError, Retry
-from runtime.sql.messages import Outcome, Request, Result, Statement
+from runtime.sql.messages import Outcome, Request, Result, Statement, Step
 from runtime.sql.work import Export, Work
 
 
@@ -167,6 +167,31 @@ def test_late_or_abandoned_call_does_not_break_the_link_for_others() -> None:
         assert isinstance(abandoned.exception(), Abandoned)
         await link.submit(call(), request("next"))
         assert kept.cancel()
+        await closed(link, incoming)
+
+    play(story())
+
+
+def test_session_that_an_abandoned_call_has_begun_is_closed() -> None:
+    """A BEGIN can reach the new leader just before its gateway learns of the election."""
+
+    async def story() -> None:
+        later_steps = asyncio.Queue[Step]()
+
+        async def begin_session(_call: Call, work: Work) -> Outcome:
+            assert isinstance(work, Request)
+            assert work.step is not None
+            if work.resumes:
+                later_steps.put_nowait(work.step)
+                return Outcome()
+            link.abandon("incarnation")
+            return Outcome(session="token")
+
+        link, incoming = await connected(begin_session)
+        begin = replace(request("BEGIN IMMEDIATE"), step=Step(number=1))
+        with pytest.raises(Abandoned):
+            await link.submit(call(), begin, "incarnation")
+        assert await later_steps.get() == Step("token", 2, close=True)
         await closed(link, incoming)
 
     play(story())

@@ -60,15 +60,15 @@ def test_R68_status_reports_that_the_replicas_of_a_decommissioning_node_are_movi
 
 
 @pytest.mark.slow
-def test_R68_decommissioning_leader_steps_down_before_it_leaves() -> None:
-    world = created()
+def test_R68_decommissioning_leader_restarts_if_the_protocol_version_has_no_handover() -> None:
+    world = created(protocols=(3, 3))
     decommission(world, "p1", "p1")
-    until(world, "leader stepped down")
+    until(world, "replica restarted")
     assert world.events("copy complete")
     until(world, "replaced here")
     assert sorted(record(world).peers) == ["p2", "p3", "p4"]
     world.run(60 * SECOND)
-    assert len(world.events("leader stepped down")) == 1
+    assert len(world.events("replica restarted")) == 1
     agreed(world)
 
 
@@ -91,7 +91,6 @@ def test_R68_decommission_without_a_spare_machine_moves_and_wakes_no_database() 
     decommission(world, "p1", "p3")
     world.run(60 * SECOND)
     assert not world.events("repair begun")
-    assert not world.events("leader stepped down")
     assert record(world).peers == ("p1", "p2", "p3")
     request = world.query("p3")
     world.run(3 * SECOND)

@@ -155,12 +155,6 @@ def test_P6_member_removal_needs_a_majority_of_the_remaining_members() -> None:
     assert trial.take(stores("p2")).emitted >= {"member left", "RecordUpdate"}
 
 
-def test_R68_leader_closes_its_gate_when_it_steps_down() -> None:
-    trial = at(stories.leader_drained, "p1", "Terminate", ms.PromiseResponse).when()
-    assert not trial.first(fx.Gate).open
-    assert trial.emitted & {"Terminate", "RemoveVoters"} == {"Terminate"}
-
-
 def test_P52_leader_abandons_a_join_at_its_deadline_or_when_its_rqlited_exits() -> None:
     trial = join_requested_by("p3", database(state="idle"))
     assert trial.due("change") == limits.REBUILD_WINDOW

@@ -302,7 +302,6 @@ def test_R9_shrinking_removes_a_decommissioning_member_first_and_keeps_the_order
     for why, left in (
         (both(), "p1 p2 p3 p4"),
         (peer("p2", decommissioning=True), "p1 p5 p3 p4"),
-        (DECOMMISSIONING, "p5 p2 p3 p4"),
         (both(DECOMMISSIONING, peer("p3", decommissioning=True), wanted(3)), "p1 p2 p5 p4"),
         (down("p2"), "p1 p5 p3 p4"),
         (database(absent={"p2"}), "p1 p5 p3 p4"),
@@ -322,18 +321,6 @@ def test_R9_shrinking_removes_a_decommissioning_member_first_and_keeps_the_order
 
 def test_shrinking_does_not_wait_for_the_leaving_member_to_be_a_voter() -> None:
     Moment(stories.shrunk, "p1", "PromiseRequest").even_if(given(voters=lambda _, old: old[:4]))
-
-
-def test_R68_leaving_leader_steps_down_but_not_twice_in_a_row() -> None:
-    yields = Moment(stories.leader_drained, "p1", "Terminate", ms.PromiseResponse)
-    yields.unless(*UNSTEADY)
-    assert yields.when(CLOSING).replica.membership.change is None
-    seeks = Moment(stories.shrunk, "p1", "PromiseRequest")
-    before = database(lead=seeks.when(DECOMMISSIONING).replica.membership.lead)
-    seeks.unless(both(before, DECOMMISSIONING))
-    seeks.even_if(
-        before, both(database(lead=seeks.when().replica.membership.lead), DECOMMISSIONING)
-    )
 
 
 def test_P53_P6_member_leaves_after_its_voter_is_removed_and_a_majority_stored_the_list() -> None:

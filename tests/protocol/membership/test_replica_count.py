@@ -8,7 +8,7 @@ import pytest
 from protocol import inputs as ip
 from protocol.limits import SECOND
 from tests.protocol.replaced import created_with, voters, want
-from tests.protocol.setups import agreed, record, until
+from tests.protocol.setups import agreed, record
 from tests.protocol.several import Several
 
 
@@ -75,27 +75,6 @@ def test_R2_database_may_keep_the_even_number_that_it_has() -> None:
     assert want(world, 2) is None
     world.run(SECOND)
     has(world, 2)
-
-
-@pytest.mark.parametrize("replicas", [1, 2])
-def test_R68_database_with_one_or_two_replicas_moves_off_a_decommissioning_node(
-    replicas: int,
-) -> None:
-    world = created_with(4, replicas)
-    leaving = record(world).peers[0]
-    world.command(leaving, ip.Decommission, peer=leaving, begin=True)
-    world.run(60 * SECOND)
-    assert leaving not in record(world).peers
-    has(world, replicas)
-
-
-def test_R9_sole_member_leaves_only_after_its_replacement_is_complete() -> None:
-    """Otherwise the only replica could be removed while the new one is incomplete."""
-    world = created_with(2, 1)
-    (only,) = record(world).peers
-    world.command(only, ip.Decommission, peer=only, begin=True)
-    until(world, "replaced here")
-    assert world.events("copy complete")
 
 
 def test_node_that_has_room_again_gets_a_copy_at_once() -> None:

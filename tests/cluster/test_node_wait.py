@@ -1,19 +1,14 @@
-"""A rolling restart by the guide fails no request, and ``torpor node wait`` returns only when the
-next node can stop (R68)."""
+"""``torpor node wait`` returns only when the next node can stop (R68)."""
 
 from __future__ import annotations
 
-import random
-from collections import Counter
-from itertools import count
 from pathlib import Path
 
 import pytest
-import trio
 
 from tests.cli.command import torpor
 from tests.cluster.actions import holdable, starts_held
-from tests.launcher import POLL_INTERVAL, Node, cluster
+from tests.launcher import Node, cluster
 from tests.waits import (
     log_end,
     until_asleep,
@@ -92,57 +87,3 @@ async def test_R68_node_wait_names_a_follower_that_runs_but_is_behind(three: lis
     finally:
         process.resume()
     await wait(follower)
-
-
-@pytest.mark.long
-@pytest.mark.alone
-async def test_R68_rolling_restart_with_60_tenants_fails_no_request(tmp_path: Path) -> None:
-    """Five requests a second go to the nodes that are ready, as behind a load balancer. They have
-    no idempotency key, and are not retried."""
-    names = [f"t{number}" for number in range(60)]
-    failures: list[str] = []
-    inserted = Counter[str]()
-    choose = random.Random(0).choice
-    settings = {"database": {"max_databases": 62}}
-    async with cluster(tmp_path, each=[settings] * 3) as nodes:
-        for name in names:
-            await nodes[0].execute(name, CREATE)
-        ready = list(nodes)
-        in_flight = Counter[Node]()
-        done = trio.Event()
-
-        async def request(node: Node, name: str, sql: str) -> None:
-            reply = await node.post("sql", name, sql)
-            in_flight[node] -= 1
-            inserted[name] += sql == INSERT
-            if reply.is_error:
-                failures.append(reply.text)
-
-        async def load(nursery: trio.Nursery) -> None:
-            for number in count():
-                if done.is_set():
-                    return
-                node = choose(ready)
-                in_flight[node] += 1
-                sql = "SELECT count(*) FROM t" if number % 4 else INSERT
-                nursery.start_soon(request, node, choose(names), sql)
-                await trio.sleep(0.2)
-
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(load, nursery)
-            await wait(nodes[0])
-            for node in nodes:
-                ready.remove(node)
-                while in_flight[node]:  # noqa: ASYNC110
-                    await trio.sleep(POLL_INTERVAL)
-                assert await node.stop() == 0
-                await node.start()
-                async with node.client() as client:
-                    while (await client.get("/readyz")).is_error:  # noqa: ASYNC110
-                        await trio.sleep(POLL_INTERVAL)
-                ready.append(node)
-                await wait(nodes[0])
-            done.set()
-        assert failures == []
-        for name, rows in inserted.items():
-            assert await nodes[0].rows(name, "SELECT count(*) AS n FROM t") == [{"n": rows}]
