@@ -25,6 +25,9 @@ APPLICATION: Final = b"x-torpor-application"
 SCHEMA: Final = b"x-torpor-schema"
 """The number of the migration that the client's database must have, or ``any``."""
 _SCHEMA: Final = re.compile(rb"[0-9]{1,9}")
+CREATE: Final = b"x-torpor-create"
+"""With the value ``never``, the request's statements do not create their database. This is a header
+because 0.5.0 ignores an unknown header, but rejects an unknown member of a body."""
 IDEMPOTENCY_KEY: Final = b"idempotency-key"
 JSON: Final = "application/json"
 NO_APP: Final = "(operator)"
@@ -195,6 +198,8 @@ class Call(msgspec.Struct, frozen=True):
     creates: bool = False
     """Whether its database is created if there is none (R23). For a client's statements, only
     :mod:`runtime.gateway.api.missing` sets this."""
+    never_creates: bool = False
+    """The client has forbidden its statements to create their database (:data:`CREATE`)."""
     once: bool = False
     """Whether the call takes effect only once however often it is sent, even without an idempotency
     key from its client."""
@@ -267,16 +272,21 @@ class Call(msgspec.Struct, frozen=True):
         return f"the request did not end within {self.timeout_s:g} s"
 
     def with_headers(self, headers: ByName) -> Call:
-        """Return this call with the schema that its ``X-Torpor-Schema`` header requires. Raises
-        :class:`ApiError` if the header is malformed."""
+        """Return this call with what its headers ``X-Torpor-Create`` and ``X-Torpor-Schema``
+        require. Raises :class:`ApiError` if one is malformed."""
+        call = self
+        if (create := headers.get(CREATE)) is not None:
+            if create != b"never":
+                raise ApiError("bad-request", "X-Torpor-Create must be never, or be left out")
+            call = msgspec.structs.replace(call, never_creates=True)
         if (schema := headers.get(SCHEMA)) is None:
-            return self
+            return call
         if schema == b"any":
-            return msgspec.structs.replace(self, migrates=False)
+            return msgspec.structs.replace(call, migrates=False)
         if not _SCHEMA.fullmatch(schema):
             detail = "X-Torpor-Schema must be the number of a migration, such as 7, or any"
             raise ApiError("bad-request", detail)
-        return msgspec.structs.replace(self, schema=int(schema))
+        return msgspec.structs.replace(call, schema=int(schema))
 
 
 def checked(call: Call, name: str) -> str:

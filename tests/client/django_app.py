@@ -5,27 +5,49 @@ from __future__ import annotations
 
 import datetime as dt
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from threading import Thread
 from typing import Any
+
+
+def replaceable() -> list[object]:
+    """Return one of each kind of thing that ``torpor.django.binding`` replaces."""
+    from django.contrib.sessions.backends.base import SessionBase
+    from django.core.cache.backends.base import BaseCache
+    from django.db import models, router
+    from django.utils import crypto
+
+    owners = (Thread, ThreadPoolExecutor, models.Model, models.QuerySet, SessionBase, BaseCache)
+    return [*(dict(vars(owner)) for owner in (*owners, crypto)), list(router.routers)]
 
 
 def main(address: str) -> None:
     import django
     from django.conf import settings
+    from django.core.exceptions import ImproperlyConfigured
     from django.views.debug import SafeExceptionReporterFilter
 
     key, _, place = address.removeprefix("torpor://:").partition("@")
     database = {"ENGINE": "torpor.django", "NAME": f"torpor://{place}", "PASSWORD": key}
     settings.configure(
         DATABASES={"default": database},
-        INSTALLED_APPS=["django.contrib.contenttypes", "django.contrib.auth"],
+        INSTALLED_APPS=["torpor.django", "django.contrib.contenttypes", "django.contrib.auth"],
         DEFAULT_AUTO_FIELD="django.db.models.BigAutoField",
         USE_TZ=True,
         TIME_ZONE="UTC",
         SECRET_KEY="a test's",
     )
     assert key not in repr(SafeExceptionReporterFilter().get_safe_settings())
+    before = replaceable()
     django.setup()
+    assert replaceable() == before, "a project without tenants needs no replacement"
+
+    from torpor.django import tenant
+
+    settings.TORPOR_TENANTS = "t-*"  # It is too late to keep tenants apart.
+    with suppress(ImproperlyConfigured), tenant("t-a"):
+        raise AssertionError("a tenant was entered without the replacements")
 
     from django.contrib.auth.models import Group, User
     from django.core.management import call_command

@@ -3,19 +3,24 @@
 import asyncio
 import unittest
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
 from io import StringIO
 from itertools import islice
+from unittest.mock import patch
 
 import pytest
 from asgiref.sync import sync_to_async
 from django.contrib.contenttypes.models import ContentType
 from django.core.management import CommandError, call_command
-from django.db import IntegrityError, OperationalError, transaction
+from django.db import IntegrityError, OperationalError, connection, transaction
 from django.db.models.signals import pre_migrate
 from django.http import StreamingHttpResponse
 from django.test import AsyncRequestFactory, RequestFactory, SimpleTestCase
+from django.test.utils import CaptureQueriesContext
 from notes.models import Note
 
+from torpor import Admin
+from torpor.calls import Call
 from torpor.django import current_tenant, drop_tenant, list_tenants, tenant
 from torpor.django.middleware import TenantMiddleware
 
@@ -111,7 +116,11 @@ def check():
             ids.append(ContentType.objects.get_for_model(Note).id == 1000)
     assert ids == [False, True, False, True]
 
-    with pytest.raises(OperationalError), tenant("t-typo"), transaction.atomic():
+    with (
+        pytest.raises(OperationalError, match="t-typo was dropped, or was never created"),
+        tenant("t-typo"),
+        transaction.atomic(),
+    ):
         Note.objects.create(text="lost")
     assert list_tenants() == NAMES
 
@@ -135,3 +144,79 @@ def check():
     with pytest.raises(CommandError, match="1 of 1 tenants"):
         call_command("migrate_tenants", "notes", "zero", stderr=(output := StringIO()))
     assert "another process has run notes." in output.getvalue()
+
+
+def execute(sql):
+    with connection.cursor() as cursor:
+        cursor.execute(sql)
+
+
+def assert_fails(message, *actions):
+    """Check the error of each action, both outside and inside a transaction."""
+    for action in actions:
+        for block in (nullcontext, transaction.atomic):
+            with pytest.raises(OperationalError, match=message), block():
+                action()
+
+
+def add_note():
+    Note.objects.create(text="late")
+
+
+def read_notes():
+    return list(Note.objects.all())
+
+
+def check_dropped_and_restored():
+    """Both tenants have the newest migration, and a bookmark "old" from before it."""
+    client, address = connection.torpor, connection.address
+    dropped = f"t-a was dropped, .*`torpor undrop {address.app}/t-a`"
+    with tenant("t-a"):
+        assert read_notes() == []
+        client.database("t-a").restore(at="old")
+        with pytest.raises(OperationalError, match="dropped"), transaction.atomic():  # noqa: PT012
+            execute("DELETE FROM notes_note")
+            drop_tenant("t-a")
+            execute("CREATE TABLE t (a)")
+        assert_fails(dropped, read_notes, add_note, lambda: execute("CREATE TABLE t (a)"))
+        with pytest.raises(OperationalError, match=dropped):
+            call_command("migrate", verbosity=0)
+        # A gateway of 0.5.0 ignores the header that forbids creation.
+        with patch.object(Call, "headers", {"content-type": "application/json"}):
+            assert_fails(dropped, read_notes, add_note)
+            with pytest.raises(OperationalError, match=dropped):
+                call_command("migrate", verbosity=0)
+    assert list_tenants() == ["t-b"]
+
+    with Admin(address.peers, address.key) as admin:
+        admin.undrop("t-a")
+    client.database("t-b").fork("t-c", at="old")
+    client.database("t-b").fork("copy", at="old")
+    client.database("t-b").restore(at="old")
+    for name in ("t-a", "t-b", "t-c"):
+        with tenant(name):
+            behind = rf"is_done, and the tenant {name} is behind: .* notes\.0002\w+\. Run `manage"
+            assert_fails(behind, read_notes, add_note)
+    # `migrate_tenants` would not help another database, another error, or a wrong migration.
+    with tenant("copy"):
+        assert_fails("is_done$", read_notes)
+    with tenant("t-b"):
+        assert_fails("syntax error$", lambda: execute("SELEC 1"))
+        with pytest.raises(OperationalError, match=r"typo$"), connection.schema_editor() as editor:
+            editor.execute("SELECT typo")
+        assert_fails("is behind", read_notes)
+
+    call_command("migrate_tenants", verbosity=0)
+    for name in ("t-a", "t-b", "t-c"):
+        with tenant(name):
+            with CaptureQueriesContext(connection) as queries:
+                add_note()
+            assert len(queries) == 1
+            assert_fails("^no such column: typo$", lambda: execute("SELECT typo"))
+
+    # A check that fails in the same way as the statement leaves the error as it is.
+    with tenant("t-c"):
+        execute("ALTER TABLE django_migrations DROP COLUMN applied")
+        with CaptureQueriesContext(connection) as queries:
+            assert_fails("^no such column: typo$", lambda: execute("SELECT typo"))
+        assert len(queries) < 20

@@ -112,12 +112,15 @@ def test_objects_signatures_and_caches_stay_in_their_tenant(here: Project) -> No
     here.run("cd saas && python -m pytest -q django_binding.py", DJANGO_SETTINGS_MODULE="settings")
 
 
-def test_killed_migration_is_resumed_and_one_failing_tenant_stops_no_other(
+def test_tenants_are_migrated_after_a_kill_a_failure_an_undrop_and_a_restore(
     here: Project, client: Client
 ) -> None:
-    """Django's own ``migrate`` would have committed the column without its record."""
+    """Django's own ``migrate`` would have committed the column without its record. One failing
+    tenant stops no other, and a dropped one is not created again."""
     here.follow(SETS_UP)
     here.run(SIGNS_UP)
+    for name in ("t-a", "t-b"):
+        client.database(name).bookmark("old")
     here.run(MIGRATES.text.rpartition("python manage.py migrate_tenants")[0])
     client.database("t-a").execute("CREATE TABLE new__notes_note (in_the_way)")
     with here.start(DIES_AT_THE_RECORD) as killed:
@@ -132,6 +135,9 @@ def test_killed_migration_is_resumed_and_one_failing_tenant_stops_no_other(
     here.follow(SETS_UP)
     assert "is_done" in client.database("t-a").schema()["notes_note"].columns
     assert client.database("t-b").query("SELECT is_done FROM notes_note").rows == ((1,),)
+
+    check = "import django_checks; django_checks.check_dropped_and_restored()"
+    here.run(f"cd saas && python manage.py shell -c '{check}'")
 
 
 def test_pytest_fixtures_start_a_node_or_use_the_given_cluster(

@@ -97,6 +97,8 @@ class Call(Generic[T]):
     timeout: float | None = None
     """The timeout in seconds that an exchange sets for this call. None means the client's
     timeout."""
+    never_creates: bool = False
+    """Whether the gateway is forbidden to create the database for the call's statements."""
 
     @property
     def headers(self) -> dict[str, str]:
@@ -106,6 +108,8 @@ class Call(Generic[T]):
             given["content-length"] = str(self.upload.size)
         if self.idempotency_key is not None:
             given["idempotency-key"] = self.idempotency_key
+        if self.never_creates:
+            given["x-torpor-create"] = "never"
         return given
 
     @property
@@ -198,13 +202,14 @@ def session_step(
     close: bool = False,
     implicit: bool = False,
     missing_is_empty: bool = False,
+    never_creates: bool = False,
 ) -> Call[SessionStep]:
     """Return the call for one step of a session. Set ``commits`` if the step may commit a write.
     Such a step can be repeated only within a ``session``, which recognizes it by its ``number``.
     ``fetch`` is the maximum number of rows of the last statement, or of the next page if there are
     no statements. ``implicit`` means that the program did not begin the open transaction itself, so
     ``PRAGMA foreign_keys`` takes effect inside it. With ``missing_is_empty``, a database that
-    does not exist reads as an empty one."""
+    does not exist reads as an empty one. With ``never_creates``, no write creates it."""
     members: dict[str, Any] = {
         "database": database,
         "queries": _queries(statements),
@@ -216,7 +221,13 @@ def session_step(
     members |= {name: value for name, value in (optional | flags).items() if value}
     body = orjson.dumps(members)
     return Call(
-        "POST", f"{_BASE}session", _session_step, body, writes=commits, once=session is not None
+        "POST",
+        f"{_BASE}session",
+        _session_step,
+        body,
+        writes=commits,
+        once=session is not None,
+        never_creates=never_creates,
     )
 
 

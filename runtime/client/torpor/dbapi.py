@@ -130,6 +130,7 @@ def connect(
     consistency: Consistency | None = None,
     foreign_keys: bool | None = None,
     must_exist: bool = False,
+    create: bool = True,
     check_same_thread: bool = True,  # noqa: ARG001
     client_factory: Callable[..., Client] = SharedClient,
 ) -> Connection:
@@ -153,6 +154,8 @@ def connect(
         foreign_keys: Overrides the database's setting for this connection.
         must_exist: A read fails if the database does not exist. By default such a database reads as
             an empty one. Only a write that succeeds creates it.
+        create: With ``False``, both reads and writes fail if the database does not exist, so the
+            connection never creates it. A gateway of 0.5.0 treats this as ``must_exist``.
         check_same_thread: Ignored. It is accepted for code written for sqlite3.
         client_factory: Builds the underlying client. By default, all connections of a process to
             the same gateways share their sockets.
@@ -176,7 +179,7 @@ def connect(
         if ca and not all(peer.startswith("https://") for peer in peers):
             raise ValueError("ca needs TLS: use https addresses, or tls=true")
         client = client_factory(app, peers, key, timeout=timeout, **trusting(ca))
-        session = Session(database, consistency=consistency, must_exist=must_exist)
+        session = Session(database, consistency=consistency, must_exist=must_exist, create=create)
         if foreign_keys is not None:
             drive(client, session.set_foreign_keys(foreign_keys))
         return Connection(client, session, autocommit=autocommit, isolation_level=isolation_level)

@@ -130,12 +130,21 @@ class Session:
     """One connection to one database. Its methods raise :class:`TorporError`.
 
     A database that does not exist reads as an empty one, unless ``must_exist`` is true. In both
-    cases the first write that succeeds creates it."""
+    cases the first write that succeeds creates it. If ``create`` is false, both reads and writes
+    fail instead."""
 
-    def __init__(self, database: str, *, consistency: Consistency | None, must_exist: bool) -> None:
+    def __init__(
+        self,
+        database: str,
+        *,
+        consistency: Consistency | None,
+        must_exist: bool,
+        create: bool = True,
+    ) -> None:
         self._database = database
         self._consistency: Consistency | None = consistency
-        self._must_exist = must_exist
+        self._must_exist = must_exist or not create
+        self._create = create
         self._setup: list[str] = []
         """Pragmas that travel with the next step."""
         self.state: dict[str, Any] = {}
@@ -438,6 +447,7 @@ class Session:
             close=close,
             implicit=implicit or (bool(self._setup) and is_open),
             missing_is_empty=not self._must_exist,
+            never_creates=not self._create,
         )
 
     def _send_within(

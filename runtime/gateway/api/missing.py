@@ -8,7 +8,7 @@ one back.
 So the whole request is first *rehearsed*: it is a dry run on an empty file, which has the tables of
 the database's migration set if there is one. The database is created only if a write has succeeded
 there (:func:`_has_written`), and then the request runs on it. No statement of a client creates a
-database in any other way.
+database in any other way, so this is also where a client's ``X-Torpor-Create: never`` is enforced.
 
 A transaction that has not written yet is *pending*. No node holds it. Its session token has its
 steps and a digest of their results. At its first write, the steps are repeated in a real session.
@@ -138,6 +138,9 @@ async def _without_database(
     executor: Executor, call: Call, request: Request, earlier: list[_Rehearsed]
 ) -> Outcome:
     """Rehearse a request. Return that outcome, or create the database and run the request there."""
+    if call.never_creates:
+        detail = f"the database {request.database!r} does not exist: `torpor create` creates it"
+        raise ApiError("no-such-database", detail)
     verbs = [statement.verb for statement in request.statements]
     has_tables = executor.schema_gate.target(call, request.database) > 0
     if has_tables and lexer.PAGES in verbs:

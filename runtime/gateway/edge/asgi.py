@@ -74,6 +74,7 @@ _TAKES: Final = (
     "Authorization",
     "X-API-Key",
     "X-Torpor-Application",
+    "X-Torpor-Create",
     "X-Torpor-Schema",
     "Content-Type",
     "Idempotency-Key",

@@ -473,7 +473,7 @@ class Router:
                 raise unauthorized(DROPPED) from None
             if wanted:
                 storage.check_new(call)
-            by_write = self._config.writes_create
+            by_write = self._config.writes_create and not call.never_creates
             how = "its first write, or `torpor create`," if by_write else "`torpor create`"
             raise ApiError(problem.type, f"{problem.detail}: {how} creates it") from None
         return self._if_reached(call, way) if isinstance(way, Permit) else way

@@ -122,6 +122,43 @@ def test_request_that_commits_no_change_creates_nothing_on_any_interface(
     assert client.database("new").query(READS[1]).rows == (), "the first statement has committed"
 
 
+def test_connection_that_may_not_create_fails_on_a_dropped_database_until_the_undrop(
+    three: list[Node], client: Client
+) -> None:
+    node = three[0]
+    client.database("gone").execute(CREATES[0])
+    with closing(dbapi.connect(dsn(node, "gone"), autocommit=True, create=False)) as connection:
+        connection.execute(CREATES[1])
+        client.database("gone").drop()
+        for sql in (READS[0], CREATES[0], "BEGIN IMMEDIATE"):
+            with pytest.raises(dbapi.OperationalError, match="no-such-database") as raised:
+                connection.execute(sql)
+            assert "first write" not in str(raised.value)
+        connection.execute("BEGIN")
+        with pytest.raises(dbapi.OperationalError, match="no-such-database"):
+            connection.execute(CREATES[0])
+        connection.rollback()
+        blocking(node_rpc, node, "undrop", app=node.app, name="gone")
+        assert connection.execute(READS[1]).fetchall() == [(1,)]
+
+
+def test_header_forbids_creation_on_any_interface(http: httpx.Client, client: Client) -> None:
+    step = {"database": "new", "missing_is_empty": True}
+    token = http.post("/v1/database/session", json=step | {"queries": ["BEGIN"]}).json()["session"]
+    for path, body in (
+        ("/v1/database/exec", {"database": "new", "sql": CREATES[0]}),
+        ("/v1/database/transaction", {"database": "new", "queries": CREATES}),
+        # A gateway of 0.5.0 begins a pending transaction in spite of the header.
+        ("/v1/database/session", step | {"session": token, "n": 1, "queries": CREATES}),
+        ("/db/new/v3/pipeline", {"requests": [{"type": "sequence", "sql": CREATES[0]}]}),
+    ):
+        response = http.post(path, json=body, headers={"X-Torpor-Create": "never"})
+        assert "does not exist" in response.text, path
+        response = http.post(path, json=body, headers={"X-Torpor-Create": "no"})
+        assert response.status_code == 400, path
+    assert client.list() == ()
+
+
 def test_temporary_table_does_not_create_a_database(three: list[Node], client: Client) -> None:
     with (
         connect(three[0], "new") as connection,

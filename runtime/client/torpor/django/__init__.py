@@ -6,7 +6,8 @@ commands ``migrate_tenants`` and ``in_tenant``.
 
 Start with ``base``, which is the backend. ``scope`` knows the tenant of the running code, and
 ``tenants`` creates, lists and drops tenants. ``middleware`` chooses the tenant of a request.
-``binding`` keeps objects, signatures and cached values in their tenant.
+``binding`` keeps objects, signatures and cached values in their tenant. ``diagnosis`` explains the
+errors of a tenant that was dropped or lacks a migration.
 """
 
 from torpor.django.scope import current_tenant, tenant

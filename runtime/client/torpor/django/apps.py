@@ -1,9 +1,11 @@
-"""Keeps tenants apart and registers the commands, if this package is in ``INSTALLED_APPS``."""
+"""Registers the commands, and keeps tenants apart if the project has ``TORPOR_TENANTS``."""
 
 # Django carries no annotations.
 # pyright: basic, reportGeneralTypeIssues=false, reportOptionalMemberAccess=false, reportArgumentType=false
 
 from __future__ import annotations
+
+from functools import cached_property
 
 from django.apps import AppConfig
 from django.conf import settings
@@ -16,8 +18,15 @@ class TorporConfig(AppConfig):
     name = "torpor.django"
     label = "torpor"
 
+    @cached_property
+    def has_tenants(self) -> bool:
+        """Whether the project has started with tenants. A setting that is added later does not
+        count, because ``binding`` would not be installed."""
+        return hasattr(settings, "TORPOR_TENANTS")
+
     def ready(self) -> None:
-        binding.install()
-        if hasattr(settings, "TORPOR_TENANTS"):
+        # A project without tenants keeps Django's and Python's own functions.
+        if self.has_tenants:
+            binding.install()
             register(checks.check_middleware)
             register(checks.check_files)

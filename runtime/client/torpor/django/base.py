@@ -11,8 +11,10 @@ if what the block has read is no longer true, and the block has to be run again.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Generator, Iterable, Mapping
+from contextlib import contextmanager
 from decimal import Decimal
+from functools import partial
 from itertools import tee
 from typing import Any, Final
 
@@ -23,10 +25,11 @@ from django.utils.dateparse import parse_date, parse_datetime, parse_time
 
 from torpor import dbapi
 from torpor.blocking import Client
-from torpor.django import scope
+from torpor.django import diagnosis, scope
 from torpor.django.client import DatabaseClient
 from torpor.django.creation import IS_TEST, DatabaseCreation
 from torpor.django.operations import DatabaseOperations
+from torpor.django.tenants import template_of
 from torpor.dsn import Where, parsed
 from torpor.shared import SharedClient, trusting
 
@@ -62,6 +65,32 @@ class _Cursor(dbapi.Cursor):
     def __next__(self) -> Any:
         row = super().__next__()
         return tuple(map(_parsed, self._converters, row)) if self._converters else row
+
+
+class _TenantCursor(_Cursor):
+    """A cursor whose errors say if its tenant does not exist, or lacks a migration."""
+
+    def __init__(self, wrapper: DatabaseWrapper, tenant: str, connection: Any) -> None:
+        super().__init__(connection)
+        self._wrapper = wrapper
+        self._tenant = tenant
+
+    def execute(self, operation: str, parameters: Any = None) -> _Cursor:
+        with self._explaining():
+            return super().execute(operation, parameters)
+
+    def executemany(self, operation: str, seq_of_parameters: Iterable[Any]) -> _Cursor:
+        with self._explaining():
+            return super().executemany(operation, seq_of_parameters)
+
+    @contextmanager
+    def _explaining(self) -> Generator[None]:
+        try:
+            yield
+        except dbapi.DatabaseError as error:
+            # Django builds its own exception from these arguments.
+            error.args = (diagnosis.message_of(error, self._wrapper, self._tenant),)
+            raise
 
 
 def _parsed(convert: Any, value: Any) -> Any:
@@ -104,10 +133,13 @@ class DatabaseWrapper(sqlite.DatabaseWrapper):
     ops_class = DatabaseOperations
     creation_class = DatabaseCreation
     client_class = DatabaseClient
+    SchemaEditorClass = diagnosis.SchemaEditor
 
     connection: Any
     connected_to: str | None = None
     """The name of the database that ``connection`` is for."""
+    checks_migrations = True
+    """Whether a missing table or column is a reason to look for migrations that a tenant lacks."""
     _tenant: str | None = None
     _torpor: Client | None = None
 
@@ -163,6 +195,10 @@ class DatabaseWrapper(sqlite.DatabaseWrapper):
     def get_new_connection(self, conn_params: dict[str, Any]) -> Any:
         self._tenant, self.connected_to = scope.current_tenant(self.alias), self.current_database()
         conn_params = conn_params | {"client_factory": lambda *_, **__: self.torpor}
+        # A late job or a migration must not create a dropped tenant again, which would take the
+        # name that `torpor undrop` needs. The template is created by its first migration.
+        if self._tenant not in (None, template_of(self)):
+            conn_params["create"] = False
         # The key is not among the parameters, because error reports show local variables.
         try:
             connection = dbapi.connect(key=self.settings_dict["PASSWORD"], **conn_params)
@@ -170,7 +206,7 @@ class DatabaseWrapper(sqlite.DatabaseWrapper):
             # Django expects a DatabaseError for any wrong password, also for a malformed one.
             raise dbapi.OperationalError(str(error)) from None
         for command in filter(str.strip, self.init_commands):
-            connection.execute(command)
+            self._cursor_of(connection).execute(command)
         return connection
 
     def ensure_connection(self) -> None:
@@ -193,7 +229,12 @@ class DatabaseWrapper(sqlite.DatabaseWrapper):
             client.disconnect()
 
     def create_cursor(self, name: str | None = None) -> Any:
-        return self.connection.cursor(_Cursor)
+        return self._cursor_of(self.connection)
+
+    def _cursor_of(self, connection: Any) -> Any:
+        if self._tenant is None:
+            return connection.cursor(_Cursor)
+        return connection.cursor(partial(_TenantCursor, self, self._tenant))
 
     def _set_autocommit(self, autocommit: bool) -> None:
         with self.wrap_database_errors:

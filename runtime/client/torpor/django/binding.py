@@ -7,7 +7,8 @@ their data apart. There are two rules:
   used. This holds for model instances, QuerySets and sessions.
 - A value that leaves the process has the tenant in its key. This holds for signatures and caches.
 
-Django has a public hook only for routing. :func:`install` lists all that is wrapped besides.
+Django has a public hook only for routing. :func:`install` lists all that is wrapped besides. It is
+called only in a project that has tenants.
 """
 
 # Django carries no annotations.

@@ -29,6 +29,7 @@ from torpor.calls import NAME, NAME_RULE
 Tenants = dict[str, str | None]
 """The tenant of each alias for which one was chosen. None is the database in ``NAME``."""
 
+NO_PATTERN: Final = 'set TORPOR_TENANTS to the pattern of the names of tenants, such as "t-*"'
 _UNKNOWN: Final = "?"
 """Stands for the tenant in a thread that was started inside one, and has not entered any."""
 
@@ -51,15 +52,20 @@ def tenant(name: str | None, *, using: str = DEFAULT_DB_ALIAS) -> Generator[None
 
     With None, the block is outside any tenant, and uses the database in ``NAME``. The objects and
     QuerySets of a tenant raise ``django.db.ProgrammingError`` if they are used in another. Each
-    tenant also has its own signatures and cache keys.
+    tenant also has its own signatures and cache keys. If the tenant does not exist, its queries
+    raise ``django.db.OperationalError``, and none of them creates it.
 
     Raises:
-        ImproperlyConfigured: ``"torpor.django"`` is not in ``INSTALLED_APPS``.
+        ImproperlyConfigured: ``"torpor.django"`` is not in ``INSTALLED_APPS``, or
+            ``TORPOR_TENANTS`` is not set.
         ValueError: The name is not that of a database.
         TransactionManagementError: A transaction of another tenant is open.
     """
     if not apps.is_installed("torpor.django"):
         raise ImproperlyConfigured('add "torpor.django" to INSTALLED_APPS to keep tenants apart')
+    config: Any = apps.get_app_config("torpor")
+    if not config.has_tenants:
+        raise ImproperlyConfigured(NO_PATTERN)
     if name is not None and not NAME.fullmatch(name):
         raise ValueError(f"the tenant {name[:64]!r} is not valid: {NAME_RULE}")
     connection = connections[using]

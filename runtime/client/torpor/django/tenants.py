@@ -18,6 +18,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, connections
 
 from torpor.calls import NAME, NAME_RULE
+from torpor.django.scope import NO_PATTERN
 from torpor.errors import NoSuchDatabase
 
 
@@ -56,13 +57,13 @@ def list_tenants(*, using: str = DEFAULT_DB_ALIAS) -> list[str]:
     prefix = connection.database_of("")
     databases = connection.torpor.list(prefix=prefix + _pattern().partition("*")[0])
     names = (database.removeprefix(prefix) for database in databases)
-    return [name for name in names if _is_tenant(name, connection)]
+    return [name for name in names if is_tenant(name, connection)]
 
 
 def exists(name: str, *, using: str = DEFAULT_DB_ALIAS) -> bool:
     """Return whether there is a tenant of this name, which may be any text. This wakes nothing."""
     connection = _connection(using)
-    if not _is_tenant(name, connection):
+    if not is_tenant(name, connection):
         return False
     try:
         connection.torpor.database(connection.database_of(name)).info()
@@ -86,15 +87,13 @@ def _connection(using: str) -> Any:
 
 def _pattern() -> str:
     if not (pattern := getattr(settings, "TORPOR_TENANTS", "")):
-        raise ImproperlyConfigured(
-            'set TORPOR_TENANTS to the pattern of their names, such as "t-*"'
-        )
+        raise ImproperlyConfigured(NO_PATTERN)
     return pattern
 
 
-def _is_tenant(name: str, connection: Any) -> bool:
-    """A visitor chooses the name, so it must not lead to the template or to the alias's own
-    data."""
+def is_tenant(name: str, connection: Any) -> bool:
+    """Return whether a tenant may have this name. A visitor chooses the name, so it must not lead
+    to the template or to the alias's own data."""
     database = connection.database_of(name)
     is_reserved = name == template_of(connection) or database == connection.address.database
     return fnmatchcase(name, _pattern()) and bool(NAME.fullmatch(database)) and not is_reserved
@@ -102,7 +101,7 @@ def _is_tenant(name: str, connection: Any) -> bool:
 
 def _checked(name: str, using: str) -> Any:
     connection = _connection(using)
-    if not _is_tenant(name, connection):
+    if not is_tenant(name, connection):
         raise ValueError(
             f"{name[:64]!r} cannot be a tenant: it must match {_pattern()!r}, and {NAME_RULE}"
         )

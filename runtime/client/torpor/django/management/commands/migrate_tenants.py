@@ -10,7 +10,6 @@ command again resumes it.
 from __future__ import annotations
 
 from contextlib import ExitStack, nullcontext
-from functools import partial
 from typing import Any
 
 from django.core.management import BaseCommand, CommandError, call_command
@@ -54,14 +53,6 @@ class _AtomicMigrate(migrate.Command):
         super().migration_progress_callback(action, migration, fake)
 
 
-def _unless_dropped(name: str, using: str, execute: Any, sql: str, *rest: Any) -> Any:
-    """Keep Django from creating a tenant again that was dropped during the run. It would do so with
-    its table of records, which every migration reads first."""
-    if sql.startswith('CREATE TABLE "django_migrations"') and not exists(name, using=using):
-        raise CommandError(f"{name} was dropped")
-    return execute(sql, *rest)
-
-
 class Command(BaseCommand):
     help = (
         "Migrates the project's own database, the template of new tenants, and all tenants. After "
@@ -89,8 +80,7 @@ class Command(BaseCommand):
             tried.update(names)
             for name in names:
                 try:
-                    with connections[using].execute_wrapper(partial(_unless_dropped, name, using)):
-                        self._migrate(name, options)
+                    self._migrate(name, options)
                 except Exception as error:  # noqa: BLE001 (a migration may raise anything)
                     if exists(name, using=using):
                         failed.append(name)

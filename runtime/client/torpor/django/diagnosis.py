@@ -1,0 +1,98 @@
+"""Explains the errors of a tenant that does not exist, or that lacks a migration.
+
+A restore, an undrop or a fork from the past can bring back an older schema, of which SQLite reports
+only a symptom, such as "no such column". The cause is looked up after such an error, so a statement
+that succeeds costs nothing. If no cause is confirmed, the error stays as it is.
+"""
+
+# Django carries no annotations.
+# pyright: basic, reportGeneralTypeIssues=false, reportOptionalMemberAccess=false, reportArgumentType=false
+
+from __future__ import annotations
+
+import re
+from collections.abc import Generator
+from contextlib import ExitStack, contextmanager, suppress
+from typing import Any, Final
+
+from django.db import DEFAULT_DB_ALIAS
+from django.db.backends.sqlite3.schema import DatabaseSchemaEditor
+from django.db.migrations.executor import MigrationExecutor
+
+from torpor import dbapi
+from torpor.django.scope import current_tenant
+from torpor.django.tenants import exists, is_tenant
+
+_OLD_SCHEMA: Final = re.compile(
+    r"no such (table|column): |table .* has no column named |NOT NULL constraint failed: "
+)
+"""SQLite's errors for a table or column that a migration adds, and for a column that it removes."""
+
+
+def message_of(error: dbapi.Error, connection: Any, tenant: str) -> str:
+    """Return the message for an error of a tenant's statement, with its cause if that is known.
+    ``connection`` is Django's."""
+    if error.problem is not None and error.problem.type == "no-such-database":
+        return _missing(connection, tenant)
+    if connection.checks_migrations and _OLD_SCHEMA.match(str(error)):
+        # A failed check must not hide the error, and importing a migration may raise anything.
+        with suppress(Exception), _unchecked(connection):
+            if cause := _cause(connection, tenant):
+                return f"{error}, and {cause}"
+    return str(error)
+
+
+def _cause(connection: Any, tenant: str) -> str | None:
+    alias = connection.alias
+    # Django's connection leads to the current tenant, which a cursor may have outlived. And
+    # `migrate_tenants` would not help a database whose name is not that of a tenant.
+    if tenant != current_tenant(alias) or not is_tenant(tenant, connection):
+        return None
+    # A gateway of 0.5.0 runs a write or a transaction of a missing database on an empty file.
+    if not exists(tenant, using=alias):
+        return _missing(connection, tenant)
+    executor = MigrationExecutor(connection)
+    plan = executor.migration_plan(executor.loader.graph.leaf_nodes())
+    if not plan:
+        return None
+    first, _ = plan[0]
+    more = f" and {len(plan) - 1} more" if len(plan) > 1 else ""
+    option = "" if alias == DEFAULT_DB_ALIAS else f" --database {alias}"
+    return (
+        f"the tenant {tenant} is behind: it lacks the migration {first}{more}. Run "
+        f"`manage.py migrate_tenants{option}`"
+    )
+
+
+def _missing(connection: Any, tenant: str) -> str:
+    database = f"{connection.address.app}/{connection.database_of(tenant)}"
+    return (
+        f"the tenant {tenant} was dropped, or was never created. Bring it back with `torpor undrop "
+        f"{database}`, or create it with create_tenant()"
+    )
+
+
+@contextmanager
+def _unchecked(connection: Any) -> Generator[None]:
+    """Within this block, errors cause no check. The check's own queries would repeat it forever."""
+    before = connection.checks_migrations
+    connection.checks_migrations = False
+    try:
+        yield
+    finally:
+        connection.checks_migrations = before
+
+
+class SchemaEditor(DatabaseSchemaEditor):
+    """Leaves the errors of a migration as they are. Its tenant is behind, but that is not their
+    cause."""
+
+    def __enter__(self) -> Any:
+        super().__enter__()
+        self._editing = ExitStack()
+        self._editing.enter_context(_unchecked(self.connection))
+        return self
+
+    def __exit__(self, *exception: Any) -> None:
+        with self._editing:
+            super().__exit__(*exception)
