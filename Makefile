@@ -23,10 +23,11 @@ PROJECTS := pyproject.toml runtime/client/pyproject.toml
 TORPOR := $(UV) pip install --quiet --python $(PY) --no-deps --build-constraints $(LOCK)/build.txt --editable . --editable runtime/client
 
 # Tests that only compute share the cores. Real nodes run with nothing beside them but one other test,
-# because Raft loses its leaders on a starved machine. A process takes whole files, with their fixtures.
-COMPUTE := $(PY) -m pytest --numprocesses $(JOBS) --dist worksteal --durations 10
-BY_FILE := -m pytest --numprocesses $(JOBS) --dist loadfile --no-loadscope-reorder --durations 10
-REAL := $(PY) $(BY_FILE)
+# because Raft loses its leaders on a starved machine. A process takes whole files, with their fixtures,
+# in the order that tests/conftest.py gives them.
+BY_TEST := -m pytest --numprocesses $(JOBS) --dist worksteal --durations 10
+COMPUTE := $(PY) $(BY_TEST)
+REAL := $(PY) -m pytest --numprocesses $(JOBS) --dist loadfile --no-loadscope-reorder --durations 10
 
 # Text ends where code does. Whatever is generated has its own form.
 MDFORMAT := $(PY) -m mdformat --wrap 100 --compact-tables
@@ -42,7 +43,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help install dev rqlited disk-tools test-tools django-tests run test check test-slow newest-python test-newest test-oldest test-real long lint lint-pages lint-code types format pages client docs console-libraries screenshot fuzz fuzz-parsers mutants seeds lives chaos power sick storm soak bench lock dist clean distclean
+.PHONY: help install dev rqlited disk-tools test-tools django-tests run test check test-slow newest-python test-newest test-oldest test-real durations long lint lint-pages lint-code types format pages client docs console-libraries screenshot fuzz fuzz-parsers mutants seeds lives chaos power sick storm soak bench lock dist clean distclean
 
 help: ## This list
 	@sed -n 's/^\([a-z-]*\):.*## /  make \1\t/p' $(firstword $(MAKEFILE_LIST)) | expand -t 18
@@ -78,18 +79,22 @@ newest-python: $(UV)
 	@$(MAKE) --no-print-directory dev VENV=$(NEWEST)/venv PYTHON=$(NEWEST)/conda/bin/python
 
 # These tests run at both ends of the ranges of Django and SQLAlchemy in runtime/client/pyproject.toml.
-FRAMEWORKS := $(wildcard tests/examples/test_django*.py) tests/client/test_tutorials.py tests/client/test_sqlalchemy.py -k "not pytest_fixtures"
+# One of these few files takes most of the time, so the processes share its tests.
+FRAMEWORKS := $(wildcard tests/examples/test_django*.py) tests/client/test_tutorials.py tests/client/test_sqlalchemy.py
 
 test-newest: newest-python ## The smoke tests, and the newest Django and SQLAlchemy, on Python 3.13 from conda-forge (needs micromamba)
-	$(NEWEST)/venv/bin/python $(BY_FILE) tests/test_smoke.py $(FRAMEWORKS)
+	$(NEWEST)/venv/bin/python $(BY_TEST) tests/test_smoke.py $(FRAMEWORKS) -k "not pytest_fixtures"
 
 test-oldest: dev $(VENV)/.oldest ## The examples with the oldest Django and SQLAlchemy that the client allows
-	PYTHONPATH=$(abspath $(VENV))/oldest $(REAL) $(FRAMEWORKS)
+	PYTHONPATH=$(abspath $(VENV))/oldest $(PY) $(BY_TEST) $(FRAMEWORKS)
 
 test-real: dev test-tools ## The other tests with real processes: clusters, other projects' clients, the browser
 	$(REAL) --tier real $(ARGS)
 
-long: dev test-tools django-tests ## What is too long for CI: more seeds, crash sweeps, Django's and SQLAlchemy's suites, sick nodes, chaos (about 100 minutes on a slow machine)
+durations: $(VENV)/.dev ## After .ci/run: refresh tests/durations.json, by which the longest files of real tests start first
+	$(PY) -m tests.durations durations.tsv
+
+long: dev test-tools django-tests ## What is too long for CI: more seeds, further faults on real nodes, crash sweeps, Django's and SQLAlchemy's suites, sick nodes, chaos (about 110 minutes on a slow machine)
 	$(COMPUTE) --tier long-slow --timeout 1200
 	$(MAKE) seeds SEEDS=500
 	$(REAL) --tier long-real --timeout 1200 -m "not alone"

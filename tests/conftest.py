@@ -8,6 +8,7 @@ import os
 import re
 import subprocess
 import sys
+from collections import defaultdict
 from collections.abc import Generator, Iterator
 from contextlib import closing, suppress
 from itertools import combinations
@@ -20,6 +21,7 @@ import structlog
 from hypothesis import HealthCheck, Phase, settings
 
 from runtime.rqlited.binary import RqlitedMissing, find_binary
+from tests import durations
 
 if TYPE_CHECKING:  # The launcher loads most of the node, which the engine's tests do not need.
     from tests.launcher import Node
@@ -156,19 +158,42 @@ def pytest_configure(config: pytest.Config) -> None:
     terminal = config.pluginmanager.get_plugin("terminalreporter")
     if terminal is not None:  # one of several processes has none, and reports to the first one
         config.pluginmanager.register(Failures(terminal))
+    # The variable is removed, or xdist's processes and a test's own pytest would record a test again.
+    if record := os.environ.pop(durations.RECORD, None):
+        config.pluginmanager.register(durations.Recorder(Path(record).absolute()))
+    if config.getoption("dist", "no") == "loadfile":
+        config.pluginmanager.register(durations.Straggler())
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Selects the tiers. Files that use the shared cluster come last, so that it does not run beside
-    the clusters of other files, and because they are short: no process waits long for the other."""
+    """Selects the tiers, and orders the files."""
     tiers = _chosen_tiers(config)
     for path, found in {(item.path, tier(item)) for item in items}:
         if found not in possible_tiers(path):  # its own tier would not even import it
             raise pytest.UsageError(f"{path}: write the markers of its {found} tests in this file")
     config.hook.pytest_deselected(items=[item for item in items if tier(item) not in tiers])
     items[:] = [item for item in items if tier(item) in tiers]
+    for item in items:
+        item.user_properties.append(("tier", tier(item)))
+    _order_files(items)
+
+
+def _order_files(items: list[pytest.Item]) -> None:
+    """Files that use the shared cluster come last, so that it does not run beside the clusters of
+    other files. Within both groups, the files whose real tests take longest come first, so that no
+    process waits long for the other at the end. Tests that only compute keep their order, because
+    their processes take work from each other."""
     sharing = {item.path for item in items if "shared" in getattr(item, "fixturenames", ())}
-    items.sort(key=lambda item: item.path in sharing)
+    real_tiers = defaultdict[str, set[str]](set)
+    for item in items:
+        real_tiers[durations.file_of(item.nodeid)] |= {tier(item)} & {"smoke", "real", "long-real"}
+    table = durations.load()
+
+    def rank(item: pytest.Item) -> tuple[bool, float]:
+        file = durations.file_of(item.nodeid)
+        return item.path in sharing, -durations.expected_seconds(table, file, real_tiers[file])
+
+    items.sort(key=rank)
 
 
 @pytest.hookimpl(tryfirst=True)
