@@ -153,6 +153,7 @@ def test_concurrent_scrapes_share_one_request_to_the_node() -> None:
     assert set(asyncio.run(look())) == {1}
 
 
+@pytest.mark.long
 @pytest.mark.real
 async def test_cluster_status_shows_the_problems_of_other_nodes(tmp_path: Path) -> None:
     default = {"health_check_interval": "10s"}  # A dead node counts as live for three of these.

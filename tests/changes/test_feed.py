@@ -215,6 +215,7 @@ def test_revert_sees_in_history_that_an_id_was_given_to_another_row(clients: lis
     assert [database.revert(last, idempotency_key="k").repeated for _ in "12"] == [False, True]
 
 
+@pytest.mark.long
 def test_large_delete_is_reverted_after_an_added_column_and_conflicts_can_be_left_out(
     nodes: list[Node], clients: list[Client]
 ) -> None:

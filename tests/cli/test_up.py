@@ -86,6 +86,7 @@ def test_R66_torpor_up_keeps_its_data_between_runs(tmp_path: Path) -> None:
         assert client.database("first").query("SELECT a FROM t").rows == ((1,),)
 
 
+@pytest.mark.long
 def test_torpor_up_completes_an_interrupted_founding(tmp_path: Path) -> None:
     (data := tmp_path / "node1" / "data").mkdir(parents=True)
     Store(data, create=True).close()

@@ -32,6 +32,7 @@ async def until_limits(node: Node, **limits: int | None) -> None:
             await trio.sleep(POLL_INTERVAL)
 
 
+@pytest.mark.long
 async def test_R69_concurrent_creations_stop_at_the_database_limit_of_the_application(
     tmp_path: Path,
 ) -> None:

@@ -25,6 +25,7 @@ async def exported(node: Node) -> list[tuple[int]]:
         return database.execute("SELECT n FROM t").fetchall()
 
 
+@pytest.mark.long
 async def test_R39_P35_reads_and_exports_do_not_wake_and_never_miss_a_write(tmp_path: Path) -> None:
     database = {"replication_factor": 3, "wake_on": "write"}
     async with cluster(tmp_path, 4, hibernation_timeout="500ms", database=database) as nodes:

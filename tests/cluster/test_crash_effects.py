@@ -25,7 +25,7 @@ pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 WITHIN = 120.0
 ALL = 1 << 10
-most = pytest.mark.parametrize("most", [2, pytest.param(ALL, marks=pytest.mark.long)])
+most = pytest.mark.parametrize("most", [2, ALL])
 """How many kinds of effects are struck, evenly over the whole story."""
 
 
@@ -144,6 +144,7 @@ async def dropped(nodes: list[Node], database: str) -> None:
     await insisted(gone)
 
 
+@pytest.mark.long
 @most
 async def test_R8_drop_is_atomic_when_a_node_is_killed_at_any_of_its_effects(
     tmp_path: Path, most: int

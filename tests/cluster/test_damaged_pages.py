@@ -120,6 +120,7 @@ async def test_damaged_snapshot_of_a_leader_does_not_spread_to_a_new_member(tmp_
             assert await node.rows("users", "SELECT v, n FROM t, u") == [{"v": VALUE, "n": 1}]
 
 
+@pytest.mark.long
 async def test_database_whose_live_replicas_are_all_damaged_repairs_itself(tmp_path: Path) -> None:
     """One member is down, so no leader can admit a member that would be rebuilt."""
     async with cluster(tmp_path) as nodes:

@@ -223,8 +223,10 @@ async def survivors_elect_without_messages_between_their_nodes(nodes: list[Node]
     ("story", "size"),
     [
         (follower_catches_up_without_a_query, 3),
-        (leader_without_its_raft_port_releases_a_write, 5),
-        (survivors_elect_without_messages_between_their_nodes, 3),
+        pytest.param(leader_without_its_raft_port_releases_a_write, 5, marks=pytest.mark.long),
+        pytest.param(
+            survivors_elect_without_messages_between_their_nodes, 3, marks=pytest.mark.long
+        ),
     ],
 )
 async def test_P81_database_recovers_when_only_raft_or_only_libp2p_is_cut(

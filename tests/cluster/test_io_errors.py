@@ -197,7 +197,14 @@ def failing_wal(node: Node, error: int = errno.EIO) -> Generator[None]:
     assert trace.failed
 
 
-@pytest.mark.parametrize("role", ROLES)
+@pytest.mark.parametrize(
+    "role",
+    [
+        pytest.param("only", marks=pytest.mark.long),
+        pytest.param("leader", marks=pytest.mark.long),
+        "follower",
+    ],
+)
 async def test_replica_that_fails_to_apply_a_write_restarts_once(
     nodes: list[Node], role: str
 ) -> None:
@@ -213,7 +220,7 @@ async def test_replica_that_fails_to_apply_a_write_restarts_once(
         assert [problem["kind"] for problem in problems].count("replica-damaged") == 1
 
 
-@pytest.mark.parametrize("role", ["only", "leader"])
+@pytest.mark.parametrize("role", [pytest.param("only", marks=pytest.mark.long), "leader"])
 async def test_commit_that_the_leader_fails_to_apply_is_reported_as_committed(
     nodes: list[Node], role: str
 ) -> None:
@@ -243,7 +250,7 @@ async def test_feed_of_a_follower_omits_no_write_that_it_has_failed_to_apply(
         await victim.until(DAMAGED)
 
 
-@pytest.mark.parametrize("role", ["only", "follower"])
+@pytest.mark.parametrize("role", [pytest.param("only", marks=pytest.mark.long), "follower"])
 async def test_snapshot_that_lacks_a_write_is_replaced_from_history(
     nodes: list[Node], role: str
 ) -> None:

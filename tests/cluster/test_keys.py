@@ -44,6 +44,7 @@ async def until_answered(
             await trio.sleep(0.02)
 
 
+@pytest.mark.long
 async def test_R36_a_key_is_shown_once_known_everywhere_and_revoked_everywhere(
     tmp_path: Path,
 ) -> None:

@@ -17,6 +17,7 @@ from tests.waits import inspected, listening, until_asleep
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 
+@pytest.mark.long
 async def test_R1_R2_R3_R40_R41_R42_R43_two_databases_are_created_used_hibernated_and_woken_on_three_nodes(
     tmp_path: Path,
 ) -> None:

@@ -100,7 +100,9 @@ async def extracted_numbers(node: Node, directory: Path) -> list[int]:
         return [number for (number,) in db.execute("SELECT n FROM t")]
 
 
-@pytest.mark.parametrize("pages_written_back", [0, STATE_ROOT], ids=["old", "torn"])
+@pytest.mark.parametrize(
+    "pages_written_back", [pytest.param(0, marks=pytest.mark.long), STATE_ROOT], ids=["old", "torn"]
+)
 async def test_lost_writes_come_back_from_history(
     three: list[Node], pages_written_back: int
 ) -> None:
@@ -206,6 +208,7 @@ async def test_only_replica_whose_log_is_behind_its_history_does_not_start(tmp_p
         assert await numbers(node) == [1, 2]
 
 
+@pytest.mark.long
 async def test_replicas_whose_logs_are_behind_their_histories_elect_no_leader(
     three: list[Node], tmp_path: Path
 ) -> None:

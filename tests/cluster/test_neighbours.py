@@ -54,6 +54,8 @@ REQUESTS: Final = 10
 """The quiet tenant sends this many requests on each path during an attack."""
 TESTED_APART: Final = ("abandoned-polls", "cursors", "followers")
 """These attacks have tests of their own, which also check what they cost."""
+IN_CI: Final = ("slow-queries", "cold-reads", "unread-exports")
+"""Of the other attacks, CI has time for these."""
 
 
 @pytest.fixture(scope="module")
@@ -144,7 +146,14 @@ async def check_quiet_tenant(site: Site, quiet: attacks.Quiet) -> None:
     assert {path: sample.failures for path, sample in samples.items() if sample.failures} == {}
 
 
-@pytest.mark.parametrize("name", [name for name in CASES if name not in TESTED_APART])
+@pytest.mark.parametrize(
+    "name",
+    [
+        name if name in IN_CI else pytest.param(name, marks=pytest.mark.long)
+        for name in CASES
+        if name not in TESTED_APART
+    ],
+)
 async def test_quiet_tenant_fails_no_request_beside_an_attack(site: Site, name: str) -> None:
     case = CASES[name]
     async with attacks.quiet_tenant(site, case) as quiet, case.attack(site):
@@ -191,7 +200,7 @@ async def test_followers_at_one_cursor_cost_the_node_little_cpu_time_and_fail_no
 # The shares of CPU time.
 
 
-@pytest.mark.parametrize("lone", ["application", "database"])
+@pytest.mark.parametrize("lone", [pytest.param("application", marks=pytest.mark.long), "database"])
 async def test_lone_long_read_gets_a_fair_share_of_cpu_time_beside_many(
     site: Site, lone: str
 ) -> None:
@@ -231,7 +240,9 @@ async def test_lone_long_read_gets_a_fair_share_of_cpu_time_beside_many(
 # Work that nobody wants.
 
 
-@pytest.mark.parametrize("path", ["direct", "forwarded", "websocket"])
+@pytest.mark.parametrize(
+    "path", [pytest.param("direct", marks=pytest.mark.long), "forwarded", "websocket"]
+)
 async def test_long_read_ends_when_its_client_disconnects(site: Site, path: str) -> None:
     name = site.loud[0]
     async with clients(site) as reader:
@@ -240,7 +251,9 @@ async def test_long_read_ends_when_its_client_disconnects(site: Site, path: str)
     await until_gone(running)
 
 
-@pytest.mark.parametrize("path", ["direct", "forwarded", "websocket"])
+@pytest.mark.parametrize(
+    "path", [pytest.param("direct", marks=pytest.mark.long), "forwarded", "websocket"]
+)
 async def test_long_write_whose_client_has_left_does_not_happen(site: Site, path: str) -> None:
     name = site.loud[0]
     # This write takes several seconds, and would commit well within its timeout.

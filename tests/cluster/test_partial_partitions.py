@@ -86,6 +86,7 @@ def apart(first: Cable, second: Cable) -> Generator[None]:
     second.reach(first)
 
 
+@pytest.mark.long
 @pytest.mark.private_network
 async def test_gateway_that_cannot_reach_the_leader_uses_a_member_that_can(tmp_path: Path) -> None:
     switch()

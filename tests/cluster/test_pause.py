@@ -153,6 +153,7 @@ async def test_paused_database_outlives_its_leaders_node_which_leaves_no_process
         await until_rows(leader, range(n + 1))
 
 
+@pytest.mark.long
 async def test_paused_database_is_paused_again_after_a_member_was_killed(three: list[Node]) -> None:
     """The kernel may kill any process when memory is short."""
     leader, followers = await paused_with_one_row(three)
@@ -164,6 +165,7 @@ async def test_paused_database_is_paused_again_after_a_member_was_killed(three: 
         assert await read(node) == [0]
 
 
+@pytest.mark.long
 async def test_restore_and_drop_end_a_pause(three: list[Node]) -> None:
     leader, followers = await paused_with_one_row(three)
     which = {"app": leader.app, "database": "users"}

@@ -51,7 +51,11 @@ def finished_snapshots(nodes: list[Node], database: str) -> set[Path]:
 @pytest.mark.disks
 @pytest.mark.parametrize(
     ("size", "keep"),
-    [(3, "7d"), (1, "7d"), (3, "0")],
+    [
+        (3, "7d"),
+        pytest.param(1, "7d", marks=pytest.mark.long),
+        pytest.param(3, "0", marks=pytest.mark.long),
+    ],
     ids=["three-replicas", "only-replica", "no-history"],
 )
 async def test_power_cut_of_all_nodes_after_a_hibernation_loses_no_write(
@@ -114,7 +118,9 @@ async def test_power_cut_of_all_nodes_after_a_hibernation_loses_no_write(
 
 @pytest.mark.tools
 @pytest.mark.disks
-@pytest.mark.parametrize("size", [3, 1], ids=["three-replicas", "only-replica"])
+@pytest.mark.parametrize(
+    "size", [3, pytest.param(1, marks=pytest.mark.long)], ids=["three-replicas", "only-replica"]
+)
 async def test_drop_can_be_undone_after_a_power_cut_of_all_nodes(tmp_path: Path, size: int) -> None:
     """The store forgets a dropped database's record, so the note with its members has to be durable
     by then."""

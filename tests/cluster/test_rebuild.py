@@ -54,9 +54,10 @@ async def _until_shown(node: Node, command: str, text: str) -> None:
             await trio.lowlevel.checkpoint()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("leads", "kills"),
-    [(True, True), pytest.param(False, False, marks=pytest.mark.long)],
+    [(True, True), (False, False)],
     ids=["killed leader", "running follower"],
 )
 async def test_P54_replica_whose_directory_was_deleted_is_rebuilt_with_every_row(

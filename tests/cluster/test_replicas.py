@@ -15,6 +15,7 @@ from tests.waits import until_one
 pytestmark = pytest.mark.real
 
 
+@pytest.mark.long
 async def test_R9_one_replica_becomes_three_under_writes_and_the_first_machine_may_die(
     tmp_path: Path,
 ) -> None:

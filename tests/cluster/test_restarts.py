@@ -21,6 +21,7 @@ from tests.waits import until_asleep, until_down, until_named, until_one
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 
+@pytest.mark.long
 async def test_acknowledged_writes_survive_a_power_loss_of_all_three_nodes(
     tmp_path: Path,
 ) -> None:

@@ -96,6 +96,7 @@ async def values(node: Node, database: str) -> list[int]:
     return [row["n"] for row in await node.rows(database, ROWS)]
 
 
+@pytest.mark.long
 async def test_P71_cluster_from_snapshots_leaves_its_backup_alone_and_is_restored_from_it(
     tmp_path: Path, bucket: Path
 ) -> None:

@@ -91,7 +91,8 @@ async def request_from_all(nodes: list[Node], first: int) -> dict[int, bool]:
     return written
 
 
-@pytest.mark.parametrize("who", ["leader", pytest.param("follower", marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("who", ["leader", "follower"])
 async def test_rqlited_that_stalls_is_restarted_while_the_database_keeps_serving(
     tmp_path: Path, who: str
 ) -> None:

@@ -23,6 +23,7 @@ def assert_rejected(reply: httpx.Response) -> None:
     assert not reply.json().get("may_have_committed")
 
 
+@pytest.mark.long
 async def test_P30_worker_of_a_stopped_node_rejects_requests_and_serves_again_without_a_restart(
     three: list[Node],
 ) -> None:

@@ -41,6 +41,7 @@ async def until_unhealthy(node: Node, expected: dict[str, str]) -> None:
             await trio.sleep(POLL_INTERVAL)
 
 
+@pytest.mark.long
 async def test_a_node_whose_rqlited_breaks_is_named_avoided_and_replaced(
     tmp_path: Path,
 ) -> None:

@@ -208,7 +208,7 @@ def test_copy_of_a_database_that_is_being_written_is_never_torn(tenant: Tenant) 
     tenant.follow(copies, TOTALS)
 
 
-@pytest.mark.parametrize("imported", [False, True])
+@pytest.mark.parametrize("imported", [pytest.param(False, marks=pytest.mark.long), True])
 def test_deleted_values_reach_no_reader(tenant: Tenant, tmp_path: Path, imported: bool) -> None:
     script = """
         CREATE TABLE t (id TEXT PRIMARY KEY, v); CREATE INDEX i ON t (v);

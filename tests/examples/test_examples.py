@@ -193,7 +193,9 @@ def test_all_tenants_are_mirrored_into_duckdb(
 # libSQL's clients.
 
 
-@pytest.mark.parametrize(("scheme", "count"), [("http", 14), ("ws", 12)])
+@pytest.mark.parametrize(
+    ("scheme", "count"), [("http", 14), pytest.param("ws", 12, marks=pytest.mark.long)]
+)
 def test_the_suite_of_libsql_client_go_passes(
     three: list[Node], here: Project, client: Client, scheme: str, count: int
 ) -> None:
@@ -290,6 +292,7 @@ UNKNOWN = ("SERVER_ERROR", "OUTCOME_UNKNOWN")
 """The codes after which an increment may have committed. The first is for the proxy's 502."""
 
 
+@pytest.mark.long
 def test_no_increment_is_lost_or_doubled_when_the_leaders_machine_dies(
     three: list[Node], here: Project
 ) -> None:

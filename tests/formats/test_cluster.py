@@ -20,6 +20,9 @@ from torpor import AsyncClient, AsyncDatabase, Unauthorized
 
 pytestmark = [pytest.mark.real, pytest.mark.private_network]
 
+IN_CI = (releases()[0], releases()[-1])
+"""CI upgrades from the oldest and the newest release, and ``make long`` from those in between."""
+
 
 async def values(database: AsyncDatabase, at: str | datetime | None = None) -> list[object]:
     return [row[0] for row in await database.query("SELECT v FROM t", at=at)]
@@ -36,7 +39,14 @@ async def extracted(place: Path) -> dict[str, list[str]]:
     return tables
 
 
-@pytest.mark.parametrize("release", releases(), ids=lambda folder: folder.name)
+@pytest.mark.parametrize(
+    "release",
+    [
+        folder if folder in IN_CI else pytest.param(folder, marks=pytest.mark.long)
+        for folder in releases()
+    ],
+    ids=lambda folder: folder.name,
+)
 async def test_upgraded_cluster_keeps_its_data_history_credentials_and_backup(
     release: Path, tmp_path: Path
 ) -> None:

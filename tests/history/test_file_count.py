@@ -54,6 +54,7 @@ async def test_H9_reads_see_the_newest_write_and_add_no_file(tmp_path: Path) -> 
         assert len(await nodes[0].rows("fork5", ROWS)) == 6
 
 
+@pytest.mark.long
 async def test_H9_history_with_a_file_for_each_write_is_merged_on_the_disk_and_in_the_bucket(
     tmp_path: Path,
 ) -> None:

@@ -18,6 +18,7 @@ from tests.waits import inspected
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 
+@pytest.mark.long
 async def test_forked_or_restored_database_first_starts_after_its_origin_has_expired(
     tmp_path: Path,
 ) -> None:
@@ -55,7 +56,14 @@ async def test_forked_or_restored_database_first_starts_after_its_origin_has_exp
             assert await node.rows(name, "SELECT n FROM t") == [{"n": 1}, {"n": 3}]
 
 
-@pytest.mark.parametrize("state", ["awake", "hibernating", "evicted"])
+@pytest.mark.parametrize(
+    "state",
+    [
+        pytest.param("awake", marks=pytest.mark.long),
+        "hibernating",
+        pytest.param("evicted", marks=pytest.mark.long),
+    ],
+)
 async def test_only_the_present_is_left_on_the_disk_and_in_the_bucket_after_the_retention(
     tmp_path: Path, state: str
 ) -> None:

@@ -48,6 +48,7 @@ async def test_R47_wake_uses_the_same_ports_unless_another_process_has_them(tmp_
         assert loopback_ports(w) == ports
 
 
+@pytest.mark.long
 async def test_a_dead_rqlited_is_noticed_and_started_again_without_a_request(
     tmp_path: Path,
 ) -> None:

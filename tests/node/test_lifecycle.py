@@ -60,6 +60,7 @@ async def test_R1_R4_R5_R41_R42_R43_database_is_created_by_its_first_write_hiber
             assert w.count(event(name, database="shop/orders")) == 1, name
 
 
+@pytest.mark.long
 async def test_a_restarted_node_finds_the_active_and_the_sleeping_database(
     tmp_path: Path,
 ) -> None:

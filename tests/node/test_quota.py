@@ -20,6 +20,7 @@ pytestmark = pytest.mark.real
 MIB = 1 << 20
 
 
+@pytest.mark.long
 async def test_full_database_accepts_writes_again_after_rows_are_deleted(tmp_path: Path) -> None:
     async with single_node(tmp_path, database={"max_size": "2MiB"}, hibernation_timeout="1s") as w:
         await w.execute("users", TABLE)

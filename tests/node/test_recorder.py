@@ -369,6 +369,7 @@ async def test_state_too_large_for_the_ring_gives_a_warning_that_names_the_setti
 # --- a real node ----------------------------------------------------------------------------------
 
 
+@pytest.mark.long
 @pytest.mark.real
 async def test_R65_no_secret_is_in_a_recording_and_a_killed_node_leaves_one_that_replays(
     tmp_path: Path,

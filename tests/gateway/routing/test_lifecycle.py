@@ -382,7 +382,7 @@ async def test_P30_a_worker_does_not_outlive_its_killed_node_and_the_next_node_g
         await until_dead(worker)
 
 
-@pytest.mark.parametrize("node", ["stopped", "killed"])
+@pytest.mark.parametrize("node", ["stopped", pytest.param("killed", marks=pytest.mark.long)])
 async def test_P30_worker_paused_past_its_lease_does_not_serve_waiting_requests(
     rqlited: Rqlited, node: str
 ) -> None:

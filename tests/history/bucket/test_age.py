@@ -53,6 +53,7 @@ def files_with(text: bytes, nodes: list[Node]) -> set[str]:
     return names
 
 
+@pytest.mark.long
 async def test_a_deleted_row_leaves_the_replicas_of_a_hibernating_database(
     tmp_path: Path, directory: str
 ) -> None:

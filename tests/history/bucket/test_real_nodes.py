@@ -402,6 +402,7 @@ async def test_hanging_bucket_delays_no_write_wake_or_shutdown(
         await until_backed_up(tmp_path, s3, users=[1, 2, 3])
 
 
+@pytest.mark.long
 async def test_the_bucket_gets_every_write_and_drop_after_an_outage_a_crash_and_a_hung_node(
     tmp_path: Path, directory: str
 ) -> None:
