@@ -36,6 +36,10 @@ def has_exited(_turn: Turn, replica: Replica) -> bool:
     return replica.process.state == "none"
 
 
+def usable_for_an_hour(_turn: Turn, requested_at: int) -> int:
+    return requested_at + 3600 * limits.SECOND
+
+
 def incarnation_alone(replica: Replica) -> str:
     return replica.incarnation
 
@@ -110,6 +114,12 @@ PAUSES: Final[tuple[Ablation, ...]] = (
         "a member vouches for its old leader just after it has supported another",
         replaced(lease, "note_support", nothing),
         _test("test_P80_member_that_has_supported_a_candidate_does_not_vouch_for_another"),
+    ),
+    Ablation(
+        "P80",
+        "a campaign may begin after its support has ended",
+        replaced(lease, "support_usable_until", usable_for_an_hour),
+        _test("test_P80_campaign_with_doubled_timeouts_begins_while_its_support_still_binds"),
     ),
     Ablation(
         "P80",

@@ -19,11 +19,11 @@ class Led(Several):
     """The members of a database that p1 has led for a while. No other member is ever elected, and
     every check of the followers finds them current."""
 
-    def __init__(self, hibernation_timeout: int = 0, members: int = 3) -> None:
+    def __init__(self, hibernation_timeout: int = 0, members: int = 3, **settings: Any) -> None:
         self.acknowledges_gates = True
         self.leaders_seen = Counter[str]()
         """How often each member's present rqlited has reported a leader."""
-        super().__init__(members, rf=members, hibernation_timeout=hibernation_timeout)
+        super().__init__(members, rf=members, hibernation_timeout=hibernation_timeout, **settings)
         self.run(2 * SECOND)
         self.query("p1")
         self.run(SECOND)

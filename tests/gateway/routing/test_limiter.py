@@ -122,6 +122,18 @@ def test_overload_is_rejected_early_spares_other_applications_and_ends_with_its_
     assert afterwards.result() < 0.001
 
 
+def test_standing_queue_of_one_application_does_not_shorten_the_wait_of_another() -> None:
+    worker = Worker(LAGGING_S)
+    flood = [worker.request(f"d{number}") for number in range(200)]
+    late = worker.request("late", at=BURST_S + 0.1)
+    burst = [worker.request(f"d{number}", at=BURST_S + 0.1, app="other") for number in range(20)]
+    worker.run()
+    assert flood[-1].result() == late.result() == "busy"
+    waits = [request.result() for request in burst]
+    assert "busy" not in waits
+    assert max(waits) > STANDING_WAIT_S
+
+
 def test_cancelled_request_does_not_block_the_queue() -> None:
     worker = Worker(LAGGING_S)
     *earlier, last = (worker.request(f"d{number}", at=number / 1e6) for number in range(50))

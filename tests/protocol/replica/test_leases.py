@@ -44,6 +44,28 @@ def test_P80_member_that_has_supported_a_candidate_does_not_vouch_for_another() 
     assert world.vouches("p2")
 
 
+def test_P80_campaign_with_doubled_timeouts_begins_while_its_support_still_binds() -> None:
+    """No campaign has an effect, so the timeouts double up to their limit. A campaign that began
+    later could win while its supporters vouch for the previous leader again."""
+    world = Led()
+    campaigns = watch(world, fx.Campaign)
+    for peer in world.machines:
+        world.log_leader(peer, "")
+    longest = limits.CAMPAIGN_DELAY << limits.ELECTION_DOUBLINGS
+    usable = limits.SUPPORT_USABLE + world.state("p1").config.leader_timeout
+    assert longest > usable
+
+    doublings = 0
+    while doublings < limits.ELECTION_DOUBLINGS:
+        campaigns.clear()
+        while not campaigns:
+            world.run(limits.CAMPAIGN_NOTICE)
+        ((candidate, campaign),) = campaigns
+        election = world.replica(candidate).process.election
+        assert campaign.deadline <= election.round.began + usable
+        doublings = election.backoff.doublings
+
+
 def test_P80_restarted_node_keeps_the_support_of_its_previous_process() -> None:
     world = Led()
     world.crash("p2")
