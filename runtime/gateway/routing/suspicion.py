@@ -65,11 +65,14 @@ class Suspicion:
             if began + SUSPECT_AFTER_S <= now:
                 slow_s = self._lag.stretched(slow_s)
             if began + slow_s > now:
-                self._loop.call_later(_POLL_S, self._report_slow_calls)
-                return
-            del self._watched[permit]
+                break
             self.report(permit.incarnation)
-        self._timer_is_set = False
+            # A report from before this call does not count, because the leader may have died since.
+            if self._reported[permit.incarnation] >= began:
+                del self._watched[permit]
+        self._timer_is_set = bool(self._watched)
+        if self._timer_is_set:
+            self._loop.call_later(_POLL_S, self._report_slow_calls)
 
     def report(self, incarnation: str) -> None:
         """Report the leader of this database, unless that was done a moment ago."""

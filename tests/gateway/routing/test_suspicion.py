@@ -8,7 +8,12 @@ import pytest
 
 from protocol.workers import LeaderSuspected
 from runtime.gateway.database.gates import Permit
-from runtime.gateway.routing.suspicion import SUSPECT_AFTER_S, SUSPECT_BY_S, Suspicion
+from runtime.gateway.routing.suspicion import (
+    SUSPECT_AFTER_S,
+    SUSPECT_BY_S,
+    SUSPECT_EVERY_S,
+    Suspicion,
+)
 from tests.gateway.routing.slow_node import SlowNode
 
 
@@ -44,3 +49,19 @@ def test_time_until_a_report_follows_the_recent_successes(
         assert reports["stuck"] - began == pytest.approx(reported_after_s, abs=0.07)
 
     node.run(story())
+
+
+def test_calls_that_get_stuck_just_after_a_report_cause_one_more_report() -> None:
+    node = SlowNode(0)
+    reported_at: list[float] = []
+
+    async def story() -> None:
+        suspicion = Suspicion(lambda _report: reported_at.append(node.now), node.lag)
+        suspicion.report("stuck")
+        for _ in range(3):
+            await asyncio.sleep(0.01)
+            suspicion.watch(Permit("stuck", ""))
+        await asyncio.sleep(2)
+
+    node.run(story())
+    assert reported_at == pytest.approx([0, SUSPECT_EVERY_S], abs=0.07)
