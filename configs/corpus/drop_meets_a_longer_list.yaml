@@ -10,7 +10,7 @@ workload:
   - {database: shop/orders, at: 7485ms, node: n1}
 faults:
   - {decommission: node, at: 7657ms, node: n1, source: n2}
-  - {partition: in, at: {event: RemoveVoters, after: 50ms}, node: n1, for: 3686ms, side: [n1]}
+  - {partition: in, at: {event: RemoveVoters, after: 50ms}, node: n1, for: 3100ms, side: [n1]}
   - {pause: node, at: {event: VotersRemoved}, node: n1}
   - {drop: database, at: {event: "new member", after: 50ms}, node: n4, database: shop/orders}
 expect:

@@ -86,9 +86,13 @@ class GrayFailures(Service):
     async def run(self) -> None:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._disk.run)
-            while True:
-                await trio.sleep(self.detector.interval / limits.SECOND)
-                self._round()
+            await self.run_rounds()
+
+    async def run_rounds(self) -> None:
+        """Judge all nodes and report to them, in each round. This does not probe the disk."""
+        while True:
+            await trio.sleep(self.detector.interval / limits.SECOND)
+            self._round()
 
     def _round(self) -> None:
         result = self.detector.round(
@@ -96,8 +100,10 @@ class GrayFailures(Service):
             unsynced_for=round(self._disk.unsynced_s * limits.SECOND),
             last_sync=round(self._disk.last_sync_s * limits.SECOND),
         )
-        for peer in self._node.network.connected().intersection(result.receivers):
-            self._node.network.send(peer, result.report)
+        connected = self._node.network.connected()
+        for peer in result.receivers:
+            if peer in connected:
+                self._node.network.send(peer, result.report)
         for peer, verdict in result.changes:
             self._node.feed(DegradationChanged(0, peer, verdict))
         if result.receivers:

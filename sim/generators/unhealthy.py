@@ -30,7 +30,6 @@ def scenario(seed: int) -> Scenario:
     machines = evolve(
         base.machines,
         health_interval=rng.choice((500, 1000, 3000)) * MILLISECOND,
-        health_reports=True,
         replace_after=rng.choice((0, 2, 5, 12)) * SECOND,
     )
     faults = [

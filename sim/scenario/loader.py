@@ -247,7 +247,6 @@ def _machines(node: yaml.Node) -> Machines:
             "shared_cores": _flag,
             "full_costs": _flag,
             "flush": _duration,
-            "health_reports": _flag,
             "asleep": _number,
             "megabytes": _number,
             "release": _one_of(VERBS["install"]),

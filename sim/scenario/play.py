@@ -178,7 +178,6 @@ def settings(machines: Machines, name: str, rng: Random | None = None) -> Settin
         shared_cores=machines.shared_cores,
         full_costs=machines.full_costs,
         flush=machines.flush,
-        health_reports=machines.health_reports,
         file_bytes=machines.megabytes * 10**6,
         late=name in machines.late,
         follows=machines.leader not in ("", name),

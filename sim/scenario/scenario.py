@@ -197,9 +197,6 @@ class Machines:
     """Whether ``cores`` has the costs that were measured on a busy machine."""
     flush: int = 0
     """The additional time of each flush of a disk."""
-    health_reports: bool = False
-    """Whether the nodes detect gray failures (P82). Real ones always do, but a round in every
-    second would take most of the time of a long scenario."""
     asleep: int = 0
     """The number of hibernating databases that exist from the start (``sim.scenario.preload``)."""
     megabytes: int = 0

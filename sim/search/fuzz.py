@@ -13,7 +13,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from attrs import Factory, define, evolve
+from attrs import Factory, define
 
 from sim.generators import (
     apart,
@@ -95,11 +95,7 @@ def scenario(
     if profile == "all":
         turn, place = divmod(seed - 1, len(IN_TURN))
         seed, profile = turn + 1, IN_TURN[place]
-    generated = _generated(seed, profile, nodes, kinds).all_optional()
-    if seed % 2:
-        # The other half runs like nodes of a release that sends no health reports.
-        return evolve(generated, machines=evolve(generated.machines, health_reports=True))
-    return generated
+    return _generated(seed, profile, nodes, kinds).all_optional()
 
 
 def _generated(seed: int, profile: str, nodes: int, kinds: tuple[str, ...]) -> Scenario:

@@ -1,9 +1,9 @@
 """The simulated network between machines.
 
-Every message passes through ``protocol.wire.codec``, so the codec is tested too. A direct stream is
-FIFO, but gossip may be reordered. A cut link affects both the nodes and their rqlited processes.
-Held messages arrive when the hold ends, however late. Machines with different swarm keys
-never reach each other.
+Every message of an engine passes through ``protocol.wire.codec``, so the codec is tested too. A
+direct stream is FIFO, but gossip may be reordered. A cut link affects both the nodes and their
+rqlited processes. Held messages arrive when the hold ends, however late. Machines with different
+swarm keys never reach each other.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Final, Protocol
 from attrs import frozen
 
 from protocol.inputs import PeerConnected, Received
-from protocol.wire.messages import Message
+from protocol.wire.messages import HealthReport, Message
 from sim import timings
 from sim.streams import between
 from sim.world import wire
@@ -78,11 +78,27 @@ class Network:
     def send(self, sender: Site, to: str, message: Message) -> None:
         """Send a message over the direct stream to one peer. Nothing happens if the sender's swarm
         has no such machine."""
-        receiver = self._machines.get(to)
-        if to in self._twins:
-            receiver = self._speaker(to)
-        if receiver is not None and self._together(sender, receiver):
-            self._transmit((sender.name, receiver.name), wire.encode(message), ordered=True)
+        if (link := self._link(sender, to)) is not None:
+            self._transmit(link, wire.encode(message), ordered=True)
+
+    def report(self, sender: Site, to: str, report: HealthReport) -> None:
+        """Send a health report as :meth:`send` does, but deliver it at once on a link that nothing
+        delays. Its receiver dates it only to the second, so the usual delay makes no difference,
+        and an event and the codec for each report would double the cost of an idle cluster."""
+        if (link := self._link(sender, to)) is None:
+            return
+        is_backlogged = self._last.get(link, 0) > self._schedule.now + timings.HOP[1]
+        if self.conditions is not NORMAL or link in self._holds or is_backlogged:
+            self._transmit(link, wire.encode(report), ordered=True)
+        elif (node := self._listener(link)) is not None:
+            node.feed(Received, sender.peer, report)
+
+    def _link(self, sender: Site, to: str) -> Link | None:
+        """Return the link to a peer, or None if the sender's swarm has no such machine."""
+        receiver = self._speaker(to) if to in self._twins else self._machines.get(to)
+        if receiver is None or not self._together(sender, receiver):
+            return None
+        return sender.name, receiver.name
 
     def _speaker(self, peer: str) -> Endpoint:
         """Of two machines with one peer id, return the one to which the other nodes are connected.
@@ -133,10 +149,14 @@ class Network:
         schedule.at(at, self._arrive, link, data)
 
     def _arrive(self, link: Link, data: bytes) -> None:
-        machines = self._machines
-        node = machines[link[1]].node
-        if node is not None and node.alive and node.booted and link not in self._groups.cut:
-            node.feed(Received, machines[link[0]].peer, wire.decode(data))
+        if (node := self._listener(link)) is not None:
+            node.feed(Received, self._machines[link[0]].peer, wire.decode(data))
+
+    def _listener(self, link: Link) -> NodeHandle | None:
+        """Return the node that gets a message which arrives over this link now, if any."""
+        node = self._machines[link[1]].node
+        listens = node is not None and node.alive and node.booted and link not in self._groups.cut
+        return node if listens else None
 
     # Connections.
 

@@ -8,6 +8,7 @@ rows are durable. A crash may happen between any two effects.
 from __future__ import annotations
 
 from collections import deque
+from random import Random
 from typing import Any, Final
 
 from attrs import evolve
@@ -165,8 +166,7 @@ class NodeProcess:
         self._pump()
         self._network.up(self.machine.name)
         self._scan_data()
-        settings = self.machine.settings
-        if settings.health_reports and settings.config.protocols[1] >= HealthReport.SINCE:
+        if self.machine.settings.config.protocols[1] >= HealthReport.SINCE:
             self._gray_failures.start()
 
     def _scan_data(self) -> None:
@@ -260,13 +260,13 @@ class NodeProcess:
         for step in batch:
             if step.writes:
                 disk.write(step.writes)
-        self._schedule.after(self._sync_time(), self._committed, batch)
+        self._schedule.after(self._sync_time(self._rng), self._committed, batch)
         if "Write" in self.machine.moments.names:
             self.machine.moments.seen(self.machine.name, "Write", "")
 
-    def _sync_time(self) -> int:
+    def _sync_time(self, rng: Random) -> int:
         host = self.machine.host
-        usual = between(self._rng, timings.STORE_COMMIT) * self.machine.disk.slowness + host.flush
+        usual = between(rng, timings.STORE_COMMIT) * self.machine.disk.slowness + host.flush
         return max(0, host.hung_until - self._schedule.now) + usual
 
     def _committed(self, batch: list[Effects]) -> None:

@@ -47,8 +47,6 @@ class Settings:
     full_costs: bool = False
     flush: int = 0
     """See :class:`sim.rqlite.host.Host` for these two settings."""
-    health_reports: bool = False
-    """Whether the node runs its detector of gray failures."""
     file_bytes: int = 0
     """The size in bytes that probes report for every database."""
     late: bool = False

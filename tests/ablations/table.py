@@ -250,7 +250,7 @@ ABLATIONS: Final[tuple[Ablation, ...]] = (
         "P31",
         "a veto forbids nothing, and a majority is enough",
         off.veto_forbids_nothing,
-        "paused_coordinator",
+        "veto_delayed",
     ),
     Ablation("P31", "a live member is not waited for", off.wait_for_nobody, "veto_delayed"),
     Ablation(

@@ -72,7 +72,7 @@ SECRET = bytes(32)
 CLUSTER = identity.cluster_id(SECRET)
 _KEY = "torpor_00000000_" + 22 * "a"
 _CLIENT_PORT, _MEMBER_PORT = 8080, 8443
-_NOT_RUN = (GrayFailures, Monitor, Rotation, Placement, Successors)
+_NOT_RUN = (Monitor, Rotation, Placement, Successors)
 """These services poll often, and have no part in a tenant's life."""
 _UNDATED_S = 600
 """New files are dated only before a longer jump. The runtime compares their ages with days."""
@@ -311,6 +311,9 @@ class Machine:
                 # The other monitors read the kernel's view of processes and of the disk.
                 tasks.start_soon(service.damage.run)
                 tasks.start_soon(LogMonitor(parts.supervisor, parts.gateway.snapshots.unpinned).run)
+            elif isinstance(service, GrayFailures):
+                # The probe of the disk waits in real time, and a disk in memory is never slow.
+                tasks.start_soon(service.run_rounds)
             elif not isinstance(service, _NOT_RUN):
                 tasks.start_soon(service.run)
         others = self.cluster.running()

@@ -1,8 +1,9 @@
 """What the nodes do for each operation, counted in virtual time, where no load changes the counts.
 
-The counts include the periodic work of the second or so that an operation lasts. Each limit is a
-fifth above the count that was reached. ``python -m tests.bench lifecycle --rf 3`` has the counts
-that only real processes show, and the CPU time.
+The counts include the periodic work of the second or so that an operation lasts, except for the
+health reports, which would outnumber the other messages. Each limit is a fifth above the count that
+was reached. ``python -m tests.bench lifecycle --rf 3`` has the counts that only real processes
+show, and the CPU time.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from typing import Any
 import pytest
 
 from protocol.node import Node
+from protocol.wire.messages import HealthReport
 from runtime.machine import threads
 from runtime.node.store import Store
 from runtime.rqlited.http import RqliteHttp
@@ -50,7 +52,7 @@ OPERATIONS = {
 LIMITS = {
     "hibernation": (86, 39, 11, 15, 81, 0, 0, 0.4),
     "read of a sleeper": (10, 7.2, 2.4, 0, 9, 0, 0, 0),
-    "wake and write": (50, 22, 11, 9, 57, 1.2, 0.3, 1.2),
+    "wake and write": (50, 22, 11, 9, 57, 1.2, 0.4, 1.2),
     "resume, write and pause": (18, 3.3, 2.4, 0, 42, 0, 0, 1.5),
     "read of a paused tenant": (8, 2.4, 0, 0, 0.9, 0, 0, 0),
 }
@@ -62,7 +64,8 @@ def test_each_operation_stays_within_its_counts(monkeypatch: pytest.MonkeyPatch)
 
     def counting(name: str, function: Callable[..., Any]) -> Callable[..., Any]:
         def call(*arguments: Any, **options: Any) -> Any:
-            counts[name] += 1
+            if not isinstance(arguments[-1], HealthReport):
+                counts[name] += 1
             return function(*arguments, **options)
 
         return call

@@ -15,4 +15,5 @@ faults:
   - {partition: both, at: {event: RemoveVoters, after: 5ms}, node: n1, for: 8s, side: [n1]}
   - {drop: database, at: {event: "new member", after: 2ms}, node: n4, database: shop/orders}
 expect:
-  - {seen: database dropped, node: n2}
+  - {seen: database dropped, at: 26s}
+  - {never: database dropped, node: n1}

@@ -1,6 +1,7 @@
 title: The response to a stand-in's batch is lost, and the state row shows the outcome
 story: |
-  n2 stands in for n1, whose node hangs. The link between them breaks while the rqlited of n1
+  n2 stands in for n1, whose node hangs. n1 stays the leader, because n3 is short of disk, and only
+  a healthy majority would take over (P82). The link between n1 and n2 breaks while the rqlited of n1
   commits a batch of n2, so n2 gets no response. It does not send the batch again: it ends its epoch,
   sees in the state row that the batch was applied, and acknowledges the write.
 seed: 4
@@ -13,8 +14,10 @@ workload:
   - {database: myapp/users, node: n2, at: 12s, writes: 1}
   - {database: myapp/users, node: n2, at: 14s, writes: 0}
 faults:
+  - {fill: reserve, node: n3, at: 4500ms, for: 1m}
   - {pause: node, node: n1, at: 5s, for: 1m}
   - {partition: both, node: n2, source: n1, at: 12002ms, for: 300ms}
 expect:
+  - {never: election started, after: 5s}
   - {answered: all}
   - {acknowledged: 4, database: myapp/users}

@@ -3,7 +3,7 @@ story: |
   n3 leads, and n2 cannot reach it. Each takes the other for dead, so n1 chooses between them.
 seed: 1
 lasts: 70s
-nodes: {count: 3, replication_factor: 3, health_interval: 10s, hibernation_timeout: 60s, leader: n3, health_reports: true}
+nodes: {count: 3, replication_factor: 3, health_interval: 10s, hibernation_timeout: 60s, leader: n3}
 workload:
   - {database: myapp/busy, node: n2, at: 3s, until: 65s, every: 500ms, writes: 1}
   - {database: myapp/quiet, node: n2, at: 3s, writes: 1}

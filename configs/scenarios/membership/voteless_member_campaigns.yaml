@@ -3,6 +3,7 @@ story: |
   n2 has just removed the voter of n1 when it loses power, and the candidate dies. n1 returns and
   campaigns with the support of n3, which only raises its own term. The next leader ignores that
   term. The database never hibernates, so no idle check shows that leader its voters.
+seed: 3
 lasts: 90s
 nodes: {count: 4, replication_factor: 3, leader: n2, health_interval: 1s, hibernation_timeout: 0, replace_after: 5s}
 workload:

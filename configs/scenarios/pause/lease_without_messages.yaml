@@ -1,6 +1,7 @@
 title: The nodes cannot exchange messages, while Raft works (P80)
 story: |
-  The leader gets no lease. Its reads go through the log, and it stays the leader.
+  The leader gets no lease. Its reads go through the log, and it stays the leader until its
+  health reports have expired at the others (P82).
 lasts: 12s
 nodes: {count: 3, replication_factor: 3, health_interval: 10s, hibernation_timeout: 0, leader: n1}
 workload:
@@ -10,6 +11,6 @@ workload:
 faults:
   - {hold: both, node: n1, at: 7s, for: 4s}
 expect:
-  - {never: election started, after: 3s}
+  - {never: election started, after: 3s, at: 9500ms}
   - {slowest: 700ms}
   - {answered: all}
