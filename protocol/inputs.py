@@ -18,7 +18,7 @@ from typing import Literal
 from attrs import frozen
 
 from protocol import limits
-from protocol.wire.messages import Degradation, Message
+from protocol.wire.messages import Degradation, Message, Port
 from protocol.wire.records import LimitKind, LogEnd, Origin, Position, Record, Scope
 from protocol.workers import (
     DatabaseRequest,
@@ -221,13 +221,14 @@ class RqlitedChecked:
 
 
 @frozen
-class RaftChecked:
-    """This node has become able or unable to connect to the Raft port of ``peer`` (P78). A peer
-    that is down counts as reached."""
+class PortsChecked:
+    """This node has tried the ports of ``peer`` while that ran as ``process``, and cannot connect
+    to those in ``closed`` (P78). For a peer that is down, both are empty."""
 
     now: int
     peer: str
-    reached: bool
+    process: str
+    closed: tuple[Port, ...]
 
 
 @frozen
@@ -624,6 +625,6 @@ Input = (
     | VotersRemoved
     | DiskChanged
     | RqlitedChecked
-    | RaftChecked
+    | PortsChecked
     | DegradationChanged
 )

@@ -16,7 +16,7 @@ from protocol.limits import DECISIONS_KEPT, DETAIL
 from protocol.state.node import NodeState
 from protocol.state.replica import Decided, Replica
 from protocol.wire import codec
-from protocol.wire.messages import Message, RecordUpdate
+from protocol.wire.messages import Heartbeat, Message, RecordUpdate
 from protocol.wire.records import Record
 from protocol.wire.versions import NEWEST
 
@@ -76,9 +76,16 @@ class Turn:
     def _restrict(self, version: int) -> None:
         """Remove the fields and messages that are newer than ``version``, so that every node can
         read what this step sends (P75)."""
-        sends = [(send.to, codec.as_of(send.message, version)) for send in self.sends]
+
+        def readable(message: Message) -> Message | None:
+            # Every release ignores the fields of a heartbeat that it does not know, and no node
+            # stores a heartbeat or passes it on. So those fields need not wait for the upgrade.
+            is_heartbeat = isinstance(message, Heartbeat)
+            return codec.as_of(message, self.state.versions.newest if is_heartbeat else version)
+
+        sends = [(send.to, readable(send.message)) for send in self.sends]
         self.sends = [Send(to, message) for to, message in sends if message is not None]
-        broadcasts = [codec.as_of(message, version) for message in self.broadcasts]
+        broadcasts = [readable(message) for message in self.broadcasts]
         self.broadcasts = [message for message in broadcasts if message is not None]
 
     # These methods collect the rows that the step makes durable.

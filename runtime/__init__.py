@@ -50,4 +50,4 @@ Three small programs lie beside the node's code that starts them: ``rqlited/rela
 ``history/replay.py`` and ``admin/metrics/__main__.py``.
 """
 
-__version__ = "0.5.0"
+__version__ = "0.6.0"

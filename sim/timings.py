@@ -193,8 +193,10 @@ established."""
 HEALTH_POLL: Final = 1_000_000
 """The time until a node notices that its rqlited binary cannot be executed, or that it can
 again."""
-RAFT_CHECK: Final[Range] = (500_000, 4_000_000)
-"""The time until a node notices that another node's Raft port has closed, or opened."""
+PORT_CHECK: Final[Range] = (500_000, 4_000_000)
+"""The time until a node notices that another node's port has closed, or opened."""
+FIRST_PORT_CHECK: Final = 1_000_000
+"""The time from a node's start until it and its peers have found each other's ports open."""
 SPAWN: Final = 2_000
 """The time until a new rqlited is tied to the life of its node. If the node is killed sooner, the
 process is left as an orphan."""

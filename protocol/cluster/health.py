@@ -1,8 +1,9 @@
 """Decides whether a live node can host replicas (P78).
 
-A node is *unhealthy* if it cannot start rqlited, its disk is below the reserve, or Raft's traffic
-does not pass between it and most other nodes. It decides that itself, and its heartbeats carry the
-verdict, so no two nodes disagree. It still votes, coordinates and serves clients.
+A node is *unhealthy* if it cannot start rqlited, its disk is below the reserve, or the connections
+for Raft or for forwarded queries fail between it and most other nodes. It decides that itself, and
+its heartbeats carry the verdict, so no two nodes disagree. It still votes, coordinates and serves
+clients.
 
     it is unhealthy                  it gets no replica; healthy members lead, and serve its clients
     for ``replace_after``            it is replaced like a dead node, if most nodes are healthy
@@ -18,30 +19,38 @@ See ``specs/design/membership.md#unhealthy-nodes``.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Set
+from collections.abc import Iterable, Mapping
+from typing import Final, get_args
 
 from protocol import limits
 from protocol.cluster import liveness
 from protocol.cluster.gray_failures import REASONS
 from protocol.cluster.known_nodes import majority
 from protocol.ids import Peer
-from protocol.inputs import DegradationChanged, DiskChanged, RaftChecked, RqlitedChecked
+from protocol.inputs import DegradationChanged, DiskChanged, PortsChecked, RqlitedChecked
 from protocol.state.node import Unhealthy
 from protocol.turn import Turn
-from protocol.wire.messages import Condition, Degradation, Heartbeat
+from protocol.wire.messages import Condition, Degradation, Heartbeat, Port
 from protocol.wire.records import Record, enough
+
+PORT_NAMES: Final[dict[Port, str]] = {"raft": "Raft port", "gateway": "internal gateway port"}
 
 # --- what the others ask --------------------------------------------------------------------------
 
 
 def condition(turn: Turn, peer: Peer, replicas: int = limits.MEMBERS) -> Condition | None:
     """Return the condition that keeps a live node from hosting a database with this number of
-    ``replicas``, or None. Blocked Raft ports do not matter for a database with one replica, which
-    has no Raft traffic."""
+    ``replicas``, or None. A closed Raft port does not matter for a database with one replica, which
+    has no Raft traffic. The other nodes still forward its queries."""
     period = turn.state.unhealthy.get(peer)
     if period is None or period.condition is None or not liveness.is_live(turn, peer):
         return None
-    return None if replicas == 1 and period.condition.kind == "raft-ports" else period.condition
+    return None if replicas == 1 and period.closed_ports == ("raft",) else period.condition
+
+
+def closed_ports(turn: Turn, peer: Peer) -> tuple[Port, ...]:
+    """Return the ports because of which a live node is unhealthy."""
+    return turn.state.unhealthy[peer].closed_ports if condition(turn, peer) else ()
 
 
 def healthy(turn: Turn, peers: Iterable[Peer]) -> list[Peer]:
@@ -55,8 +64,20 @@ def should_lead(turn: Turn, peer: Peer) -> bool:
 
 
 def fit_to_lead(turn: Turn, peers: Iterable[Peer]) -> list[Peer]:
-    """Return those of ``peers`` that are live, and should lead."""
-    return [peer for peer in peers if liveness.is_live(turn, peer) and should_lead(turn, peer)]
+    """Return those of ``peers`` that are live and should lead, and whose ports this node has found
+    open. A node that has just started has no verdict yet, so a lack of one is not enough."""
+    return [
+        peer
+        for peer in peers
+        if liveness.is_live(turn, peer) and should_lead(turn, peer)
+        if ports_are_checked(turn, peer) and peer not in turn.state.blocked
+    ]
+
+
+def ports_are_checked(turn: Turn, peer: Peer) -> bool:
+    """Return whether this node has tried the ports of a live node since that was started."""
+    state = turn.state
+    return peer == turn.me or state.ports_checked.get(peer) == state.peers[peer].process
 
 
 def degradation(turn: Turn, peer: Peer) -> Degradation | None:
@@ -72,12 +93,12 @@ def degradation(turn: Turn, peer: Peer) -> Degradation | None:
     return verdict
 
 
-def blocked(turn: Turn, peer: Peer) -> Set[Peer]:
-    """Return the nodes to whose Raft port ``peer`` cannot connect. The set is empty if ``peer`` is
-    down."""
+def blocked(turn: Turn, peer: Peer) -> Mapping[Peer, tuple[Port, ...]]:
+    """Return the ports of other nodes to which ``peer`` cannot connect. The result is empty if
+    ``peer`` is down."""
     if peer == turn.me:
         return turn.state.blocked
-    return turn.state.peers[peer].blocked if liveness.is_live(turn, peer) else frozenset()
+    return turn.state.peers[peer].blocked if liveness.is_live(turn, peer) else {}
 
 
 def takes_copies(turn: Turn, peer: Peer) -> bool:
@@ -137,9 +158,13 @@ def on_rqlited(turn: Turn, checked: RqlitedChecked) -> None:
     review(turn)
 
 
-def on_raft(turn: Turn, checked: RaftChecked) -> None:
-    if checked.reached == (checked.peer in turn.state.blocked):
-        turn.state.blocked.symmetric_difference_update((checked.peer,))
+def on_ports(turn: Turn, checked: PortsChecked) -> None:
+    state = turn.state
+    state.ports_checked[checked.peer] = checked.process
+    before = state.blocked.pop(checked.peer, ())
+    if checked.closed:
+        state.blocked[checked.peer] = checked.closed
+    if checked.closed != before:
         turn.after("heartbeat", "", 0)
         review(turn)
 
@@ -156,7 +181,10 @@ def on_degradation(turn: Turn, changed: DegradationChanged) -> None:
 
 def on_heartbeat(turn: Turn, sender: Peer, beat: Heartbeat) -> None:
     if sender in turn.state.peers and beat.cluster == turn.state.config.cluster:
-        _note(turn, sender, beat.unhealthy)
+        closed = beat.closed_ports
+        if beat.unhealthy is not None and beat.unhealthy.kind == "raft-ports" and not closed:
+            closed = ("raft",)  # Releases before 0.6 check no other port.
+        _note(turn, sender, beat.unhealthy, closed)
         review(turn)
 
 
@@ -164,7 +192,7 @@ def review(turn: Turn) -> None:
     """Evaluate this node's health again, and announce a change at once. Also end the probations
     that are over."""
     state = turn.state
-    if _note(turn, turn.me, _own_condition(turn)):
+    if _note(turn, turn.me, *_own_condition(turn)):
         turn.after("heartbeat", "", 0)
     if state.unhealthy and not most_are_healthy(turn):
         state.outbreak_at = turn.now
@@ -173,29 +201,43 @@ def review(turn: Turn) -> None:
             del state.unhealthy[peer]
 
 
-def _own_condition(turn: Turn) -> Condition | None:
+def _own_condition(turn: Turn) -> tuple[Condition | None, tuple[Port, ...]]:
+    """Return what makes this node unhealthy, and the closed ports if they are the cause."""
     state = turn.state
     if state.rqlited_error:
-        return Condition("rqlited", f"it cannot start rqlited: {state.rqlited_error}"[:200])
+        return Condition("rqlited", f"it cannot start rqlited: {state.rqlited_error}"[:200]), ()
     if state.disk_short:
-        return Condition("disk", "its disk has less free space than node.disk_reserve")
+        return Condition("disk", "its disk has less free space than node.disk_reserve"), ()
     if not state.blocked and not any(view.blocked for view in state.peers.values()):
-        return None
-    if _closed(turn, turn.me):
-        return Condition("raft-ports", "most other nodes cannot connect to its Raft port")
+        return None, ()
+    faults: dict[Port, str] = {
+        port: fault for port in get_args(Port) if (fault := _port_fault(turn, port))
+    }
+    if not faults:
+        return None, ()
+    return Condition("raft-ports", ", and ".join(faults.values())), tuple(faults)
+
+
+def _port_fault(turn: Turn, port: Port) -> str:
+    """Return how the connections to this kind of port fail between this node and most others, or an
+    empty string."""
+    state, config = turn.state, turn.state.config
+    if _closed(turn, turn.me, port):
+        address = config.gateway if port == "gateway" else f"{config.host}:{config.raft}"
+        return f"most other nodes cannot connect to its {PORT_NAMES[port]} at {address}"
     # This node's own firewall may keep it from connecting. Peers that most nodes cannot reach are
     # left out, because they say nothing about this node.
-    others = [peer for peer in state.known if peer != turn.me and not _closed(turn, peer)]
-    if _most(len(state.blocked.intersection(others)), len(others)):
-        return Condition("raft-ports", "it cannot connect to the Raft ports of most other nodes")
-    return None
+    others = [peer for peer in state.known if peer != turn.me and not _closed(turn, peer, port)]
+    if _most(sum(port in state.blocked.get(peer, ()) for peer in others), len(others)):
+        return f"it cannot connect to the {PORT_NAMES[port]}s of most other nodes"
+    return ""
 
 
-def _closed(turn: Turn, peer: Peer) -> bool:
-    """Return whether most of the other nodes cannot connect to ``peer``. The report of a node that
-    is down does not count."""
+def _closed(turn: Turn, peer: Peer, port: Port) -> bool:
+    """Return whether most of the other nodes cannot connect to this port of ``peer``. The report of
+    a node that is down does not count."""
     others = [other for other in turn.state.known if other != peer]
-    return _most(sum(peer in blocked(turn, other) for other in others), len(others))
+    return _most(sum(port in blocked(turn, other).get(peer, ()) for other in others), len(others))
 
 
 def _most(count: int, of: int) -> bool:
@@ -204,7 +246,7 @@ def _most(count: int, of: int) -> bool:
     return 2 * count > of
 
 
-def _note(turn: Turn, peer: Peer, now: Condition | None) -> bool:
+def _note(turn: Turn, peer: Peer, now: Condition | None, closed: tuple[Port, ...]) -> bool:
     """Record a node's verdict. Returns whether it has changed."""
     state = turn.state
     period = state.unhealthy.get(peer)
@@ -212,14 +254,12 @@ def _note(turn: Turn, peer: Peer, now: Condition | None) -> bool:
         return False
     if now is None:
         assert period is not None
-        period.condition, period.until = None, turn.now + _probation(turn)
+        period.condition = None
+        period.until = turn.now + limits.PROBATION * state.heartbeat_interval(peer)
         turn.decide("node healthy", None, "it can host replicas again", "P78", peer=peer)
     else:
         period = state.unhealthy.setdefault(peer, Unhealthy(turn.now))
         period.condition, period.changed_at = now, turn.now
         turn.decide("node unhealthy", None, now.reason, "P78", peer=peer)
+    period.closed_ports = closed
     return True
-
-
-def _probation(turn: Turn) -> int:
-    return limits.PROBATION * turn.state.config.health_interval

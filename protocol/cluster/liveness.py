@@ -1,9 +1,10 @@
 """The failure detector: heartbeats, and who may coordinate.
 
 Only heartbeats show that a node is live, never the state of a connection. After three missed ones
-it is down (R45). A coordinator must reach a majority in both directions, so nobody waits for a node
-behind a one-way partition. A gateway is trusted only with the certificate in its node's
-signed heartbeat. Heartbeats of another cluster are rejected (P60).
+it is down (R45). Each heartbeat says when the next is due, so the nodes' intervals may differ. A
+coordinator must reach a majority in both directions, so nobody waits for a node behind a one-way
+partition. A gateway is trusted only with the certificate in its node's signed heartbeat. Heartbeats
+of another cluster are rejected (P60).
 """
 
 from __future__ import annotations
@@ -13,21 +14,20 @@ from protocol.cluster import digest, known_nodes, rollback, upgrade
 from protocol.cluster.known_nodes import majority
 from protocol.effects import TrustGateways
 from protocol.ids import Peer
-from protocol.state.node import PeerView
+from protocol.state.node import NodeState, PeerView
 from protocol.turn import Turn
-from protocol.wire.messages import AwayNode, Heartbeat, Load
+from protocol.wire.messages import AwayNode, Heartbeat, Load, Port, TransferRequest
 
 
 def is_live(turn: Turn, peer: Peer) -> bool:
     """Return whether ``peer`` is this node, or its last heartbeat is recent enough."""
     state = turn.state
-    config = state.config
-    if peer == config.peer:
+    if peer == state.config.peer:
         return True
     view = state.peers.get(peer)
     return (
         view is not None
-        and turn.now - view.last_seen <= limits.HEALTH_MISSES * config.health_interval
+        and turn.now - view.last_seen <= limits.HEALTH_MISSES * state.heartbeat_interval(peer)
     )
 
 
@@ -50,6 +50,9 @@ def eligible(turn: Turn, peer: Peer) -> bool:
 def heartbeat(turn: Turn) -> Heartbeat:
     state = turn.state
     known = tuple(peer for peer in state.known if peer == turn.me or peer in state.nodes)
+    own = state.unhealthy.get(turn.me)
+    # Balancing begins when all nodes announce their load, and needs the messages of a handover.
+    may_balance = state.versions.written >= TransferRequest.SINCE
     return Heartbeat(
         state.config.cluster,
         state.store,
@@ -77,12 +80,30 @@ def heartbeat(turn: Turn) -> Heartbeat:
         zone=state.config.zone,
         stored=state.disk_stored,
         host=state.config.host,
-        unhealthy=state.unhealthy[turn.me].condition if turn.me in state.unhealthy else None,
-        blocked=tuple([at for at, peer in enumerate(known) if peer in state.blocked]),
+        unhealthy=own.condition if own else None,
+        blocked=_blocked_indexes(state, known, "raft"),
         spare=state.spare(),
         raft=state.config.raft,
-        load=load(turn, turn.me),
+        load=load(turn, turn.me) if may_balance else None,
+        interval=state.config.health_interval,
+        leader_timeout=state.config.leader_timeout,
+        blocked_gateways=_blocked_indexes(state, known, "gateway"),
+        closed_ports=own.closed_ports if own else (),
     )
+
+
+def _blocked_indexes(state: NodeState, known: tuple[Peer, ...], port: Port) -> tuple[int, ...]:
+    return tuple([at for at, peer in enumerate(known) if port in state.blocked.get(peer, ())])
+
+
+def _blocked_ports(beat: Heartbeat) -> dict[Peer, tuple[Port, ...]]:
+    """Return the ports to which the heartbeat's sender cannot connect, by node."""
+    indexes: dict[Port, tuple[int, ...]] = {"raft": beat.blocked, "gateway": beat.blocked_gateways}
+    return {
+        peer: tuple([port for port in indexes if at in indexes[port]])
+        for at, peer in enumerate(beat.known)
+        if at in beat.blocked or at in beat.blocked_gateways
+    }
 
 
 def load(turn: Turn, peer: Peer) -> Load | None:
@@ -179,9 +200,12 @@ def on_heartbeat(turn: Turn, sender: Peer, beat: Heartbeat) -> bool:
         full=not beat.room,
         host=beat.host,
         raft=beat.raft,
-        blocked=frozenset([peer for at, peer in enumerate(beat.known) if at in beat.blocked]),
+        blocked=_blocked_ports(beat),
         spare=beat.spare,
         load=beat.load,
+        slots=beat.room + (beat.load.awake if beat.load else 0),
+        interval=beat.interval,
+        leader_timeout=beat.leader_timeout,
     )
     if before is not None and (
         turn.state.retired & (before.reachable - set(beat.reachable))

@@ -87,8 +87,11 @@ def _silent(turn: Turn) -> set[Peer]:
     """Return the known nodes whose heartbeat is overdue, although they may not count as down
     yet."""
     state = turn.state
-    late = turn.now - 3 * state.config.health_interval // 2
-    recent = {peer for peer, view in state.peers.items() if view.last_seen >= late}
+    recent = {
+        peer
+        for peer, view in state.peers.items()
+        if turn.now - view.last_seen <= 3 * state.heartbeat_interval(peer) // 2
+    }
     return {*state.known} - recent - {turn.me}
 
 

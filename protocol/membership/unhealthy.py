@@ -28,7 +28,7 @@ def stand_back(turn: Turn, replica: Replica) -> None:
 def poll(turn: Turn) -> None:
     """Adjust the local replicas to this node's health. This runs with each heartbeat, and so also
     right after the health has changed."""
-    state, condition = turn.state, health.condition(turn, turn.me)
+    state = turn.state
     _release_space(turn)
     for replica in [state.replicas[key] for key in sorted(state.incomplete)]:
         if replica.membership.lost == "unhealthy":
@@ -37,7 +37,7 @@ def poll(turn: Turn) -> None:
         elif state.disk_short and _copy_cannot_finish(turn, replica):
             turn.decide("copy paused", replica, "the disk is below its reserve")
             process.start_over(turn, replica)
-    if condition is not None and condition.kind == "raft-ports":
+    if "raft" in health.closed_ports(turn, turn.me):
         for incarnation in sorted(state.awake):
             _restart_if_cut_off(turn, state.replicas[incarnation])
 

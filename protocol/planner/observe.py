@@ -349,13 +349,14 @@ def stranded(turn: Turn, record: Record) -> bool:
 
 def cannot_run(turn: Turn, record: Record) -> bool:
     """Return whether members are to be replaced because they cannot take part in Raft, and the
-    others are no quorum. A member that is only short of disk may still serve reads, so it is left
-    running."""
+    others are no quorum. A member that is only short of disk, or gets no forwarded queries, may
+    still serve, so it is left running."""
     useless = [
         peer
         for peer in record.peers
         if health.replaceable(turn, peer, record)
         if (condition := health.condition(turn, peer)) and condition.kind != "disk"
+        if health.closed_ports(turn, peer) != ("gateway",)
     ]
     left = {*epochs.live(turn, record.peers)}.difference(useless)
     return bool(useless) and not enough(left, record)

@@ -70,7 +70,7 @@ def _next_move(turn: Turn) -> Move | None:
     state, counts = turn.state, turn.state.catalog.per_node
     nodes = sorted(state.known, key=lambda peer: (counts[peer], peer))
     groups = sorted(state.catalog.groups("hibernating"), key=lambda group: group.key)
-    for target in [peer for peer in nodes if placement.spare(state, peer)]:
+    for target in rebalance_awake.targets(turn, nodes):
         for source in reversed(nodes):
             if not _uneven(turn, source, target):
                 continue

@@ -70,7 +70,7 @@ def poll(turn: Turn) -> bool:
 
 def _leaders(turn: Turn) -> dict[Peer, int]:
     """Return how many long-running databases each node leads. The result is empty unless every node
-    is ready for balancing, and reaches the Raft ports of all others."""
+    is ready for balancing, and reaches the ports of all others."""
     leaders: dict[Peer, int] = {}
     for peer in turn.state.known:
         load = liveness.load(turn, peer)
@@ -116,7 +116,7 @@ def _hand_over(
         (successors[peer], replica.incarnation, peer)
         for replica in replicas
         if _may_hand_over(turn, replica) and replica.is_wanted(turn.state.config, turn.now)
-        for peer in replica.record.peers
+        for peer in health.fit_to_lead(turn, replica.record.peers)
         if peer != turn.me and peer in successors
     ]
     if not choices:
@@ -159,12 +159,27 @@ def _next_move(turn: Turn, records: list[Record]) -> tuple[Peer, Peer]:
     counts = Counter(peer for record in records for peer in record.peers)
     groups = {record.peers for record in records if record.wanted > 1}
     nodes = sorted(state.known, key=lambda peer: (counts[peer], peer))
-    for target in [peer for peer in nodes if placement.spare(state, peer)]:
+    for target in targets(turn, nodes):
         for source in reversed(nodes):
             fits = (placement.may_move(state, members, source, target) for members in groups)
             if _uneven(counts[source], counts[target]) and any(fits):
                 return source, target
     return "", ""
+
+
+def targets(turn: Turn, nodes: list[Peer]) -> list[Peer]:
+    """Return those of the live ``nodes`` to which a replica may move. Such a node has disk space,
+    and a slot that no long-running database holds, so that the replica can run there. All nodes
+    count those databases from the directory, which has a move before any heartbeat does."""
+    state = turn.state
+    records = [state.records[incarnation] for incarnation in state.balance.long_running or ()]
+    held = Counter(peer for record in records for peer in record.peers)
+
+    def has_slot(peer: Peer) -> bool:
+        slots = state.config.max_databases if peer == turn.me else state.peers[peer].slots
+        return held[peer] < slots
+
+    return [peer for peer in nodes if placement.spare(state, peer) and has_slot(peer)]
 
 
 def _uneven(more: int, fewer: int) -> bool:

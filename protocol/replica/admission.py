@@ -32,7 +32,7 @@ from protocol.state.node import NodeState
 from protocol.state.replica import Replica
 from protocol.turn import Turn
 from protocol.wire.messages import RecordUpdate, Shortage, SleepRequest
-from protocol.wire.records import Preference
+from protocol.wire.records import Preference, Record
 
 
 def has_slack(turn: Turn) -> bool:
@@ -149,6 +149,24 @@ def placement_error(turn: Turn, app: str = "") -> tuple[Shortage, str] | None:
     if turn.state.decommissioning:
         return "max-databases", "an operator takes this node out of service"
     return start_error(turn, app, remote=True)
+
+
+def takes_copy(turn: Turn, record: Record) -> bool:
+    """Return whether this node has a slot for a replica of a database that is awake elsewhere.
+
+    A copy without a slot stays incomplete, so each open offer counts as a slot in use. An idle
+    database can be evicted, but only its leader knows that it is idle: a follower of a busy
+    database gets no queries either."""
+    state = turn.state
+    if placement_error(turn):
+        return False
+    offers = len(state.offered.keys() - state.awake - {record.incarnation})
+    evictable = [replica for replica in _idle(turn) if replica.leads]
+    evictable += _yielding(turn, remote=False)
+    app = record.creation.app
+    free = state.config.max_databases - state.load() + len(evictable)
+    free_for_app = _share(state, app) - len(_of(app, _awake(turn))) + len(_of(app, evictable))
+    return min(free, free_for_app) > offers
 
 
 def admit(turn: Turn) -> None:

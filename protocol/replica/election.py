@@ -556,7 +556,7 @@ def _take_part(turn: Turn, replica: Replica, election: Election, work: ElectionR
         _respond(turn, replica, work, leader.peer)
     else:
         _respond(turn, replica, work, leader.peer)
-        timeout = overload.stretched(turn.state, turn.state.config.leader_timeout)
+        timeout = overload.stretched(turn.state, lease.leader_timeout(turn))
         work = evolve(work, check=_new_token(turn), until=work.until + timeout)
         who = replica.incarnation, replica.process.run
         turn.act(CheckLeader(*who, work.check, leader.address, timeout))

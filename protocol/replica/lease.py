@@ -27,6 +27,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from protocol import limits
+from protocol.cluster.liveness import is_live
 from protocol.ids import Peer
 from protocol.local import gates, overload
 from protocol.state.replica import Replica
@@ -77,7 +78,7 @@ def note_support(turn: Turn, replica: Replica, candidate: Peer, named: Peer = ""
     The leader that the response has ``named`` is exempt, because that response counts only if the
     leader has stepped down. Earlier support no longer counts against the candidate. If it wins,
     only a member that has followed it can replace it, and that cancels the member's campaign."""
-    until = turn.now + limits.SUPPORT_BINDS + turn.state.config.leader_timeout
+    until = turn.now + limits.SUPPORT_BINDS + leader_timeout(turn)
     opposed_until = replica.process.opposed_until
     opposed_until.update({peer: until for peer in replica.record.peers if peer != named})
     opposed_until.pop(candidate, None)
@@ -85,7 +86,17 @@ def note_support(turn: Turn, replica: Replica, candidate: Peer, named: Peer = ""
 
 def support_usable_until(turn: Turn, requested_at: int) -> int:
     """Return the last time at which a campaign may begin, given that of its pre-vote's request."""
-    return requested_at + limits.SUPPORT_USABLE + turn.state.config.leader_timeout
+    return requested_at + limits.SUPPORT_USABLE + leader_timeout(turn)
+
+
+def leader_timeout(turn: Turn) -> int:
+    """Return how long a check of a leader may take (µs), which is the longest setting of any live
+    node. If each node used its own, a candidate with a longer one could use support that no longer
+    binds, and one with a shorter one would give up before its supporters had responded."""
+    announced = [
+        view.leader_timeout for peer, view in turn.state.peers.items() if is_live(turn, peer)
+    ]
+    return max([turn.state.config.leader_timeout, *announced])
 
 
 def _may_vouch(turn: Turn, replica: Replica, election: Election) -> bool:

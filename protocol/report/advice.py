@@ -27,6 +27,7 @@ from protocol.state.catalog import Group, size_of
 from protocol.state.node import NodeState
 from protocol.state.replica import Replica
 from protocol.turn import Turn
+from protocol.wire.messages import Port
 from protocol.wire.records import Record, enough
 from protocol.wire.versions import mismatch
 
@@ -109,7 +110,7 @@ def of_node(turn: Turn) -> list[Finding]:
 def without_response(turn: Turn, peer: Peer, *, connected: bool) -> Finding:
     """Return the finding for a live node that has not responded to a request for its status. It is
     only slow if it has a connection, and its next heartbeat is not overdue."""
-    view, interval = turn.state.peers.get(peer), turn.state.config.health_interval
+    view, interval = turn.state.peers.get(peer), turn.state.heartbeat_interval(peer)
     if connected and view is not None and turn.now - view.last_seen <= interval * 3 // 2:
         detail = (
             f"It is connected, and sent a heartbeat {roughly(turn.now - view.last_seen)} ago. Its "
@@ -219,13 +220,17 @@ def _outlook(turn: Turn, down: list[Peer], records: list[Record], peer: Peer) ->
 _REMEDIES: Final = {
     "rqlited": "Repair its rqlited.",
     "disk": "Make room on its disk.",
-    "raft-ports": "Open node.raft_port between all nodes.",
     "hung-disk": "Check its disk.",
     "slow-disk": "Check its disk.",
     "cut-off": "Check the network, and the other nodes.",
     "broken-link": "Check the network between the nodes.",
     "unresponsive": "Check its machine.",
 }
+_PORT_SETTINGS: Final = {"raft": "node.raft_port", "gateway": "gateway.internal_listen"}
+
+
+def _open(ports: Iterable[Port]) -> str:
+    return f"Open {' and '.join(_PORT_SETTINGS[port] for port in ports)} between all nodes."
 
 
 def _unhealthy(turn: Turn) -> Iterator[Finding]:
@@ -251,9 +256,9 @@ def _unhealthy(turn: Turn) -> Iterator[Finding]:
                 f"{_have(size_of(needed))} no healthy majority without it, so writes fail with "
                 f"storage-low unless they delete. {then}"
             )
-        detail = (
-            f"{condition.reason[:1].upper()}{condition.reason[1:]}. {_REMEDIES[condition.kind]}"
-        )
+        closed = health.closed_ports(turn, peer)
+        remedy = _open(closed) if closed else _REMEDIES[condition.kind]
+        detail = f"{condition.reason[:1].upper()}{condition.reason[1:]}. {remedy}"
         yield Finding(
             "critical" if needed else "warning",
             "node-unhealthy",
@@ -288,12 +293,14 @@ def _replacement(turn: Turn, peer: Peer, groups: list[Group]) -> str:
 
 
 def _blocked(turn: Turn) -> Iterator[Finding]:
-    """Report the links that Raft cannot use, although neither of their nodes is to blame alone."""
+    """Report the connections that fail, although neither of their nodes is to blame alone."""
     nodes = health.healthy(turn, turn.state.known)
     for peer in nodes:
-        if others := ", ".join(other for other in nodes if other in health.blocked(turn, peer)):
-            summary = f"{peer} cannot connect to the Raft port of {others}"
-            yield Finding("warning", "raft-port-blocked", summary, _REMEDIES["raft-ports"], peer)
+        blocked = health.blocked(turn, peer)
+        for port, name in health.PORT_NAMES.items():
+            if others := ", ".join(other for other in nodes if port in blocked.get(other, ())):
+                summary = f"{peer} cannot connect to the {name} of {others}"
+                yield Finding("warning", f"{port}-port-blocked", summary, _open([port]), peer)
 
 
 def _staying(turn: Turn, down: list[Peer]) -> int:

@@ -194,7 +194,8 @@ def _peer(turn: Turn, peer: Peer, databases: int) -> PeerStatus:
 
 def _condition(turn: Turn, peer: Peer) -> tuple[str, str]:
     if condition := health.condition(turn, peer):
-        return condition.kind, condition.reason
+        only_gateway = health.closed_ports(turn, peer) == ("gateway",)
+        return "gateway-port" if only_gateway else condition.kind, condition.reason
     if verdict := health.degradation(turn, peer):
         return verdict, REASONS[verdict]
     return "", ""

@@ -61,16 +61,16 @@ def serves(turn: Turn, record: Record) -> bool:
 
 def gateways(turn: Turn, record: Record) -> tuple[Hop, ...]:
     """Return the gateways of the other live members, those with the fewest missed heartbeats first,
-    and stopping nodes last. Each node breaks ties differently, so that the load spreads over the
-    members."""
-    interval = turn.state.config.health_interval
+    and those that are stopping or have a closed port last. Each node breaks ties differently, so
+    that the load spreads over the members."""
     ranked: dict[tuple[bool, int, str], Hop] = {}
     for peer in _usable_members(turn, record):
         view = turn.state.peers.get(peer)
         if peer != turn.me and view is not None and view.gateway and is_live(turn, peer):
-            missed = (turn.now - view.last_seen) // interval
+            is_avoided = peer in turn.state.away or "gateway" in turn.state.blocked.get(peer, ())
+            missed = (turn.now - view.last_seen) // turn.state.heartbeat_interval(peer)
             own = derived(b"", "hop", turn.me, record.incarnation, peer)
-            ranked[peer in turn.state.away, missed, own] = Hop(peer, view.gateway, view.fingerprint)
+            ranked[is_avoided, missed, own] = Hop(peer, view.gateway, view.fingerprint)
     return tuple(ranked[place] for place in sorted(ranked))
 
 

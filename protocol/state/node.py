@@ -30,7 +30,15 @@ from protocol.state.rounds import (
     UploadRound,
 )
 from protocol.timers import Timers
-from protocol.wire.messages import SYNC_START, Condition, Degradation, Load, Shortage, SyncCursor
+from protocol.wire.messages import (
+    SYNC_START,
+    Condition,
+    Degradation,
+    Load,
+    Port,
+    Shortage,
+    SyncCursor,
+)
 from protocol.wire.records import ApiKey, AppLimit, Attempt, Membership, Record, Stamp
 from protocol.wire.rows import Identity, Known, NamePromise, ProcessMark, UploadReceipt
 from protocol.wire.versions import UNKNOWN, Versions
@@ -187,11 +195,16 @@ class PeerView:
     host: str = ""
     raft: int = 0
     """``host`` and ``raft`` are the node's Raft address."""
-    blocked: frozenset[Peer] = frozenset()
-    """The nodes to whose Raft port the sender cannot connect."""
+    blocked: dict[Peer, tuple[Port, ...]] = Factory(dict[Peer, tuple[Port, ...]])
+    """The ports of other nodes to which the sender cannot connect."""
     spare: int = 1
     """The bytes that the node has free for further replicas."""
     load: Load | None = None
+    slots: int = 0
+    """The node's free slots of ``max_databases``, and those that its awake replicas have."""
+    interval: int = 0
+    leader_timeout: int = 0
+    """``interval`` and ``leader_timeout`` are 0 if the node's release does not announce them."""
 
 
 @define
@@ -204,6 +217,8 @@ class Unhealthy:
     until: int = 0
     changed_at: int = 0
     """When the present condition began."""
+    closed_ports: tuple[Port, ...] = ()
+    """The ports that are the cause of the condition, if any are."""
 
 
 @frozen
@@ -324,8 +339,10 @@ class NodeState:
     """When some nodes were last unhealthy, and the healthy ones were no majority."""
     rqlited_error: str = ""
     """Why rqlited cannot be started here, or empty."""
-    blocked: set[Peer] = Factory(set[Peer])
-    """The nodes to whose Raft port this one cannot connect."""
+    blocked: dict[Peer, tuple[Port, ...]] = Factory(dict[Peer, tuple[Port, ...]])
+    """The ports of other nodes to which this one cannot connect. No entry is empty."""
+    ports_checked: dict[Peer, str] = Factory(dict[Peer, str])
+    """For each other node, the process whose ports this one has last tried."""
     offered: dict[str, OfferedSpace] = Factory(dict[str, OfferedSpace])
     """The disk space that this node has offered for replicas, by incarnation."""
     disk_short: bool = False
@@ -471,6 +488,12 @@ class NodeState:
         (self.awake.add if replica.awake else self.awake.discard)(incarnation)
         (self.incomplete.add if replica.membership.lost else self.incomplete.discard)(incarnation)
         (self.troubled.add if replica.troubled else self.troubled.discard)(incarnation)
+
+    def heartbeat_interval(self, peer: Peer) -> int:
+        """Return the time between two heartbeats of a node (µs). A node that has not announced its
+        interval is assumed to have that of this one."""
+        view = self.peers.get(peer)
+        return view.interval if view is not None and view.interval else self.config.health_interval
 
     def living(self, internal: str) -> list[Record]:
         return [self.records[incarnation] for incarnation in self.by_name.get(internal, ())]

@@ -64,11 +64,15 @@ class Load(NamedTuple):
 
 
 ConditionKind = Literal["rqlited", "disk", "raft-ports"]
+Port = Literal["raft", "gateway"]
+"""The ports of a node that its peers need: ``node.raft_port`` and ``gateway.internal_listen``. The
+port for messages needs no check, because a node that no message reaches is down."""
 
 
 @frozen
 class Condition:
-    """The reason why a live node cannot host replicas (P78). ``reason`` says it in words."""
+    """The reason why a live node cannot host replicas (P78). ``reason`` says it in words. The kind
+    ``raft-ports`` stands for any closed port, because older releases can read no further kind."""
 
     kind: ConditionKind
     reason: str
@@ -95,7 +99,8 @@ class Heartbeat:
       ``awaited`` lists the other nodes that have announced a stop and are not back. A sender that
       is ``decommissioning`` is leaving for good (R68).
     - ``versions`` has the sender's release and protocol versions (P75). So that every release can
-      read them, a heartbeat only grows at its end, and the codec ignores further fields.
+      read them, a heartbeat only grows at its end, and the codec ignores further fields. So a new
+      field is sent even before an upgrade is finalized.
     - ``room`` is the number of free slots for databases, and ``zone`` is the setting ``node.zone``.
       The sender's replicas take ``stored`` bytes, and it has ``spare`` bytes for further replicas,
       after those that it has promised.
@@ -103,6 +108,12 @@ class Heartbeat:
       its health (P78). ``blocked`` lists the nodes to whose Raft port it cannot connect, as indexes
       into ``known``.
     - ``load`` counts the sender's awake replicas and leaders.
+    - ``interval`` is the time until the sender's next heartbeat, and this one is valid for three
+      times as long (R45). ``leader_timeout`` is the sender's setting of that name. Both are in µs,
+      and 0 if its release does not announce them.
+    - ``blocked_gateways`` is like ``blocked``, for the ports of forwarded queries. If the sender is
+      unhealthy because of closed ports, ``closed_ports`` names them. If its release does not
+      announce that, it is the Raft port.
     """
 
     cluster: str
@@ -136,6 +147,10 @@ class Heartbeat:
     spare: int = 1
     raft: int = 0
     load: Annotated[Load | None, Since(4)] = None
+    interval: Annotated[int, Since(5)] = 0
+    leader_timeout: Annotated[int, Since(5)] = 0
+    blocked_gateways: Annotated[tuple[int, ...], Since(5)] = ()
+    closed_ports: Annotated[tuple[Port, ...], Since(5)] = ()
 
 
 Degradation = Literal["hung-disk", "slow-disk", "cut-off", "broken-link", "unresponsive"]

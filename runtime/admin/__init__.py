@@ -10,6 +10,7 @@ Start with ``operations``, which declares what they can do. ``feature`` adds the
 - ``redundancy`` checks whether a node can be stopped.
 - ``rotation`` replaces the cluster secret while the cluster serves.
 - ``monitor`` collects the view of the whole cluster, and ``status`` turns it into the JSON of
-  ``torpor status``. ``health``, ``pace`` and ``raft_ports`` each contribute one kind of finding.
+  ``torpor status``. ``health``, ``pace``, ``peer_ports`` and ``shared_settings`` each contribute
+  one kind of finding.
 - ``metrics/`` serves the metrics to Prometheus.
 """

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import socket
 
+from runtime.admin import shared_settings
 from runtime.admin.applications import Applications
 from runtime.admin.databases import Databases
 from runtime.admin.health import Consumption
@@ -13,6 +14,7 @@ from runtime.admin.nodes import Nodes
 from runtime.admin.redundancy import Redundancy
 from runtime.admin.status import Status
 from runtime.admin.tenants import Tenants
+from runtime.history.bucket.encryption import Secret
 from runtime.network.join.server import JoinServer
 from runtime.rqlited.monitors.sizes import SizeMonitor
 from runtime.rqlited.supervisor import Supervisor
@@ -33,12 +35,14 @@ async def add_admin(
     supervisor: Supervisor,
     gateway: GatewayHost,
     joins: JoinServer | None,
+    history_secret: Secret | None,
 ) -> None:
     """Add the services to the node. Raises :class:`runtime.workers.bind.GatewayFailed`
     if the port for the metrics is taken."""
     name = settings.node.name or name_of(socket.gethostname())
     consumption = Consumption(node.data_dir, supervisor.resources)
-    monitor = Monitor(node, name, usage, sizes.sizes, consumption)
+    shared = shared_settings.values(settings, gateway.config.issuers, history_secret)
+    monitor = Monitor(node, name, usage, sizes.sizes, consumption, shared)
     node.add(
         monitor,
         Status(node, monitor),

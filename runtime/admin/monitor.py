@@ -21,7 +21,7 @@ from protocol.report.advice import Finding
 from protocol.state.catalog import size_of
 from protocol.turn import Turn
 from protocol.wire.records import Record
-from runtime.admin import health
+from runtime.admin import health, shared_settings
 from runtime.admin.health import Consumption
 from runtime.admin.pace import Pace
 from runtime.history.handlers import backups
@@ -78,7 +78,8 @@ class ReplicaReport(msgspec.Struct):
 
 class Monitor(Service):
     """Keeps this node's counts, and queries those of other nodes. ``name`` is this node's name.
-    ``sizes`` has the bytes of each local replica, by incarnation."""
+    ``sizes`` has the bytes of each local replica, by incarnation. ``settings`` is the result of
+    :func:`runtime.admin.shared_settings.values`."""
 
     def __init__(
         self,
@@ -87,6 +88,7 @@ class Monitor(Service):
         usage: Usage,
         sizes: Mapping[str, int],
         consumption: Consumption,
+        settings: dict[str, str],
     ) -> None:
         self._node, self._state, self._clock, self._names = node, node.state, node.clock, node.names
         self._usage, self._consumption = usage, consumption
@@ -98,6 +100,7 @@ class Monitor(Service):
         self._report = PeerQuery(network, me, "report", Report, self._own_report)
         self._count = PeerQuery(network, me, "counts", Counts, self._own_counts)
         self._problems = PeerQuery(network, me, "problems", list[Finding], self._own_problems)
+        self._settings = PeerQuery(network, me, "settings", dict[str, str], lambda _: settings)
         self._replica = PeerQuery(network, me, "replica", ReplicaReport, self._own_replica)
         self._log_end = PeerQuery(network, me, "log end", tuple[int, int], self._own_log_end)
         self._reports: dict[str, Report] = {}
@@ -226,6 +229,8 @@ class Monitor(Service):
         heartbeat, so it counts as healthy only if it responds now."""
         others = self._node.live() - {self._state.config.peer}
         reported = await self._problems.send(others)
+        # Only the nodes that have responded are queried, so that the others cause no second delay.
+        settings = await self._settings.send([*reported, self._node.peer])
         # For these kinds of problems, one line is enough for the whole cluster.
         alike = backups.MISSING, backups.SUPERSEDED
         shared = [finding for finding in self.problems_here() if finding.kind in alike]
@@ -235,6 +240,7 @@ class Monitor(Service):
             for finding in reported[peer]
             if finding not in shared
         ]
+        found += shared_settings.differences(settings)
         turn, connected = Turn(self._state, self._clock()), self._node.network.connected()
         return found + [
             advice.without_response(turn, peer, connected=peer in connected)

@@ -346,9 +346,9 @@ class NodeInfo(Struct, frozen=True):
     """A node. `me`: it is the responding one. `databases`: of how many it is a member. `version`:
     its release. `protocols`: the oldest and newest protocol version that it speaks. Both are empty
     if it has sent no heartbeat since the responding node started.
-    `unhealthy`: `rqlited`, `disk` or `raft-ports` if it is up but cannot host replicas;
-    `hung-disk`, `slow-disk`, `cut-off`, `broken-link` or `unresponsive` if it is degraded; or
-    empty. `unhealthy_reason` says the same in words."""
+    `unhealthy`: `rqlited`, `disk`, `raft-ports` or `gateway-port` if it is up but cannot host
+    replicas; `hung-disk`, `slow-disk`, `cut-off`, `broken-link` or `unresponsive` if it is
+    degraded; or empty. `unhealthy_reason` says the same in words."""
 
     name: str
     peer: str

@@ -21,6 +21,7 @@ from typing import Final
 import msgspec
 import trio
 
+from protocol.cluster.health import ports_are_checked
 from protocol.cluster.known_nodes import quorum_lost
 from protocol.local import bootstrap
 from protocol.report import advice
@@ -39,7 +40,8 @@ from runtime.services.service import Service, handles
 from torpor.node_names import with_names
 
 _NOT_REDUNDANT: Final = (
-    *("node-down", "node-unhealthy", "raft-port-blocked", "no-majority", "overloaded"),
+    *("node-down", "node-unhealthy", "no-majority", "overloaded"),
+    *("raft-port-blocked", "gateway-port-blocked"),
     *("syncing", "under-replicated", "rebuilding", "restoring", "address-changed", "stalled"),
 )
 """While any node has a finding of these kinds, stopping a node can make requests fail."""
@@ -185,12 +187,18 @@ class Redundancy(Service):
 
     def _own_report(self, _subject: str) -> NodeReport:
         state = self._node.state
-        findings = [*advice.of_node(Turn(state, self._node.clock()))]
+        turn = Turn(state, self._node.clock())
+        findings = [*advice.of_node(turn)]
         for service in self._node.services:
             findings += service.problems()
         problems = [str(finding) for finding in findings if finding.kind in _NOT_REDUNDANT]
         if state.stopping:
             problems.append("This node is stopping.")
+        # A node that has just started gets no leader until its ports are known to be open.
+        unchecked = [peer for peer in self._node.live() if not ports_are_checked(turn, peer)]
+        problems += [
+            f"The ports of {peer} have not been checked yet." for peer in sorted(unchecked)
+        ]
         return NodeReport(problems, state.awake | health.failing(state))
 
     async def _own_members(self, incarnations: str) -> _Members:

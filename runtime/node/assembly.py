@@ -439,6 +439,7 @@ async def assemble(
         supervisor=supervisor,
         gateway=gateway,
         joins=joins,
+        history_secret=means.history_secret,
     )
 
     executor = Executor(

@@ -9,15 +9,14 @@ import trio
 from attrs import asdict
 
 from protocol.cluster import health, quotas
-from protocol.inputs import DiskChanged, RaftChecked, RqlitedChecked
+from protocol.inputs import DiskChanged, RqlitedChecked
 from protocol.report.advice import Finding
 from protocol.turn import Turn
 from protocol.wire.records import Record
-from runtime.admin.raft_ports import RaftPorts
+from runtime.admin.peer_ports import PeerPorts
 from runtime.channel.frames import ShortOfDisk
 from runtime.machine import timeouts
 from runtime.machine.quota import AT_ITS_LIMIT, Quota
-from runtime.network.peer_query import PeerQuery
 from runtime.rqlited.monitors.bounds import INTERVAL_S, BoundsMonitor
 from runtime.rqlited.monitors.damage import DamageMonitor
 from runtime.rqlited.monitors.deleted import DeletedFilesMonitor
@@ -93,7 +92,7 @@ class Monitors(Service):
             ReplicationMonitor(supervisor),
             ScrubMonitor(supervisor, directories, replicas, node.wake),
             ProgramMonitor(supervisor, lambda error: node.feed(RqlitedChecked(0, error))),
-            _raft_ports(node),
+            PeerPorts(node),
         )
 
     async def run(self) -> None:
@@ -177,17 +176,3 @@ class Monitors(Service):
     def _name(self, incarnation: str) -> str:
         record = self._state.records.get(incarnation)
         return incarnation if record is None else record.creation.label
-
-
-def _raft_ports(node: LocalNode) -> RaftPorts:
-    own = node.state.config.host, node.state.config.raft
-    query = PeerQuery(node.network, node.peer, "raft address", tuple[str, int], lambda _: own)
-
-    async def locate(peer: str) -> tuple[str, int] | None:
-        return (await query.send((peer,))).get(peer)
-
-    return RaftPorts(
-        lambda: node.live() - {node.peer},
-        locate,
-        lambda peer, reached: node.feed(RaftChecked(0, peer, reached)),
-    )

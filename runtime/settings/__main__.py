@@ -30,6 +30,12 @@ one line with the file, the line and the key, and exits with status 2 before it 
 
 Durations have a unit: `500ms`, `60s`, `5m`, `2h`, `1d`, or several units: `1h30m`. Only `0` needs
 none. Sizes are written `4096B`, `64KiB`, `1MiB` or `1GiB`.
+
+To change a setting, restart one node after another. A setting with the scope *node* may differ
+between the nodes for good. One with the scope *cluster* should be the same on all, because a
+request or a database gets the value of whichever node handles it. While such a setting differs,
+`torpor status` names it, with the nodes and their values. Of `security.jwt` and
+`history.secret_file`, the keys in the files are compared instead of the paths, and are not shown.
 """
 
 _REMOVED: Final = """\
@@ -43,14 +49,18 @@ directory or a bucket, the node ignores it, and says so.
 def page() -> str:
     """Return the whole reference page, generated from the declarations."""
     parts = [_HEAD]
+    of_cluster = settings.of_cluster()
     for section in attrs.fields(settings.Settings):
         about = inspect.getdoc(section.default) or ""
         parts.append(
-            f"## `{section.name}`\n{about}\n\n| key | default | value | what it does "
-            "|\n|---|---|---|---|\n"
+            f"## `{section.name}`\n{about}\n\n| key | default | value | scope | what it does "
+            "|\n|---|---|---|---|---|\n"
         )
         for name, kind, default, text in settings.fields_of(section.default):
-            parts.append(f"| `{name}` | `{kind.write(default)}` | {kind.name} | {text} |\n")
+            scope = "cluster" if f"{section.name}.{name}" in of_cluster else "node"
+            parts.append(
+                f"| `{name}` | `{kind.write(default)}` | {kind.name} | {scope} | {text} |\n"
+            )
         parts.append("\n")
     parts.append(_REMOVED)
     parts += [f"- `{key}`: {reason}.\n" for key, reason in REMOVED.items()]

@@ -9,7 +9,7 @@ import ipaddress
 import re
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Final, Generic, NamedTuple, TypeVar
+from typing import Any, Final, Generic, Literal, NamedTuple, TypeVar
 
 from attrs import field, frozen
 
@@ -48,9 +48,14 @@ class Kind(Generic[T]):
     collection: bool = False
 
 
-def setting(kind: Kind[T], default: T, text: str) -> T:
-    """Declare a field of a section. ``text`` is its description on the reference page."""
-    return field(default=default, metadata={"kind": kind, "text": text})
+def setting(kind: Kind[T], default: T, text: str, *, scope: Literal["node", "cluster"]) -> T:
+    """Declare a field of a section. ``text`` is its description on the reference page.
+
+    Every rolling change gives the nodes different values for a while, so no setting may be unsafe
+    then. With the scope ``node``, each node may keep its own value. With ``cluster``, the result
+    of a request or the fate of a database would depend on the node that happens to handle it, so
+    the status names a difference, with the values (:mod:`runtime.admin.shared_settings`)."""
+    return field(default=default, metadata={"kind": kind, "text": text, "scope": scope})
 
 
 class Address(NamedTuple):

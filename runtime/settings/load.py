@@ -31,6 +31,7 @@ __all__ = [
     "fields_of",
     "ignored",
     "load",
+    "of_cluster",
     "sections",
 ]
 
@@ -49,6 +50,16 @@ def fields_of(section: Any) -> Iterator[tuple[str, Kind[Any], Any, str]]:
             attribute.default,
             attribute.metadata["text"],
         )
+
+
+def of_cluster() -> set[str]:
+    """Return the keys of the settings whose scope is ``cluster``, such as ``history.url``."""
+    return {
+        f"{section}.{attribute.name}"
+        for section, defaults in sections().items()
+        for attribute in attrs.fields(defaults.__class__)
+        if attribute.metadata["scope"] == "cluster"
+    }
 
 
 def load(

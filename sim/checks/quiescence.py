@@ -170,13 +170,12 @@ def _sees_all_live(state: NodeState, now: int, names: frozenset[str]) -> bool:
     the peer is synced and reaches all nodes."""
     if state.syncing:
         return False
-    fresh = now - state.config.health_interval - LATE
     for name in names:
         if name != state.config.peer:
             view = state.peers.get(name)
             if (
                 view is None
-                or view.last_seen < fresh
+                or view.last_seen < now - state.heartbeat_interval(name) - LATE
                 or view.syncing
                 or not names <= view.reachable
             ):

@@ -51,6 +51,8 @@ class Host:
     """The host and the port of this machine's Raft address."""
     firewall: Literal["", "in", "out", "both"] = ""
     """The direction in which connections to the Raft port are blocked."""
+    gateway_closed: bool = False
+    """Whether other machines cannot connect to the port for forwarded queries."""
     cpu: Cpu | None = None
     """The machine's CPU, or None if it has an unlimited number of cores."""
     full_costs: bool = False

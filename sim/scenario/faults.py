@@ -194,6 +194,7 @@ class Faults:
             machine.host.binary, machine.host.failing_statements = True, 0
             machine.disk.full, machine.disk.slowness = False, 1
             machine.disk.short, machine.host.firewall = False, ""
+            machine.host.gateway_closed = False
             machine.resume_node()
             for worker in list(machine.workers.values()):
                 worker.resume()
@@ -209,7 +210,7 @@ class Faults:
             if state is not None and state.rqlited_error:
                 machine.check_rqlited()
             if state is not None and state.blocked:
-                machine.check_raft()
+                machine.check_ports()
 
     # The methods below inject the faults. ``INJECTORS`` maps each verb to its method.
 
@@ -428,18 +429,24 @@ class Faults:
         self._until(machine, fault, over)
 
     def firewall(self, machine: Machine, fault: Fault) -> None:
-        where = {"both": "to and from", "in": "to", "out": "from"}[fault.target]
-        event = f"no Raft connection passes {where} {machine.name} for {duration(fault.lasts)}"
-        self._note(machine, fault, event)
+        if fault.target == "gateway":
+            event = f"no forwarded query reaches {machine.name}"
+        else:
+            where = {"both": "to and from", "in": "to", "out": "from"}[fault.target]
+            event = f"no Raft connection passes {where} {machine.name}"
+        self._note(machine, fault, f"{event} for {duration(fault.lasts)}")
 
-        def change(direction: str) -> None:
-            machine.host.firewall = cast("Any", direction)
-            self._world.groups.disturbed()
+        def change(*, closed: bool) -> None:
+            if fault.target == "gateway":
+                machine.host.gateway_closed = closed
+            else:
+                machine.host.firewall = cast("Any", fault.target if closed else "")
+                self._world.groups.disturbed()
             for other in self._world.machines.values():
-                self._after(between(other.streams["health"], timings.RAFT_CHECK), other.check_raft)
+                self._after(between(other.streams["health"], timings.PORT_CHECK), other.check_ports)
 
-        change(fault.target)
-        self._until(machine, fault, lambda: change(""))
+        change(closed=True)
+        self._until(machine, fault, lambda: change(closed=False))
 
     def readdress(self, machine: Machine, fault: Fault) -> None:
         self._note(machine, fault, "the machine loses power", "it comes back at another address")

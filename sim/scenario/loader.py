@@ -25,6 +25,7 @@ from sim.scenario.scenario import (
     Fault,
     Machines,
     Moment,
+    OwnSettings,
     Scenario,
     Traffic,
 )
@@ -218,6 +219,21 @@ def _when(node: yaml.Node) -> int | Moment:
     return Moment(**found)
 
 
+def _own_settings(node: yaml.Node) -> OwnSettings:
+    found = _mapping(
+        node,
+        {
+            "node": _text,
+            "health_interval": _duration,
+            "max_databases": _number,
+            "leader_timeout": _duration,
+        },
+    )
+    if "node" not in found:
+        raise _Bad(node, "an entry of `own` needs `node`")
+    return OwnSettings(**found)
+
+
 def _machines(node: yaml.Node) -> Machines:
     found = _mapping(
         node,
@@ -250,6 +266,7 @@ def _machines(node: yaml.Node) -> Machines:
             "asleep": _number,
             "megabytes": _number,
             "release": _one_of(VERBS["install"]),
+            "own": _list(_own_settings),
         },
     )
     if not found.get("names", ("n1",)):
@@ -264,7 +281,10 @@ def _machines(node: yaml.Node) -> Machines:
         found["names"] = tuple(f"n{i}" for i in range(1, found["count"] + 1))
     if not 1 <= found.get("replication_factor", 1) <= max(1, found.get("count", 0)):
         raise _Bad(node, "`replication_factor` needs a `count` of nodes that is as high")
-    return Machines(**found)
+    machines = Machines(**found)
+    if unknown := [own.node for own in machines.own if own.node not in machines.names]:
+        raise _Bad(node, f"`own` names {unknown[0]}, which is not one of the nodes")
+    return machines
 
 
 def _traffic(node: yaml.Node) -> Traffic:

@@ -169,6 +169,14 @@ def settings(machines: Machines, name: str, rng: Random | None = None) -> Settin
         evict_after=machines.evict_after,
         starts=STARTS_PER_CORE * (machines.cores or 2),
     )
+    for own in machines.own:
+        if own.node == name:
+            config = evolve(
+                config,
+                health_interval=own.health_interval or config.health_interval,
+                max_databases=own.max_databases or config.max_databases,
+                leader_timeout=own.leader_timeout or config.leader_timeout,
+            )
     return Settings(
         releases.installed(config, machines.release),
         machines.workers,
@@ -249,7 +257,7 @@ def play(
             world.on_decision = quiet.check_decision if nothing_left else None
             if scenario.machines.bucket:
                 _check_bucket(world, scenario.machines)
-            pauses.check(world, _run, scenario.machines.health_interval)
+            pauses.check(world, _run, scenario.machines.longest_health_interval)
             _check_liveness(world, checks, scenario)
             _check_redundancy(world, scenario)
             upgrades.check(world)
@@ -257,7 +265,7 @@ def play(
             if nothing_left:
                 _check_eligible(world)
                 digest = world.trace.digest()
-                _check_idle(world, checks, scenario.machines.health_interval)
+                _check_idle(world, checks, scenario.machines.longest_health_interval)
             story = world.story[:length]
     except Violation as violation:
         broken = f"{violation} [at {world.schedule.now / 1e6:.6f} s]"
@@ -325,7 +333,7 @@ def _check_no_waiters(world: World) -> None:
 def _convergence_time(scenario: Scenario) -> int:
     """Return the time that nodes need to see each other as live, sync their directories, and let
     old operations time out."""
-    return (HEALTH_MISSES + 2) * scenario.machines.health_interval + 2 * VOTE_WINDOW
+    return (HEALTH_MISSES + 2) * scenario.machines.longest_health_interval + 2 * VOTE_WINDOW
 
 
 def _check_liveness(world: World, checks: Checks, scenario: Scenario) -> None:
@@ -438,7 +446,7 @@ def _check_redundancy(world: World, scenario: Scenario) -> None:
     for ``replace_after``, for a candidate, and for a backoff. The backoff has doubled with each
     failure, so it ends within as much time again as has passed."""
     machines = scenario.machines
-    probation = PROBATION * machines.health_interval
+    probation = PROBATION * machines.longest_health_interval
     bound = probation + machines.replace_after + CANDIDATE_TIMEOUT + world.schedule.now
     _run(world, world.schedule.now + bound, redundancy.complete)
     redundancy.check(world)

@@ -29,7 +29,7 @@ VERBS: Final[dict[str, tuple[str, ...]]] = {
     "hang": ("start", "disk"),
     "slow": ("disk", "start"),
     "fill": ("disk", "reserve"),
-    "firewall": DIRECTIONS,
+    "firewall": (*DIRECTIONS, "gateway"),
     "readdress": ("machine", "port"),
     "remove": ("binary",),
     "wipe": ("disk", "databases", "store"),
@@ -155,6 +155,16 @@ class Traffic:
 
 
 @frozen
+class OwnSettings:
+    """The settings in which one node differs from the others. 0 stands for the common value."""
+
+    node: str
+    health_interval: int = 0
+    max_databases: int = 0
+    leader_timeout: int = 0
+
+
+@frozen
 class Machines:
     """The settings of all nodes. With ``names`` alone, each node is a cluster of its own."""
 
@@ -203,6 +213,11 @@ class Machines:
     """The size that probes report for every database. The size does not slow anything down."""
     release: str = ""
     """The release that the nodes run at first (``sim.world.releases``)."""
+    own: tuple[OwnSettings, ...] = ()
+
+    @property
+    def longest_health_interval(self) -> int:
+        return max([self.health_interval, *(own.health_interval for own in self.own)])
 
 
 Kind = Literal[

@@ -11,7 +11,7 @@ from typing import Any, cast
 import attrs
 
 from protocol.limits import MILLISECOND, SECOND
-from sim.scenario.scenario import Expect, Fault, Machines, Moment, Scenario, Traffic
+from sim.scenario.scenario import Expect, Fault, Machines, Moment, OwnSettings, Scenario, Traffic
 
 
 def duration(time: int) -> str:
@@ -41,6 +41,7 @@ _DURATIONS = frozenset(
         "wake_behind",
         "evict_after",
         "health_interval",
+        "leader_timeout",
         "skew",
         "flush",
         "slowest",
@@ -55,7 +56,8 @@ def _scalar(key: str, value: Any) -> str:
         return "true" if value else "false"
     if isinstance(value, tuple):
         value = cast("tuple[object, ...]", value)
-        return "[" + ", ".join(str(item) for item in value) + "]"
+        items = (_own(item) if isinstance(item, OwnSettings) else str(item) for item in value)
+        return "[" + ", ".join(items) + "]"
     if isinstance(value, str):
         return (
             value
@@ -76,6 +78,10 @@ def _changed(value: attrs.AttrsInstance, *without: str) -> dict[str, Any]:
 
 def _flow(parts: dict[str, str]) -> str:
     return "{" + ", ".join(f"{key}: {value}" for key, value in parts.items()) + "}"
+
+
+def _own(own: OwnSettings) -> str:
+    return _flow({key: _scalar(key, value) for key, value in _changed(own).items()})
 
 
 def _traffic(traffic: Traffic) -> str:

@@ -222,7 +222,7 @@ class Hops:
         self._worker.arm_timeout(query)
         member = self._machine.sites[peers[0]]
         at = between(self._rng, timings.HOP)
-        if not self._linked(member):
+        if not self._linked(member) or member.host.gateway_closed:
             self._schedule.after(
                 timings.HOP_CONNECT, self._worker.do, self._connect_failed, query, peers
             )

@@ -11,8 +11,9 @@ from collections.abc import Mapping
 from attrs import evolve
 
 from protocol.cluster import health, upgrade
-from protocol.inputs import DiskChanged, RaftChecked, RqlitedChecked
+from protocol.inputs import DiskChanged, PortsChecked, RqlitedChecked
 from protocol.turn import Turn
+from protocol.wire.messages import Port
 from protocol.wire.versions import Versions, directory_mismatch
 from sim import timings
 from sim.rqlite.disk import Backup
@@ -93,8 +94,15 @@ class Machine(Site):
             self.check_disk()
         if not self.host.binary:
             self.check_rqlited()
-        if any(site.host.firewall for site in self.sites.values()):
-            self.check_raft()
+        for other in self._others():
+            for source, target in ((self, other), (other, self)):
+                # A closed port shows only after a timeout.
+                delay = (
+                    timings.PORT_CHECK[1]
+                    if source.closed_ports(target)
+                    else timings.FIRST_PORT_CHECK
+                )
+                self.schedule.after(delay, source.check_ports_of, target)
 
     def kill_node(self) -> None:
         """Kill the node with SIGKILL. Its workers end when they see that their channel is closed,
@@ -256,13 +264,34 @@ class Machine(Site):
         if self.node is not None and self.node.booted:
             self.node.feed(RqlitedChecked, "" if self.host.binary else "binary_missing")
 
-    def check_raft(self) -> None:
-        """Report to the engine, for each other node, whether this node can connect to its Raft port
-        (P78)."""
-        for site in self.sites.values() if self.node is not None and self.node.booted else ():
-            if self.node is not None and site.peer != self.peer:
-                out, into = self.host.firewall, site.host.firewall
-                self.node.feed(RaftChecked, site.peer, out in ("", "in") and into in ("", "out"))
+    def _others(self) -> list[Machine]:
+        """Return the other machines of this network on which a node has been started."""
+        machines = [site for site in self.sites.values() if isinstance(site, Machine)]
+        return [
+            other
+            for other in machines
+            if other.peer != self.peer and other.node is not None
+            if other.settings.swarm == self.settings.swarm
+        ]
+
+    def closed_ports(self, other: Machine) -> tuple[Port, ...]:
+        """Return the ports of ``other`` to which this machine cannot connect."""
+        closed: list[Port] = []
+        if self.host.firewall in ("out", "both") or other.host.firewall in ("in", "both"):
+            closed.append("raft")
+        if other.host.gateway_closed:
+            closed.append("gateway")
+        return tuple(closed)
+
+    def check_ports_of(self, other: Machine) -> None:
+        """Report to the engine to which ports of the other node it cannot connect (P78)."""
+        if self.node is not None and self.node.booted and other.node is not None:
+            process = other.node.engine.state.process
+            self.node.feed(PortsChecked, other.peer, process, self.closed_ports(other))
+
+    def check_ports(self) -> None:
+        for other in self._others():
+            self.check_ports_of(other)
 
     def readdress(self, port: bool) -> None:
         """Cut the machine's power, and change its address (P79). If ``port`` is true, it gets

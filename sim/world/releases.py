@@ -1,7 +1,8 @@
 """The releases that a scenario can install. They differ in the protocol versions that they speak.
 
-``old`` stands for the previous release, and ``new`` for this one. While this one has only one
-version, ``new`` has a made-up second one, in which nothing changes. ``later`` follows ``new``.
+``new`` stands for this release, and ``old`` for the oldest one that can run beside it. While this
+one has only one version, ``new`` has a made-up second one, in which nothing changes. ``later``
+follows ``new``.
 """
 
 from __future__ import annotations

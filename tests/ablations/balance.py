@@ -10,16 +10,20 @@ from protocol.dispatch import shutdown
 from protocol.ids import Peer
 from protocol.local import gates
 from protocol.reconfigure import rebalance, rebalance_awake
-from protocol.replica import handover
+from protocol.replica import admission, handover
 from protocol.state.replica import Replica
 from protocol.turn import Turn
-from tests.ablations.ablation import Ablation
+from tests.ablations.ablation import Ablation, UnitTest
 from tests.ablations.sleepers import any_zone
 from tests.ablations.switches import always, drained, never, nothing, replaced
 
 
 def leads_one_fewer(turn: Turn, leaders: dict[Peer, int], peer: Peer) -> bool:
     return leaders[peer] < leaders[turn.me]
+
+
+def all_nodes(_turn: Turn, nodes: list[Peer]) -> list[Peer]:
+    return nodes
 
 
 BALANCE: Final[tuple[Ablation, ...]] = (
@@ -88,6 +92,18 @@ BALANCE: Final[tuple[Ablation, ...]] = (
         "a node on probation is offered leaders",
         replaced(rebalance, "_degraded", never),
         "no_handover_during_probation",
+    ),
+    Ablation(
+        "free-slot",
+        "replicas move to a node whose slots are all in use",
+        replaced(rebalance_awake, "targets", all_nodes),
+        "small_machine",
+    ),
+    Ablation(
+        "free-slot",
+        "a node without a slot offers to replace a member",
+        replaced(admission, "takes_copy", always),
+        UnitTest("cluster/test_unequal_settings", "test_node_with_one_slot_replaces_one_member"),
     ),
     Ablation(
         "rebalancing",

@@ -14,8 +14,10 @@ from protocol.ids import Peer
 from protocol.membership import unhealthy
 from protocol.planner import observe
 from protocol.reconfigure import successor
-from protocol.replica import election, pause, process
+from protocol.replica import election, lease, pause, process
+from protocol.state.node import NodeState
 from protocol.turn import Turn
+from protocol.wire.messages import Port
 from protocol.wire.records import Member, Record
 from tests.ablations.ablation import Ablation, UnitTest
 from tests.ablations.sleepers import nobody
@@ -24,6 +26,28 @@ from tests.ablations.switches import Switch, always, never, nothing, replaced
 
 def anyone(count: int, _of: int) -> bool:
     return count > 0
+
+
+def no_condition(_turn: Turn) -> tuple[None, tuple[()]]:
+    return None, ()
+
+
+def no_gateway_fault() -> Switch:
+    """Let only the Raft port make a node unhealthy."""
+    port_fault = vars(health)["_port_fault"]
+
+    def of_raft(turn: Turn, port: Port) -> str:
+        return port_fault(turn, port) if port == "raft" else ""
+
+    return patch.object(health, "_port_fault", of_raft)
+
+
+def own_interval(state: NodeState, _peer: Peer) -> int:
+    return state.config.health_interval
+
+
+def own_timeout(turn: Turn) -> int:
+    return turn.state.config.leader_timeout
 
 
 def anyone_is_behind(_turn: Turn, followers: dict[Peer, str]) -> bool:
@@ -83,7 +107,7 @@ UNHEALTHY: Final[tuple[Ablation, ...]] = (
     Ablation(
         "unhealthy-placement",
         "an unhealthy node is chosen",
-        replaced(health, "_own_condition", nothing),
+        replaced(health, "_own_condition", no_condition),
         "unhealthy_nodes_are_not_chosen",
     ),
     Ablation(
@@ -103,6 +127,42 @@ UNHEALTHY: Final[tuple[Ablation, ...]] = (
         "clients wait for a start on an unhealthy node",
         replaced(unhealthy, "stand_back", nothing),
         "firewall_accuses_all",
+    ),
+    Ablation(
+        "P78",
+        "a node keeps its leaders behind a closed gateway port",
+        no_gateway_fault,
+        "closed_gateway_port",
+    ),
+    Ablation(
+        "P78",
+        "a node may lead before its ports have been checked",
+        replaced(health, "ports_are_checked", always),
+        UnitTest(
+            "membership/test_unhealthy",
+            "test_P78_restarted_node_is_fit_to_lead_only_once_its_ports_are_found_open",
+        ),
+    ),
+    Ablation(
+        "unequal-settings",
+        "a heartbeat is judged by the interval of its receiver",
+        replaced(NodeState, "heartbeat_interval", own_interval),
+        "different_intervals",
+    ),
+    Ablation(
+        "unequal-settings",
+        "a candidate gives up before its supporter has checked the leader",
+        replaced(lease, "leader_timeout", own_timeout),
+        "different_leader_timeouts",
+    ),
+    Ablation(
+        "P80",
+        "support ends before a candidate with a longer timeout has used it",
+        replaced(lease, "leader_timeout", own_timeout),
+        UnitTest(
+            "cluster/test_unequal_settings",
+            "test_P80_support_binds_for_as_long_as_a_node_with_a_longer_timeout_may_use_it",
+        ),
     ),
     Ablation(
         "raft-firewall",

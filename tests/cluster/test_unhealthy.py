@@ -246,3 +246,28 @@ async def test_a_node_behind_a_firewall_is_named_and_gets_no_replica(tmp_path: P
         await closed.until(event("copy complete"), within=60)
         await until_one(closed, lambda view: view["state"] in ("active", "idle"))
         await until_rows(closed, [1, 2])
+
+
+@pytest.mark.long
+@pytest.mark.private_network
+async def test_a_node_whose_gateway_port_is_closed_is_named_and_gives_up_its_leader(
+    tmp_path: Path,
+) -> None:
+    for command in ("link set lo up", "rule add pref 100 lookup local", "rule del pref 0"):
+        ip(command)
+    each = [{"gateway": {"internal_listen": f"127.0.0.1:{port}"}} for port in (8441, 8442, 8443)]
+    async with cluster(tmp_path, each=each, hibernation_timeout="1h") as nodes:
+        await create(nodes[0], "users")
+        closed = await until_leader(nodes)
+        port = 8441 + nodes.index(closed)
+        ip(f"rule add pref 10 ipproto tcp dport {port} prohibit")
+        for node in nodes:
+            await until_unhealthy(node, {closed.peer: "gateway-port"})
+        status = str(await node_rpc(nodes[0], "problems"))
+        assert f"gateway port at 127.0.0.1:{port}. Open gateway.internal_listen" in status
+        await until_leader([node for node in nodes if node is not closed])
+        for node in nodes:
+            await node.execute("users", "INSERT INTO t VALUES (2)")
+
+        ip("rule del pref 10")
+        await until_unhealthy(closed, {})

@@ -1,4 +1,4 @@
-"""Rolling upgrades of real nodes: from the code of 0.4.0 to this tree, and from this tree to a
+"""Rolling upgrades of real nodes: from the code of 0.5.0 to this tree, and from this tree to a
 release that changes a message and a stored row."""
 
 from __future__ import annotations
@@ -37,8 +37,8 @@ from torpor import AsyncClient
 
 pytestmark = [pytest.mark.real, pytest.mark.long, pytest.mark.alone]
 
-PREVIOUS: Final = "0.4.0"
-PREVIOUS_COMMIT: Final = "47912dfef6d3cb803f638bc3440b8d6387825635"
+PREVIOUS: Final = "0.5.0"
+PREVIOUS_COMMIT: Final = "3639f7fd43b24c26133ab9cd7e82d96ca81c555a"
 
 
 @define
@@ -221,8 +221,7 @@ async def test_previous_release_is_upgraded_with_failovers_wakes_and_a_rollback(
             code, text = await torpor(nodes[0], "upgrade", "finalize")
             assert code == 1
             assert f"on these nodes first: node2 ({PREVIOUS})" in text
-            # This holds only for a node that was never upgraded. After a rollback, its peers send
-            # it health reports until they have its first heartbeat.
+            # The heartbeats of the upgraded nodes have their new fields already.
             assert "undecodable" not in (await node_rpc(nodes[2], "status"))["messages"]
 
             # All nodes have run this release before they go back.

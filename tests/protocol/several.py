@@ -22,6 +22,7 @@ from protocol.state import durable
 from protocol.state.node import NodeState
 from protocol.turn import Turn
 from protocol.wire import codec
+from protocol.wire.messages import Port
 from protocol.wire.records import LogEnd
 
 START = 40 * MILLISECOND
@@ -172,6 +173,8 @@ class Several:
         """Peers that have taken a step, so that their rows must be compared with their state."""
         self.terminated: set[tuple[Any, str, int]] = set()
         """Runs that were told to stop, perhaps before they were up."""
+        self.checks_ports = True
+        """Whether a node that boots and its peers find each other's ports open at once."""
         for peer in peers if up is None else up:
             self.boot(peer)
 
@@ -223,6 +226,16 @@ class Several:
             self.founder = ""  # a cluster is founded once
         self.keys[peer] = {}
         self.step(peer, ip.WorkerJoined, worker=1)
+        for other in self.machines.values():
+            if other.node is not None and other.peer != peer and self.checks_ports:
+                self.check_ports(peer, other.peer)
+                self.check_ports(other.peer, peer)
+
+    def check_ports(self, source: str, target: str, *closed: Port) -> None:
+        """Let ``source`` find all ports of ``target`` open, except those in ``closed``."""
+        if (node := self.machines[target].node) is not None:
+            process = node.state.process
+            self.step(source, ip.PortsChecked, peer=target, process=process, closed=closed)
 
     def crash(self, peer: str) -> None:
         """Stop the machine, including its node and its rqlited processes."""

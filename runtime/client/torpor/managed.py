@@ -143,9 +143,9 @@ class AppInfo:
 @frozen
 class NodeInfo:
     """A node. ``me``: it is the one that responded. ``databases``: of how many it is a member.
-    ``version``: its release, or empty if unknown. ``unhealthy``: ``rqlited``, ``disk`` or
-    ``raft-ports`` if it is up but cannot host replicas; ``hung-disk``, ``slow-disk``, ``cut-off``,
-    ``broken-link`` or ``unresponsive`` if it is degraded; or empty.
+    ``version``: its release, or empty if unknown. ``unhealthy``: ``rqlited``, ``disk``,
+    ``raft-ports`` or ``gateway-port`` if it is up but cannot host replicas; ``hung-disk``,
+    ``slow-disk``, ``cut-off``, ``broken-link`` or ``unresponsive`` if it is degraded; or empty.
     ``unhealthy_reason`` says the same in words."""
 
     name: str

@@ -112,6 +112,8 @@ def test_member_restored_from_an_old_image_is_rejected_and_stops_once_upgraded()
 def test_P75_heartbeat_of_a_later_release_is_read() -> None:
     world = cluster()
     beat = liveness.heartbeat(Turn(world.state("p1"), world.now))
+    # A last field that has its default is left off, unless a later release's fields follow it.
+    beat = evolve(beat, closed_ports=("raft",))
     envelope = cbor2.loads(codec.encode(beat))
     envelope[2] += [{"not": "known yet"}, [1, 2]]
     assert codec.decode(cbor2.dumps(envelope)) == beat

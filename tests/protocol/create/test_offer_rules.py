@@ -121,11 +121,13 @@ def test_database_created_asleep_needs_no_free_slot() -> None:
     assert not offered(DECOMMISSIONING, message_with(asleep=True)).state.leases
 
 
-def test_full_node_offers_the_slot_of_an_idle_database() -> None:
+def test_full_node_offers_the_slot_of_an_idle_follower_only_for_a_new_database() -> None:
+    """The follower's database may be in use on its leader, and a copy would then never complete."""
+
     def requested(message: object) -> Trial:
         idle = at(stories.falls_asleep, "p2", "database idle").when()
         return idle.take(node(config=but(max_databases=1)), knows(elsewhere), comes("p1", message))
 
     elsewhere = evolve(EXISTING, creation=evolve(OTHER, name="elsewhere"))
-    assert requested(ms.ReplacementNeeded(OTHER.incarnation)).first(ms.ReplacementOffer).room == 1
+    assert requested(ms.ReplacementNeeded(OTHER.incarnation)).first(ms.ReplacementOffer).room == 0
     assert requested(ms.CreateRequest(FIRST, "myapp", "new", 3)).first(ms.CreateResponse).room == 1

@@ -9,12 +9,15 @@ from attrs import evolve
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
+from protocol.cluster import health, liveness
 from protocol.limits import SECOND, WITNESS_WINDOW
 from protocol.replica import election
 from protocol.report import views
+from protocol.serve import routing
 from protocol.state.rounds import Election, ElectionBackoff
 from protocol.turn import Turn
-from protocol.wire.messages import PreVoteRequest
+from protocol.wire import codec
+from protocol.wire.messages import Heartbeat, Port, PreVoteRequest
 from tests.protocol.replaced import REPLACE_AFTER, created
 from tests.protocol.setups import asleep, lose, message_with, record, until, watch
 from tests.protocol.several import COPY_BYTES, Several
@@ -25,10 +28,10 @@ def unhealthy(world: Several, peer: str = "p1") -> dict[str, str]:
     return {view.peer: view.unhealthy for view in peers if view.unhealthy}
 
 
-def block(world: Several, *links: str) -> None:
-    """Block these Raft links. ``12`` means that p1 cannot connect to the Raft port of p2."""
+def block(world: Several, *links: str, ports: tuple[Port, ...] = ("raft",)) -> None:
+    """Block these links. ``12`` means that p1 cannot connect to the ``ports`` of p2."""
     for source, target in links:
-        world.step(f"p{source}", ip.RaftChecked, peer=f"p{target}", reached=False)
+        world.check_ports(f"p{source}", f"p{target}", *ports)
     world.run(2 * SECOND)
 
 
@@ -95,6 +98,121 @@ def test_P78_database_with_one_replica_needs_no_raft_ports() -> None:
     block(world, "12", "13", "21", "23", "31", "32")
     world.query("p1")
     until(world, "new database serves")
+
+
+@pytest.mark.parametrize(
+    ("ports", "links", "kind", "text"),
+    [
+        (
+            ("raft",),
+            "13 23",
+            "raft-ports",
+            (
+                "Most other nodes cannot connect to its Raft port at hp3:7001. Open node.raft_port "
+                "between all nodes."
+            ),
+        ),
+        (
+            ("gateway",),
+            "13 23",
+            "gateway-port",
+            (
+                "Most other nodes cannot connect to its internal gateway port at p3:8443. Open "
+                "gateway.internal_listen between all nodes."
+            ),
+        ),
+        (
+            ("gateway",),
+            "31 32",
+            "gateway-port",
+            (
+                "It cannot connect to the internal gateway ports of most other nodes. Open "
+                "gateway.internal_listen between all nodes."
+            ),
+        ),
+        (
+            ("raft", "gateway"),
+            "13 23",
+            "raft-ports",
+            (
+                "Most other nodes cannot connect to its Raft port at hp3:7001, and most other nodes "
+                "cannot connect to its internal gateway port at p3:8443. Open node.raft_port and "
+                "gateway.internal_listen between all nodes."
+            ),
+        ),
+    ],
+)
+def test_P78_status_names_the_closed_port(
+    ports: tuple[Port, ...], links: str, kind: str, text: str
+) -> None:
+    world = created(3)
+    block(world, *links.split(), ports=ports)
+    assert unhealthy(world) == {"p3": kind}
+    assert f"p3 is unhealthy. {text}" in message_with(world, "p1")
+    assert bool(world.events("replica restarted")) == ("raft" in ports)
+    block(world, *links.split(), ports=())
+    assert unhealthy(world) == {}
+
+
+def test_reports_of_two_different_ports_make_no_node_unhealthy() -> None:
+    world = created(3)
+    block(world, "13")
+    block(world, "23", ports=("gateway",))
+    assert unhealthy(world) == {}
+    found = {
+        finding.kind: str(finding) for finding in views.node(world.state("p3"), world.now).advice
+    }
+    assert found == {
+        "raft-port-blocked": "p1 cannot connect to the Raft port of p3. Open node.raft_port "
+        "between all nodes.",
+        "gateway-port-blocked": "p2 cannot connect to the internal gateway port of p3. Open "
+        "gateway.internal_listen between all nodes.",
+    }
+
+
+@pytest.mark.parametrize("ports", [("gateway",), ("raft", "gateway")])
+def test_P78_database_with_one_replica_needs_the_gateway_port(ports: tuple[Port, ...]) -> None:
+    world = Several(3, 1)
+    world.run(2 * SECOND)
+    block(world, "21", "31", ports=ports)
+    world.query("p1")
+    until(world, "new database serves")
+    assert record(world).peers == ("p2",)
+
+
+def test_closed_port_of_a_node_of_0_5_is_its_raft_port() -> None:
+    world = created(3)
+    block(world, "13", "23")
+    beat: Heartbeat = codec.as_of(liveness.heartbeat(Turn(world.state("p3"), world.now)), 4)
+    world.check_ports("p1", "p3")
+    world.step("p1", ip.Received, sender="p3", message=evolve(beat, unhealthy=None))
+    world.step("p1", ip.Received, sender="p3", message=beat)
+    assert health.closed_ports(Turn(world.state("p1"), world.now), "p3") == ("raft",)
+
+
+def test_P78_restarted_node_is_fit_to_lead_only_once_its_ports_are_found_open() -> None:
+    world = created(3)
+
+    def fit() -> list[str]:
+        return health.fit_to_lead(Turn(world.state("p1"), world.now), ["p1", "p2", "p3"])
+
+    world.checks_ports = False
+    world.crash("p3")
+    world.boot("p3")
+    world.run(2 * SECOND)
+    assert fit() == ["p1", "p2"]
+    world.check_ports("p1", "p3", "gateway")
+    assert fit() == ["p1", "p2"]
+    world.check_ports("p1", "p3")
+    assert fit() == ["p1", "p2", "p3"]
+
+
+@pytest.mark.parametrize("closed", ["2", "3"])
+def test_gateway_with_a_closed_port_is_tried_last(closed: str) -> None:
+    world = created(3)
+    block(world, f"1{closed}", ports=("gateway",))
+    hops = routing.gateways(Turn(world.state("p1"), world.now), record(world))
+    assert hops[-1].peer == f"p{closed}"
 
 
 def test_node_does_not_offer_the_same_disk_space_twice() -> None:
