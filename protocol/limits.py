@@ -92,6 +92,9 @@ STOP_NOTICE: Final = 2500 * MILLISECOND
 """The time within which a load balancer notices that a node is not ready."""
 STOP_FORCES: Final = 2 * HANDOVER_WINDOW
 """A node that has been stopping for this long forces its further handovers."""
+STOP_TRANSACTIONS: Final = 7 * SECOND
+"""A stopping node that has no successor waits this long for open transactions. Three attempts at a
+handover take as long."""
 STOP_DEADLINE: Final = 9 * SECOND
 """A stopping node gives up its remaining handovers after this time."""
 REPAIR_PACE: Final = 200 * MILLISECOND

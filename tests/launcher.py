@@ -462,12 +462,16 @@ async def _form(nodes: list[Node], founded: bool, start: Start | None = None) ->
 
 async def join(nodes: list[Node], count: int) -> None:
     """Add this many nodes to the list of a :func:`cluster`, and wait until they have joined. They
-    get the first node's settings for databases."""
+    get the first node's settings for discovery and databases, but ports of their own."""
     first = nodes[0]
-    shared = {"discovery": dict(_SCHEDULES), "database": first.settings["database"]}
+    database = {
+        key: value for key, value in first.settings["database"].items() if "port_range" not in key
+    }
+    schedules = {key: first.settings["discovery"][key] for key in _SCHEDULES}
+    shared = {"discovery": schedules, "database": database}
     for _ in range(count):
         directory = first.directory.with_name(f"node{len(nodes)}")
-        nodes.append(Node.of(directory, _new_keys(), shared, joining(first)))
+        nodes.append(Node.of(directory, _new_keys(), joining(first), shared))
         await nodes[-1].start()
     await formed(nodes)
 

@@ -40,8 +40,8 @@ def on_timer(turn: Turn, _key: str) -> None:
     state = turn.state
     waited = turn.now - state.stopping_since
     led = [replica for replica in _awake(turn) if _has_to_hand_over(turn, replica)]
-    are_clients_gone = waited >= limits.STOP_NOTICE or not _expects_clients(turn)
-    if waited >= limits.STOP_DEADLINE or (are_clients_gone and not led):
+    is_needed = led or _expects_clients(turn, waited) or _awaits_transactions(turn, waited)
+    if waited >= limits.STOP_DEADLINE or not is_needed:
         state.may_exit = True
         turn.decide("node may exit", None, f"{len(led)} leaders are left to hand over", "R68")
         return
@@ -86,8 +86,13 @@ def _has_slot(turn: Turn) -> bool:
     return busy < limits.HANDOVERS_AT_ONCE
 
 
-def _expects_clients(turn: Turn) -> bool:
-    """Return whether it helps a client if this node waits. That is so if a load balancer has
-    another node to turn to, or if a transaction may be open."""
-    has_alternative = any(_stays(turn, peer) for peer in turn.state.known)
-    return has_alternative or any(gates.busy(replica) for replica in _awake(turn))
+def _expects_clients(turn: Turn, waited: int) -> bool:
+    """Return whether a load balancer may still send requests here, instead of to another node."""
+    return waited < limits.STOP_NOTICE and any(_stays(turn, peer) for peer in turn.state.known)
+
+
+def _awaits_transactions(turn: Turn, waited: int) -> bool:
+    """Return whether a transaction may be open that still has time to end. This matters for the
+    databases that no other node can take over."""
+    is_open = any(replica.leads and gates.busy(replica) for replica in _awake(turn))
+    return is_open and waited < limits.STOP_TRANSACTIONS

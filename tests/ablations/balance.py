@@ -53,6 +53,12 @@ BALANCE: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "R68",
+        "a node without a successor stops during a transaction",
+        replaced(shutdown, "_awaits_transactions", never),
+        "stop_without_a_successor",
+    ),
+    Ablation(
+        "R68",
         "a stopping node campaigns like any other",
         replaced(maintenance, "yields", never),
         "stopping_node_wins_no_election",
