@@ -190,7 +190,7 @@ def _give_up_replica(
     turn: Turn, replicas: list[Replica], target: Peer, leaders: dict[Peer, int]
 ) -> None:
     """Request the move of the smallest replica that fits. Only a follower moves, because the
-    leader carries out the move, and no other member knows of the request."""
+    leader executes the move, and no other member knows of the request."""
     state, balance = turn.state, turn.state.balance
     movable = [
         replica

@@ -18,7 +18,7 @@ def test_nothing_moves_while_one_node_cannot_reach_the_Raft_port_of_another(
     """p1 leads all three databases. One blocked connection makes no node unhealthy, but a leader at
     its one end could not replicate to the other."""
     world = Led(rebalance_after=REBALANCE_AFTER)
-    world.step(source, ip.RaftChecked, peer=target, reached=False)
+    world.check_ports(source, target, "raft")
     for name in ("second", "third"):
         world.query("p1", name)
         world.run(SECOND)
@@ -31,6 +31,6 @@ def test_nothing_moves_while_one_node_cannot_reach_the_Raft_port_of_another(
     assert not world.state("p1").unhealthy
     assert not world.events("handover begun")
 
-    world.step(source, ip.RaftChecked, peer=target, reached=True)
+    world.check_ports(source, target)
     world.run(REBALANCE_AFTER)
     assert world.events("handover begun")
