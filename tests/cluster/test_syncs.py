@@ -45,6 +45,8 @@ EXPENDABLE = re.compile(
     r"""(^|/)(
         # A start writes these again.
         node\.json | node\.lock | gateway\.pem | run\.json | tls\.pem | users\.json
+        # SQLite never syncs the index of a WAL, in which the node stamps a replica.
+        | db\.sqlite-shm
         # These are diagnostics and hints.
         | recorder | last-use\.json | names\.json | usage\.json | \.bucket
         | seal\.json | scrubbed | compacted | incomplete
