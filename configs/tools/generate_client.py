@@ -28,6 +28,11 @@ PACKAGE: Final = ROOT / "runtime" / "client" / "torpor"
 MODULES: Final = (
     ("awaiting.py", "blocking.py", "The blocking client."),
     ("awaiting_admin.py", "blocking_admin.py", "The blocking client of the management API (R70)."),
+    (
+        "awaiting_transport.py",
+        "blocking_transport.py",
+        "The blocking transport, which sends one HTTP request to one gateway. Threads can share it.",
+    ),
 )
 """Each row has a source, the file that is generated from it, and the summary of that file."""
 

@@ -23,7 +23,7 @@ from tests.client.relay import STALL_BYTES, Relay
 from tests.gateway.tls_world import Authority
 from tests.launcher import Node, blocking_cluster
 from torpor import AsyncClient, Client, dbapi
-from torpor.wire import SILENT_S
+from torpor.sockets import SILENT_S
 
 pytestmark = pytest.mark.real
 

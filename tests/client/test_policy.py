@@ -32,7 +32,7 @@ from torpor.policy import (
     Send,
     conversation,
 )
-from torpor.wire import SILENT_S
+from torpor.sockets import SILENT_S
 
 ONE, TWO = "http://one:1", "http://two:2"
 
@@ -72,7 +72,7 @@ def silent(now: float) -> Failed:
 def says(
     kind: str, status: int = 503, *, unsure: bool = False, retry_after: str | None = None
 ) -> Any:
-    headers = {} if retry_after is None else {"retry-after": retry_after}
+    headers = {} if retry_after is None else {b"retry-after": retry_after.encode()}
     return lambda now: Answered(now, status, headers, problem(kind, status, unsure=unsure))
 
 

@@ -1,6 +1,6 @@
 """The asynchronous client, for asyncio and trio.
 
-:mod:`torpor.policy` decides what to retry, and :mod:`torpor.awaiting_io` does the I/O.
+:mod:`torpor.policy` decides what to retry, and :mod:`torpor.awaiting_transport` sends requests.
 :mod:`torpor.blocking` is generated from this module, so run ``make client`` after changing it.
 """
 
@@ -19,17 +19,18 @@ from typing import Literal, Self, TypeVar
 from torpor import calls, changes
 from torpor.awaiting_io import (
     AsyncTransactionLock,
-    AsyncTransport,
     can_clean_up,
     close_scope,
     rollback_scope,
     sleep,
 )
+from torpor.awaiting_transport import AsyncTransport
 from torpor.calls import Call, Consistency, Key, Point, Statement, TokenScope
 from torpor.changes import Batch, Change, Changes, Preview, Reverted, WrittenRows
 from torpor.errors import Conflict, CursorReset, NoSuchDatabase, TorporError, Unavailable
 from torpor.policy import TRIES, Gateways, Pause, Rested, Send, conversation, pauses
 from torpor.session import Exchange, TransactionSession
+from torpor.sockets import default_tls
 from torpor.stream import Pages
 from torpor.upload import IMPORT_S, Progress
 from torpor.values import (
@@ -49,7 +50,7 @@ from torpor.values import (
     as_rows,
     as_written,
 )
-from torpor.wire import client_headers, default_tls
+from torpor.wire import client_headers
 
 T = TypeVar("T")
 
@@ -850,7 +851,7 @@ class AsyncClient:
         retry_timeout: Seconds for which a call is retried while every gateway fails. Each gateway
             is tried once even with 0.
         tls: The certificates to trust for https addresses. Defaults to the system's.
-        connections: The maximum number of open connections. Large requests may double it.
+        connections: The maximum number of requests at a time. Each has a connection to itself.
         schema: The number of the migration that this program needs. A statement on a database that
             lacks it raises ``Unavailable`` (``schema-behind``). ``"any"``: migrate no database.
 
@@ -895,7 +896,7 @@ class AsyncClient:
 
     async def disconnect(self) -> None:
         """Close all connections. A later call opens new ones."""
-        await self._transport.aclose()
+        self._transport.close()
 
     async def __aenter__(self) -> Self:
         try:

@@ -18,17 +18,18 @@ from typing import Literal, Self, TypeVar
 from torpor import calls, changes
 from torpor.blocking_io import (
     TransactionLock,
-    Transport,
     can_clean_up,
     close_scope,
     rollback_scope,
     sleep,
 )
+from torpor.blocking_transport import Transport
 from torpor.calls import Call, Consistency, Key, Point, Statement, TokenScope
 from torpor.changes import Batch, Change, Changes, Preview, Reverted, WrittenRows
 from torpor.errors import Conflict, CursorReset, NoSuchDatabase, TorporError, Unavailable
 from torpor.policy import TRIES, Gateways, Pause, Rested, Send, conversation, pauses
 from torpor.session import Exchange, TransactionSession
+from torpor.sockets import default_tls
 from torpor.stream import Pages
 from torpor.upload import IMPORT_S, Progress
 from torpor.values import (
@@ -48,7 +49,7 @@ from torpor.values import (
     as_rows,
     as_written,
 )
-from torpor.wire import client_headers, default_tls
+from torpor.wire import client_headers
 
 T = TypeVar("T")
 
@@ -836,7 +837,7 @@ class Client:
         retry_timeout: Seconds for which a call is retried while every gateway fails. Each gateway
             is tried once even with 0.
         tls: The certificates to trust for https addresses. Defaults to the system's.
-        connections: The maximum number of open connections. Large requests may double it.
+        connections: The maximum number of requests at a time. Each has a connection to itself.
         schema: The number of the migration that this program needs. A statement on a database that
             lacks it raises ``Unavailable`` (``schema-behind``). ``"any"``: migrate no database.
 

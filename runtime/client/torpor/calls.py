@@ -94,23 +94,14 @@ class Call(Generic[T]):
     """Whether the call takes effect only once, however often it is sent."""
     upload: Upload | None = None
     """A file that is sent in place of ``body``."""
+    sink: Callable[[bytes], object] | None = None
+    """Receives the body of a successful response piece by piece, in place of ``read``. Such a call
+    must not be repeated, so it is given to the transport directly."""
     timeout: float | None = None
     """The timeout in seconds that an exchange sets for this call. None means the client's
     timeout."""
     never_creates: bool = False
     """Whether the gateway is forbidden to create the database for the call's statements."""
-
-    @property
-    def headers(self) -> dict[str, str]:
-        """The headers of this call, in addition to those of every request."""
-        given = {"content-type": self.kind} if self.body or self.upload else {}
-        if self.upload is not None:
-            given["content-length"] = str(self.upload.size)
-        if self.idempotency_key is not None:
-            given["idempotency-key"] = self.idempotency_key
-        if self.never_creates:
-            given["x-torpor-create"] = "never"
-        return given
 
     @property
     def repeatable(self) -> bool:
@@ -304,8 +295,8 @@ def import_file(
 
 
 def backup(database: str, at: Point | None = None) -> Call[bytes]:
-    """Return the call that exports a whole database as a SQLite file. For a large database, read
-    the response piece by piece."""
+    """Return the call that exports a whole database as a SQLite file. For a large database, give
+    it a ``sink``."""
     given = {"database": database} | ({} if at is None else {"at": _point(at)})
     return Call("GET", f"{_BASE}export?{urlencode(given)}", bytes)
 

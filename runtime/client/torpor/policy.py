@@ -20,7 +20,7 @@ Every other write that ends without an answer raises
 from __future__ import annotations
 
 import random
-from collections.abc import Generator, Iterator, Sequence
+from collections.abc import Generator, Iterator, Mapping, Sequence
 from typing import Any, Final, TypeAlias, TypeVar
 
 import orjson
@@ -29,6 +29,7 @@ from attrs import evolve, frozen
 from torpor.backoff import Backoff
 from torpor.calls import Call
 from torpor.errors import PREFIX, Problem, error_of
+from torpor.wire import address_of
 
 T = TypeVar("T")
 
@@ -82,7 +83,8 @@ class Pause:
 class Answered:
     now: float
     status: int
-    headers: Any
+    headers: Mapping[bytes, bytes]
+    """Their names are in lower case."""
     body: bytes
 
 
@@ -119,10 +121,7 @@ class Gateways:
                 "peers are the addresses of gateways, at least one: ['http://127.0.0.1:8080']"
             )
         for peer in peers:
-            if not peer.startswith(("http://", "https://")):
-                raise ValueError(
-                    f"{peer!r} is not the address of a gateway: http://host:port or https://host:port"
-                )
+            address_of(peer)
         self._peers = tuple(dict.fromkeys(peer.rstrip("/") for peer in peers))
         self._first = self._peers[0]
         self._failed: dict[str, float] = {}
@@ -299,12 +298,12 @@ def problem_of(answer: Answered, *, unsure: bool) -> Problem:
         answer.status,
         request_id,
         unknown,
-        _seconds(answer.headers.get("retry-after")),
+        _seconds(answer.headers.get(b"retry-after", b"")),
         code=code,
         limit=limit,
     )
 
 
-def _seconds(text: str | None) -> float | None:
-    """Return the seconds in a Retry-After header, or None if it has a date instead."""
-    return float(text) if text is not None and text.isdecimal() and len(text) < 6 else None
+def _seconds(text: bytes) -> float | None:
+    """Return the seconds in a Retry-After header, or None if it is empty or has a date."""
+    return float(text) if text.isdigit() and len(text) < 6 else None

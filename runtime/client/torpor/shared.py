@@ -16,9 +16,9 @@ from typing import Final
 from attrs import frozen
 
 from torpor.blocking import Client
-from torpor.blocking_io import Transport
+from torpor.blocking_transport import Transport
 from torpor.policy import Gateways
-from torpor.wire import default_tls
+from torpor.sockets import default_tls
 
 
 @frozen

@@ -1,7 +1,6 @@
-"""Sets up httpx for both clients, and interprets its failures.
+"""HTTP/1.1 as both clients speak it: the head of a request, and the parser of a response.
 
-The kind of a failure shows whether a byte of the request may have been sent. When that is
-uncertain, the client assumes that it was.
+This module does no I/O. :mod:`torpor.awaiting_transport` sends and receives the bytes.
 
 The key is only sent to the gateways that the caller has named. So proxies from the environment and
 redirects are not used.
@@ -9,94 +8,153 @@ redirects are not used.
 
 from __future__ import annotations
 
+import functools
 import re
-import socket
-import ssl
-from collections.abc import Sequence
 from typing import Any, Final, Literal
-from urllib.parse import quote
+from urllib.parse import quote, urlsplit
 
-import httpx
+import httptools
+from attrs import field, frozen
 
 from torpor.calls import Call
-from torpor.policy import Failed
 from torpor.version import __version__
 
-SILENT_S: Final = 4
-"""Seconds after which a machine counts as silent, if it accepts no connection or acknowledges no
-packet. A slow statement is not affected, because its machine acknowledges keepalive probes."""
-KEPT_S: Final = 3.0
-"""Seconds for which an idle connection is kept. A gateway worker that is being replaced closes idle
-connections after five seconds. The client closes them earlier, so that this never happens just when
-a write is sent."""
-_SMALL_BYTES: Final = 32 * 1024
-"""A body of this size fits into the receive buffer of a gateway that is not reading."""
-_TIMER_ERROR_S: Final = 0.05
-"""An event loop's timer may fire this much too early."""
 _KEY: Final = re.compile(r"[!-~]+")
+_PORTS: Final = {"http": 80, "https": 443}
+
+
+class NetworkError(Exception):
+    """A connection could not be made, has ended, or has delivered something other than HTTP."""
+
+
+@frozen
+class Address:
+    """The parts of a gateway's URL."""
+
+    host: str
+    port: int
+    tls: bool
+    authority: str
+    """The value of the header ``Host``."""
+    prefix: str
+    """The path below which a proxy serves the gateway, or an empty string."""
+
+
+@functools.lru_cache(256)
+def address_of(peer: str) -> Address:
+    """Parse the URL of a gateway. Raises ValueError if it is malformed."""
+    try:
+        url = urlsplit(peer)
+        host = (url.hostname or "").encode("idna").decode()
+        if url.scheme not in _PORTS or not host:
+            raise ValueError(peer)
+        port = url.port
+    except ValueError:
+        raise ValueError(
+            f"{peer!r} is not the address of a gateway: http://host:port or https://host:port"
+        ) from None
+    authority = f"[{host}]" if ":" in host else host
+    if port is None:
+        port = _PORTS[url.scheme]
+    else:
+        authority += f":{port}"
+    prefix = quote(url.path.rstrip("/"), safe="/%")
+    return Address(host, port, url.scheme == "https", authority, prefix)
+
+
+@frozen
+class ClientHeaders:
+    """The headers of all requests of a client. The ``repr`` hides them, because they have its
+    key."""
+
+    lines: str = field(repr=False)
 
 
 def client_headers(
     app: str | None, key: str, schema: int | Literal["any"] | None = None
-) -> httpx.Headers:
-    """Return the headers of all requests of a client. Their ``repr`` hides the key. Raises
-    ValueError for a key in the wrong format."""
+) -> ClientHeaders:
+    """Return the headers of all requests of a client. Raises ValueError for a key in the wrong
+    format."""
     if not _KEY.fullmatch(key):
         raise ValueError("a key is printable ASCII without spaces")
-    headers = {"authorization": f"Bearer {key}", "user-agent": f"torpor-python/{__version__}"}
+    headers = {
+        "authorization": f"Bearer {key}",
+        "user-agent": f"torpor-python/{__version__}",
+        "accept-encoding": "identity",  # Without this header, a proxy may compress a response.
+    }
     if app is not None:
         headers["x-torpor-application"] = quote(app, safe="", errors="replace")
     if schema is not None:
-        headers["x-torpor-schema"] = str(schema)
-    return httpx.Headers(headers)
+        headers["x-torpor-schema"] = quote(str(schema))
+    return ClientHeaders("".join(f"{name}: {value}\r\n" for name, value in headers.items()))
 
 
-def default_tls(peers: Sequence[str]) -> ssl.SSLContext | None:
-    """Load the system's certificates. That takes 50 ms, so it is done only if TLS is used."""
-    uses_tls = any(peer.startswith("https://") for peer in peers)
-    return ssl.create_default_context() if uses_tls else None
+def request_head(call: Call[Any], address: Address, headers: ClientHeaders) -> bytes:
+    """Return the request line and the headers of a call, with the empty line that ends them."""
+    head = f"{call.method} {address.prefix}{call.path} HTTP/1.1\r\nhost: {address.authority}\r\n"
+    head += headers.lines
+    if call.method == "POST":
+        size = len(call.body) if call.upload is None else call.upload.size
+        head += f"content-type: {call.kind}\r\ncontent-length: {size}\r\n"
+    if call.idempotency_key is not None:
+        head += f"idempotency-key: {call.idempotency_key}\r\n"
+    if call.never_creates:
+        head += "x-torpor-create: never\r\n"
+    return f"{head}\r\n".encode()
 
 
-def is_large(call: Call[Any]) -> bool:
-    """Whether a call needs a new connection without ``TCP_USER_TIMEOUT``.
+class Response:
+    """One response, as far as it has arrived. The methods ``on_…`` are callbacks of httptools."""
 
-    That option also ends a connection whose receiver is alive but has a full buffer, as a slow node
-    has during an upload. For such a call, the timeout for connecting detects a silent machine."""
-    return call.upload is not None or len(call.body) > _SMALL_BYTES
+    def __init__(self) -> None:
+        self.status = 0
+        """The final status, or 0 until all headers have arrived."""
+        self.headers: dict[bytes, bytes] = {}
+        """Their names are in lower case."""
+        self.parts: list[bytes] = []
+        """The parts of the body, without the framing of chunks."""
+        self.complete = False
+        self.keep_alive = False
+        """Whether the connection can carry another request after this response."""
+        self._parser = httptools.HttpResponseParser(self)
 
+    def feed(self, data: bytes) -> None:
+        """Parse the next bytes of the connection. Empty bytes mean that it has ended. Raises
+        :class:`NetworkError` if the response is cut off or malformed."""
+        if not data:
+            # Only a body without any framing ends with its connection (RFC 9112, section 6.3).
+            framed = b"content-length" in self.headers or b"transfer-encoding" in self.headers
+            if framed or not self.status:
+                raise NetworkError("the connection ended before the response was complete")
+            self.complete = True
+        try:
+            self._parser.feed_data(data)
+        except (httptools.HttpParserError, httptools.HttpParserUpgrade):
+            if not self.complete:
+                raise NetworkError(
+                    "the response is not valid HTTP: check whether the address needs TLS"
+                ) from None
+            self.keep_alive = False
+        if self.complete:
+            del self._parser  # It refers to this object, and the cycle would keep the body.
 
-def options(tls: ssl.SSLContext | None, connections: int, *, large: bool) -> dict[str, Any]:
-    """Return the options of httpx's transports. For ``large``, see :func:`is_large`."""
-    tcp = {"TCP_KEEPIDLE": 1, "TCP_KEEPINTVL": 1, "TCP_KEEPCNT": SILENT_S - 1}
-    if not large:
-        # TCP sends no keepalive probes while a part of the request is unacknowledged.
-        tcp["TCP_USER_TIMEOUT"] = SILENT_S * 1000
-    socket_options = [(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)]
-    for name, value in tcp.items():
-        if hasattr(socket, name):  # Only Linux has all of them.
-            socket_options.append((socket.IPPROTO_TCP, getattr(socket, name), value))
-    limits = httpx.Limits(
-        max_connections=connections,
-        max_keepalive_connections=0 if large else connections,
-        keepalive_expiry=KEPT_S,
-    )
-    return {"verify": tls or False, "limits": limits, "socket_options": socket_options}
+    def on_message_begin(self) -> None:
+        if self.complete:
+            raise NetworkError("a second response has arrived for one request")
 
+    def on_header(self, name: bytes, value: bytes) -> None:
+        self.headers[name.lower()] = value
 
-def timeouts(seconds: float) -> httpx.Timeout:
-    """The timeouts for one request that may take this long as a whole."""
-    left = max(seconds, 0.001)
-    return httpx.Timeout(left, connect=min(left, SILENT_S))
+    def on_headers_complete(self) -> None:
+        status = self._parser.get_status_code()
+        if status < 200:  # This is an interim response, such as 100 Continue.
+            self.headers.clear()
+            return
+        self.status = status
+        self.keep_alive = self._parser.should_keep_alive()
 
+    def on_body(self, body: bytes) -> None:
+        self.parts.append(body)
 
-def failed(error: httpx.RequestError, now: float, deadline: float) -> Failed:
-    """Interpret a failure of httpx."""
-    unsent = isinstance(error, (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout))
-    # httpx also reports a timeout when the kernel ends the connection to a silent machine.
-    late = isinstance(error, httpx.TimeoutException) and now >= deadline - _TIMER_ERROR_S
-    return Failed(now, not unsent, str(error) or type(error).__name__, late and not unsent)
-
-
-def late(now: float) -> Failed:
-    """Return the failure for a response that had begun, but did not end in time."""
-    return Failed(now, sent=True, why="the answer did not end in time", late=True)
+    def on_message_complete(self) -> None:
+        self.complete = self.status != 0

@@ -40,9 +40,6 @@ TESTS: Final = {
         ".test_parameter_count_exceeds_variable_or_column_limit",
     ),
     "it expects no subclass in the stack of a warning": (".test_serialize_deprecation",),
-    "it allows no reference cycle, and each response of httpx has one": (
-        ".test_select_related_memory_leak",
-    ),
     "it times a parser of XML, without any database": (".test_crafted_xml_performance",),
     "times must be stored in UTC to be shown in another zone": (".test_query_convert_timezones",),
 }

@@ -5,23 +5,24 @@ The file appears only when it is complete, and an existing file is never overwri
 
 from __future__ import annotations
 
+import contextlib
 import os
 import tempfile
-import time
 from pathlib import Path
 from typing import BinaryIO, Final, cast
 
-import httpx
+from attrs import evolve
 
 from torpor import calls
-from torpor.blocking_io import http_client
+from torpor.blocking_transport import Transport
 from torpor.cli.errors import Failed, Unusable
 from torpor.cli.files import sync_name
 from torpor.cli.progress import progress
 from torpor.cli.target import Target, failed
 from torpor.errors import error_of
-from torpor.policy import Answered, problem_of
-from torpor.wire import client_headers, default_tls, timeouts
+from torpor.policy import Answered, Send, problem_of
+from torpor.sockets import default_tls
+from torpor.wire import client_headers
 
 LONGEST_S: Final = 86_400.0
 """The timeout of a transfer in seconds, which is the largest ``gateway.transfer_timeout``. It must
@@ -50,27 +51,34 @@ def export(target: Target, file: Path, at: str | None = None) -> int:
 def _fetch(target: Target, into: BinaryIO, at: str | None) -> int:
     """Write the answer piece by piece, because a database may be larger than the memory. This makes
     only one try, at the first gateway, which has just responded if there are several."""
-    call = calls.backup(target.database, at)
     url = target.gateways.urls[0]
     headers = client_headers(target.app, target.gateways.key)
-    size = 0
-    try:
-        with (
-            progress(f"Exporting {target.app}/{target.database}", unit="bytes") as advance,
-            http_client(target.gateways.tls or default_tls([url])) as http,
-            http.stream(
-                call.method, url + call.path, headers=headers, timeout=timeouts(LONGEST_S)
-            ) as answer,
-        ):
-            if answer.status_code != 200:
-                outcome = Answered(
-                    time.monotonic(), answer.status_code, answer.headers, answer.read()
-                )
-                raise failed(error_of(problem_of(outcome, unsure=False)))
-            for piece in answer.iter_bytes():
-                into.write(piece)
-                size += len(piece)
-                advance(len(piece))
-    except httpx.RequestError as error:
-        raise (Failed if size else Unusable)(f"{url}: {error}") from None
+    transport = Transport(target.gateways.tls or default_tls([url]), connections=1)
+    with (
+        progress(f"Exporting {target.app}/{target.database}", unit="bytes") as advance,
+        contextlib.closing(transport),
+    ):
+        call = calls.backup(target.database, at)
+        call = evolve(call, sink=lambda piece: advance(into.write(piece)))
+        outcome = transport.send(call, Send(url, LONGEST_S), headers)
+    size = into.tell()
+    if not isinstance(outcome, Answered):
+        raise (Failed if size else Unusable)(f"{url}: {outcome.why}")
+    if outcome.status != 200:
+        raise failed(error_of(problem_of(outcome, unsure=False)))
+    # A proxy may end a response by closing its connection, and a cut then looks like the end.
+    if not _has_all_pages(into, size):
+        raise Failed(f"{url}: the response is not a whole SQLite file: export it again")
     return size
+
+
+def _has_all_pages(file: BinaryIO, size: int) -> bool:
+    """Whether a file of this size is a SQLite database with as many pages as its header declares
+    (https://sqlite.org/fileformat.html, section 1.3)."""
+    file.seek(0)
+    header = file.read(100)
+    if len(header) < 100 or not header.startswith(b"SQLite format 3\0"):
+        return False
+    page_size = int.from_bytes(header[16:18])
+    pages = int.from_bytes(header[28:32])
+    return size >= pages * (65536 if page_size == 1 else page_size)

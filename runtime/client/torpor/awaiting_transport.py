@@ -1,0 +1,198 @@
+"""The asynchronous transport, which sends one HTTP request to one gateway.
+
+General HTTP libraries took more CPU time for a request than the server needs for a point read. This
+transport has only what calls to a gateway need, and leaves the parsing to httptools (llhttp).
+
+:mod:`torpor.blocking_transport` is generated from this module, so run ``make client`` after
+changing it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import socket
+import ssl
+import time
+from typing import Any, Final
+
+from torpor.awaiting_io import AsyncPermits, next_piece, resolve, wait_for
+from torpor.calls import Call
+from torpor.policy import Answered, Failed, Send
+from torpor.sockets import SILENT_S, IdleSockets, configure, is_large
+from torpor.wire import Address, ClientHeaders, NetworkError, Response, address_of, request_head
+
+_RECEIVE_BYTES: Final = 1 << 16
+_LONGEST_WAIT_S: Final = 3600.0
+"""A longer wait is made in parts, because the system's timeouts have a limited range."""
+
+
+class _TimedOut(NetworkError):
+    """A deadline of ours has passed. Python's ``TimeoutError`` is no use for this, because it also
+    stands for a connection that the kernel has ended."""
+
+
+class AsyncTransport:
+    """The HTTP connections of a client, which are opened when a request needs them. A forked child
+    can go on using this object.
+
+    Args:
+        tls: The context for https addresses.
+        connections: The maximum number of requests at a time. Each has a connection to itself.
+    """
+
+    def __init__(self, tls: ssl.SSLContext | None, connections: int) -> None:
+        self._tls = tls
+        self._connections = connections
+        self._permits = AsyncPermits(connections)
+        self._idle = IdleSockets()
+        self._pid = os.getpid()
+
+    async def send(self, call: Call[Any], send: Send, headers: ClientHeaders) -> Answered | Failed:
+        """Send a call once, to one gateway.
+
+        A failure of the network is returned, and says whether a byte of the request may have been
+        sent. An error of the call's ``upload`` or ``sink`` is raised."""
+        deadline = time.monotonic() + send.timeout
+        if self._pid != os.getpid():
+            # On its parent's sockets, a child would read the parent's responses.
+            self.close()
+            self._permits = AsyncPermits(self._connections)
+            self._pid = os.getpid()
+        permits = self._permits
+        if not await permits.acquire(timeout=min(send.timeout, _LONGEST_WAIT_S)):
+            why = "all connections of this client are in use"
+            return Failed(time.monotonic(), sent=False, why=why)
+        try:
+            return await self._exchange(call, send.peer, headers, deadline)
+        finally:
+            permits.release()
+
+    def close(self) -> None:
+        """Close all connections, and those in use afterwards. A later request opens new ones."""
+        idle = self._idle
+        self._idle = IdleSockets()
+        idle.close()
+
+    async def _exchange(
+        self, call: Call[Any], peer: str, headers: ClientHeaders, deadline: float
+    ) -> Answered | Failed:
+        address = address_of(peer)
+        large = is_large(call)
+        idle = self._idle
+        sock = None if large else idle.take(peer)
+        if sock is None:
+            try:
+                sock = await _connect(address, self._tls, deadline, large=large)
+            except (OSError, NetworkError) as error:
+                return Failed(time.monotonic(), sent=False, why=str(error))
+        reusable = False
+        try:
+            whole = await _send_request(sock, request_head(call, address, headers), call, deadline)
+            response = await _receive_response(sock, call, deadline)
+            reusable = whole and response.keep_alive and not large
+        except NetworkError as error:
+            late = isinstance(error, _TimedOut)
+            return Failed(time.monotonic(), sent=True, why=str(error), late=late)
+        finally:
+            # After any exception, also a cancellation, the response may still arrive. The next
+            # request on this connection would take it for its own.
+            if reusable:
+                idle.put(peer, sock)
+            else:
+                sock.close()
+        body = b"".join(response.parts)
+        return Answered(time.monotonic(), response.status, response.headers, body)
+
+
+async def _connect(
+    address: Address, tls: ssl.SSLContext | None, deadline: float, *, large: bool
+) -> socket.socket:
+    """Connect to the first IP address of a gateway that accepts. Raises OSError and
+    :class:`NetworkError`."""
+    failure: Exception = NetworkError("the name has no address")
+    found = await resolve(address.host, address.port, deadline - time.monotonic())
+    for family, kind, protocol, _, ip_address in found:
+        with contextlib.ExitStack() as unless_connected:
+            try:
+                sock = unless_connected.enter_context(socket.socket(family, kind, protocol))
+                configure(sock, large=large)
+                with contextlib.suppress(BlockingIOError):
+                    sock.connect(ip_address)
+                await _wait(sock, min(deadline, time.monotonic() + SILENT_S), writing=True)
+                if code := sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
+                    raise OSError(code, os.strerror(code))
+            except (OSError, NetworkError) as error:
+                failure = error
+                continue
+            if address.tls:
+                assert tls is not None  # A client loads the system's certificates by default.
+                sock = tls.wrap_socket(
+                    sock, server_hostname=address.host, do_handshake_on_connect=False
+                )
+                unless_connected.enter_context(sock)
+                await _handshake(sock, min(deadline, time.monotonic() + SILENT_S))
+            unless_connected.pop_all()
+            return sock
+    raise failure
+
+
+async def _handshake(sock: ssl.SSLSocket, deadline: float) -> None:
+    while True:
+        try:
+            return sock.do_handshake()
+        except (ssl.SSLWantReadError, ssl.SSLWantWriteError) as blocked:
+            await _wait(sock, deadline, writing=isinstance(blocked, ssl.SSLWantWriteError))
+
+
+async def _send_request(sock: socket.socket, head: bytes, call: Call[Any], deadline: float) -> bool:
+    """Send a request, and return whether all of it was taken. A gateway that rejects a request may
+    close the connection before the end of its body, and the response can still be read then."""
+    whole = await _send_all(sock, head + call.body, deadline)
+    if call.upload is not None:
+        pieces = call.upload.pieces()
+        while whole and (piece := await next_piece(pieces)):
+            whole = await _send_all(sock, piece, deadline)
+    return whole
+
+
+async def _send_all(sock: socket.socket, data: bytes, deadline: float) -> bool:
+    """Send all of the data. Returns False if the connection ends first."""
+    rest = memoryview(data)
+    while rest:
+        try:
+            rest = rest[sock.send(rest) :]
+        except (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError) as blocked:
+            await _wait(sock, deadline, writing=not isinstance(blocked, ssl.SSLWantReadError))
+        except OSError:
+            return False
+    return True
+
+
+async def _receive_response(sock: socket.socket, call: Call[Any], deadline: float) -> Response:
+    response = Response()
+    await _wait(sock, deadline, writing=False)
+    while True:
+        try:
+            data = sock.recv(_RECEIVE_BYTES)
+        except (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError) as blocked:
+            await _wait(sock, deadline, writing=isinstance(blocked, ssl.SSLWantWriteError))
+            continue
+        except OSError as error:
+            raise NetworkError(str(error)) from None
+        response.feed(data)
+        if call.sink is not None and response.status == 200:
+            call.sink(b"".join(response.parts))
+            response.parts.clear()
+        if response.complete:
+            return response
+        if time.monotonic() >= deadline:
+            raise _TimedOut("the response did not end in time")
+
+
+async def _wait(sock: socket.socket, deadline: float, *, writing: bool) -> None:
+    """Wait until a socket is readable, or writable. Raises :class:`_TimedOut` at the deadline."""
+    while (seconds := deadline - time.monotonic()) > 0:
+        if await wait_for(sock, min(seconds, _LONGEST_WAIT_S), writing=writing):
+            return
+    raise _TimedOut("the gateway did not respond in time")

@@ -1,0 +1,106 @@
+"""The sockets of both clients: their options, and the pool of idle ones. Nothing here waits.
+
+All sockets are non-blocking and belong to no event loop, so the two clients differ only in how they
+wait for one.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import select
+import socket
+import ssl
+import time
+from collections.abc import Sequence
+from typing import Any, Final
+
+from torpor.calls import Call
+
+SILENT_S: Final = 4
+"""Seconds after which a machine counts as silent, if it accepts no connection or acknowledges no
+packet. A slow statement is not affected, because its machine acknowledges keepalive probes."""
+KEPT_S: Final = 3.0
+"""Seconds for which an idle connection is reused. A gateway worker that is being replaced closes
+idle connections after five seconds. The client gives them up earlier, so that this never happens
+just when a write is sent."""
+_SMALL_BYTES: Final = 32 * 1024
+"""A body of this size fits into the receive buffer of a gateway that is not reading."""
+
+
+def default_tls(peers: Sequence[str]) -> ssl.SSLContext | None:
+    """Load the system's certificates. That takes 50 ms, so it is done only if TLS is used."""
+    uses_tls = any(peer.lower().startswith("https://") for peer in peers)
+    return ssl.create_default_context() if uses_tls else None
+
+
+def is_large(call: Call[Any]) -> bool:
+    """Whether a call needs a new connection without ``TCP_USER_TIMEOUT``.
+
+    That option also ends a connection whose receiver is alive but has a full buffer, as a slow node
+    has during an upload. For such a call, the timeout for connecting detects a silent machine."""
+    return call.upload is not None or len(call.body) > _SMALL_BYTES
+
+
+def configure(sock: socket.socket, *, large: bool) -> None:
+    """Make a new socket non-blocking, and have the kernel end its connection if the other machine
+    is silent for :data:`SILENT_S`. For ``large``, see :func:`is_large`."""
+    sock.setblocking(False)
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    options = {"TCP_NODELAY": 1, "TCP_KEEPIDLE": 1, "TCP_KEEPINTVL": 1, "TCP_KEEPCNT": SILENT_S - 1}
+    if not large:
+        # TCP sends no keepalive probes while a part of the request is unacknowledged.
+        options["TCP_USER_TIMEOUT"] = SILENT_S * 1000
+    for name, value in options.items():
+        if hasattr(socket, name):  # Only Linux has all of them.
+            sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
+
+
+def poll(sock: socket.socket, seconds: float, *, writing: bool) -> bool:
+    """Return whether a socket becomes readable, or writable, within this time. A socket that has
+    failed or ended counts as both."""
+    if not hasattr(select, "poll"):  # Windows lacks it. Elsewhere, `select` fails at 1,024 files.
+        readers, writers = ([], [sock]) if writing else ([sock], [])
+        return any(select.select(readers, writers, [sock], seconds))
+    poller = select.poll()
+    poller.register(sock, select.POLLOUT if writing else select.POLLIN)
+    return bool(poller.poll(seconds * 1000))
+
+
+class IdleSockets:
+    """The connections that wait for their next request. Threads share this object, so each change
+    is a single operation."""
+
+    def __init__(self) -> None:
+        self._by_peer: dict[str, list[tuple[socket.socket, float]]] = {}
+        """The sockets of each gateway with the times of their last use, the newest last."""
+        self._closed = False
+
+    def take(self, peer: str) -> socket.socket | None:
+        """Remove and return a connection to this gateway that can be reused, if there is one."""
+        idle = self._by_peer.get(peer)
+        while idle:
+            try:
+                sock, used = idle.pop()
+            except IndexError:  # Another thread has taken the last one.
+                break
+            # An idle socket is readable if the other side has closed it. A write that was sent on
+            # it would fail with an unknown outcome.
+            if time.monotonic() - used < KEPT_S and not poll(sock, 0, writing=False):
+                return sock
+            sock.close()
+        return None
+
+    def put(self, peer: str, sock: socket.socket) -> None:
+        """Keep a connection for a later request, or close it if :meth:`close` was called."""
+        self._by_peer.setdefault(peer, []).append((sock, time.monotonic()))
+        if self._closed:
+            self.close()
+
+    def close(self) -> None:
+        """Close all connections, and those that are put here later. This sends nothing, not even
+        the end of a TLS session, so a forked child can close its copies."""
+        self._closed = True
+        for idle in list(self._by_peer.values()):
+            with contextlib.suppress(IndexError):
+                while True:
+                    idle.pop()[0].close()
