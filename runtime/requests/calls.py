@@ -157,6 +157,9 @@ class Ticket(msgspec.Struct, eq=False):
     problem: str = ""
     """The type of the worst error that the response reports within its body, as Hrana and sessions
     do with the status 200. See :meth:`report`."""
+    leader: str = ""
+    """The peer id of the node that has served the request as its database's leader, or as a relay
+    to it. It is empty if no leader was needed."""
     cancelled: str = ""
     """Why the request's work should end, or empty. The work ends at its next :meth:`Call.check`, so
     a write that may have been sent always runs to its end."""

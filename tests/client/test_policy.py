@@ -32,6 +32,7 @@ from torpor.policy import (
     Send,
     conversation,
 )
+from torpor.routes import LEADER, NODE, RECHECK_S
 from torpor.sockets import SILENT_S
 
 ONE, TWO = "http://one:1", "http://two:2"
@@ -292,7 +293,75 @@ def test_silent_gateway_is_tried_before_a_call_fails(failure: Any) -> None:
     assert play(READ, failure, gateways=gateways, now=200.0).sent.count(ONE) >= 1
 
 
-@pytest.mark.parametrize("peers", ["http://one:1", [], ["one:8080"], ["ftp://one"]])
+THREE = "http://three:3"
+
+
+def from_node(node: bytes, leader: bytes) -> Any:
+    return lambda now: Answered(now, 200, {NODE: node, LEADER: leader}, ROWS)
+
+
+def led_by_two() -> Gateways:
+    """Return gateways whose usual one is ONE, and which have learned that TWO leads ``users``."""
+    gateways = Gateways([ONE, TWO])
+    assert play(READ, from_node(b"1", b"2"), gateways=gateways).sent == [ONE]
+    assert play(READ, from_node(b"2", b"2"), gateways=gateways).sent == [TWO]
+    return gateways
+
+
+def test_only_statements_of_a_database_go_to_its_leader() -> None:
+    gateways = led_by_two()
+    assert play(WRITE, done, gateways=gateways).sent == [TWO]
+    elsewhere = calls.query("others", "SELECT 1", None, None)
+    any_replica = calls.query("users", "SELECT 1", None, "none")
+    for call in (elsewhere, any_replica, calls.info("users")):
+        assert play(call, rows, gateways=gateways).sent == [ONE]
+
+
+def test_leader_without_an_address_is_searched_only_once_in_a_while() -> None:
+    gateways = Gateways([ONE, TWO, THREE])
+    sent = [
+        play(READ, from_node(node, b"4"), gateways=gateways).sent
+        for node in (b"1", b"2", b"3", b"1", b"1")
+    ]
+    assert sent == [[ONE], [TWO], [THREE], [ONE], [ONE]]
+    later = 101.0 + RECHECK_S
+    play(READ, from_node(b"1", b"4"), gateways=gateways, now=later)
+    assert play(READ, from_node(b"4", b"4"), gateways=gateways, now=later).sent == [TWO]
+    assert play(READ, rows, gateways=gateways, now=later).sent == [TWO]
+
+
+def test_leader_that_cannot_be_reached_is_not_preferred_for_a_while() -> None:
+    gateways = led_by_two()
+    assert play(WRITE, unsent, done, gateways=gateways).sent == [TWO, ONE]
+    assert play(READ, rows, gateways=gateways, now=99.0 + RECHECK_S).sent == [ONE]
+    assert play(READ, rows, gateways=gateways, now=101.0 + RECHECK_S).sent == [TWO]
+
+
+def test_silent_leader_is_not_preferred() -> None:
+    gateways = led_by_two()
+    assert play(READ, silent, rows, gateways=gateways).sent == [TWO, ONE]
+    for _ in range(2):
+        assert play(READ, rows, gateways=gateways, now=3700.0).sent == [ONE]
+
+
+def test_usual_gateway_decides_about_a_key_that_the_leader_does_not_know() -> None:
+    unknown = says("unauthorized", 401)
+    assert play(WRITE, unknown, done, gateways=led_by_two()).error is None
+    played = play(WRITE, unknown, gateways=led_by_two())
+    assert played.sent == [TWO, ONE]
+    assert isinstance(played.error, Unauthorized)
+
+
+@pytest.mark.parametrize("outcome", [broken, lambda now: Answered(now, 500, {}, b"<html>")])
+def test_write_that_is_in_doubt_at_the_leader_is_not_sent_again(outcome: Any) -> None:
+    played = play(WRITE, outcome, gateways=led_by_two())
+    assert played.sent == [TWO]
+    assert isinstance(played.error, MayHaveCommitted)
+
+
+@pytest.mark.parametrize(
+    "peers", ["http://one:1", [], ["one:8080"], ["ftp://one"], ["http://one:x"]]
+)
 def test_invalid_gateway_addresses_are_rejected(peers: Any) -> None:
     with pytest.raises(ValueError, match="gateway"):
         Gateways(peers)

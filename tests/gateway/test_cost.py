@@ -7,9 +7,11 @@ import json
 import socket
 import sys
 from collections import Counter
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from types import FrameType
+from typing import Any
 
 import pytest
 import trio
@@ -32,26 +34,50 @@ pytestmark = pytest.mark.real
 
 SQL = "SELECT ? AS id"
 EXECUTE = {"type": "execute", "stmt": {"sql": SQL, "args": [{"type": "integer", "value": "1"}]}}
-READS = {
-    "/v1/database/query": {"database": "users", "sql": SQL, "args": [1]},
-    "/db/users/v2/pipeline": {"baton": None, "requests": [EXECUTE, {"type": "close"}]},
-}
+STEP = {"database": "users", "format": "rows", "fetch": 5000, "missing_is_empty": True}
+"""What the DB-API module sends with each statement."""
+QUERY = {"sql": SQL, "args": [1]}
 
 
-async def calls_of_a_read(url: str, path: str) -> Counter[str]:
+def query(_number: int, _previous: Any) -> tuple[str, Any]:
+    return "/v1/database/query", {"database": "users", "format": "rows", **QUERY}
+
+
+def pipeline(_number: int, _previous: Any) -> tuple[str, Any]:
+    return "/db/users/v2/pipeline", {"baton": None, "requests": [EXECUTE, {"type": "close"}]}
+
+
+def step(number: int, previous: Any) -> tuple[str, Any]:
+    carried = {name: previous[name] for name in ("state", "session") if previous}
+    return "/v1/database/session", STEP | carried | {"n": number, "queries": [QUERY]}
+
+
+def step_in_transaction(number: int, previous: Any) -> tuple[str, Any]:
+    path, body = step(number, previous)
+    assert not previous or previous["in_transaction"]
+    return path, body if previous else body | {"queries": ["BEGIN", QUERY]}
+
+
+Read = Callable[[int, Any], tuple[str, Any]]
+"""Returns the path and the body of a read, from its number and the response to the one before."""
+
+
+async def calls_of_a_read(url: str, read: Read) -> Counter[str]:
     """The functions that a worker calls or resumes for a read that is alone in its group. Of many
     reads it takes the cheapest, which has not had to pass a barrier or to start a sandbox."""
     key, digest = new_key()
-    config, log, sets = WorkerConfig({digest: "shop"}, lease_s=60), Log("info", 0), KnownSets()
+    config, log, sets = (
+        WorkerConfig({digest: "shop"}, lease_s=60, peer="here"),
+        Log("info", 0),
+        KnownSets(),
+    )
     sets.loaded.set()
     parts = Components(config, lambda _frame: None, log, Storage(), sets)
     parts.gates.update(Gate("incarnation", "shop", "users", 1, True, url, databases[url]))
     parts.gates.leases.grant(LeaseGranted(1 << 62, ("incarnation",)))
-    body = json.dumps(READS[path])
     head = (
         f"Host: x\r\nAccept: */*\r\nAuthorization: Bearer {key}\r\nContent-Type: application/json"
     )
-    request = f"POST {path} HTTP/1.1\r\n{head}\r\nContent-Length: {len(body)}\r\n\r\n{body}"
     reads = [Counter[str]()]
 
     def count(frame: FrameType, event: str, _argument: object) -> None:
@@ -62,9 +88,15 @@ async def calls_of_a_read(url: str, path: str) -> Counter[str]:
 
     def send_reads() -> None:
         with socket.create_connection(listening.getsockname()) as client:
-            for _ in range(200):
-                client.sendall(request.encode())
-                assert answer(client).startswith(b"HTTP/1.1 200")
+            previous = None
+            for number in range(1, 201):
+                path, members = read(number, previous)
+                body = json.dumps(members)
+                length = f"Content-Length: {len(body)}"
+                client.sendall(f"POST {path} HTTP/1.1\r\n{head}\r\n{length}\r\n\r\n{body}".encode())
+                response = answer(client)
+                assert response.startswith(b"HTTP/1.1 200"), response
+                previous = json.loads(response.partition(b"\r\n\r\n")[2])
 
     with socket.create_server(("127.0.0.1", 0)) as listening:
         listening.setblocking(False)
@@ -84,11 +116,20 @@ async def calls_of_a_read(url: str, path: str) -> Counter[str]:
     return min(reads[1:], key=Counter.total)
 
 
-@pytest.mark.parametrize("path", READS)
-async def test_point_read_takes_at_most_240_python_calls(tmp_path: Path, path: str) -> None:
+async def test_point_read_takes_at_most_240_python_calls_and_no_more_in_a_session(
+    tmp_path: Path,
+) -> None:
     """The limit is a fifth above the count that was reached."""
     with rqliteds(tmp_path, "one") as running:
         await running["one"].ready()
-        calls = await trio.to_thread.run_sync(uvloop.run, calls_of_a_read(running["one"].url, path))
-    assert calls["Reads.run"], "the whole request was counted"
-    assert calls.total() <= 240, calls
+        calls = {
+            read: await trio.to_thread.run_sync(
+                uvloop.run, calls_of_a_read(running["one"].url, read)
+            )
+            for read in (query, pipeline, step, step_in_transaction)
+        }
+    for counted in calls.values():
+        assert counted["Exchange.write"], "the whole request was counted"
+        assert counted.total() <= 240, counted
+    assert calls[step].total() <= calls[query].total(), calls[step] - calls[query]
+    assert calls[step_in_transaction].total() <= calls[query].total()

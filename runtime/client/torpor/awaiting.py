@@ -845,7 +845,8 @@ class AsyncClient:
         app: The application's name. A key of another application is rejected, so that a program
             never works on the wrong databases. None accepts the key of any application.
         peers: The addresses of one or more gateways, as ``http://host:port`` or
-            ``https://host:port``. Any gateway can serve any database.
+            ``https://host:port``. Any gateway can serve any database. A statement is faster if
+            the node that leads its database is among them, because the client then goes there.
         key: An API key of the application.
         timeout: Seconds for a whole call, retries included.
         retry_timeout: Seconds for which a call is retried while every gateway fails. Each gateway
@@ -1057,6 +1058,7 @@ class AsyncClient:
             timeout=timeout,
             retry_timeout=self._retry_timeout,
             chance=random.random(),
+            app=self.app,
         )
         try:
             step = next(exchange)

@@ -64,7 +64,7 @@ class AsyncTransport:
             why = "all connections of this client are in use"
             return Failed(time.monotonic(), sent=False, why=why)
         try:
-            return await self._exchange(call, send.peer, headers, deadline)
+            return await self._exchange(call, send, headers, deadline)
         finally:
             permits.release()
 
@@ -75,15 +75,17 @@ class AsyncTransport:
         idle.close()
 
     async def _exchange(
-        self, call: Call[Any], peer: str, headers: ClientHeaders, deadline: float
+        self, call: Call[Any], send: Send, headers: ClientHeaders, deadline: float
     ) -> Answered | Failed:
-        address = address_of(peer)
+        address = address_of(send.peer)
         large = is_large(call)
         idle = self._idle
-        sock = None if large else idle.take(peer)
+        sock = None if large else idle.take(send.peer)
         if sock is None:
             try:
-                sock = await _connect(address, self._tls, deadline, large=large)
+                sock = await _connect(
+                    address, self._tls, send.connect_timeout, deadline, large=large
+                )
             except (OSError, NetworkError) as error:
                 return Failed(time.monotonic(), sent=False, why=str(error))
         reusable = False
@@ -98,7 +100,7 @@ class AsyncTransport:
             # After any exception, also a cancellation, the response may still arrive. The next
             # request on this connection would take it for its own.
             if reusable:
-                idle.put(peer, sock)
+                idle.put(send.peer, sock)
             else:
                 sock.close()
         body = b"".join(response.parts)
@@ -106,10 +108,10 @@ class AsyncTransport:
 
 
 async def _connect(
-    address: Address, tls: ssl.SSLContext | None, deadline: float, *, large: bool
+    address: Address, tls: ssl.SSLContext | None, seconds: float, deadline: float, *, large: bool
 ) -> socket.socket:
-    """Connect to the first IP address of a gateway that accepts. Raises OSError and
-    :class:`NetworkError`."""
+    """Connect to the first IP address of a gateway that accepts within ``seconds``. Raises OSError
+    and :class:`NetworkError`."""
     failure: Exception = NetworkError("the name has no address")
     found = await resolve(address.host, address.port, deadline - time.monotonic())
     for family, kind, protocol, _, ip_address in found:
@@ -119,7 +121,7 @@ async def _connect(
                 configure(sock, large=large)
                 with contextlib.suppress(BlockingIOError):
                     sock.connect(ip_address)
-                await _wait(sock, min(deadline, time.monotonic() + SILENT_S), writing=True)
+                await _wait(sock, min(deadline, time.monotonic() + seconds), writing=True)
                 if code := sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
                     raise OSError(code, os.strerror(code))
             except (OSError, NetworkError) as error:

@@ -102,6 +102,8 @@ class Call(Generic[T]):
     timeout."""
     never_creates: bool = False
     """Whether the gateway is forbidden to create the database for the call's statements."""
+    database: str | None = None
+    """The database whose leader serves the call, or None if any gateway is as good as another."""
 
     @property
     def repeatable(self) -> bool:
@@ -129,7 +131,8 @@ def query(
         members["wake"] = wake
     if at is not None:
         members["at"] = _point(at)
-    return Call("POST", f"{_BASE}query", _rows, orjson.dumps(members))
+    led = None if consistency == "none" or at is not None else database
+    return Call("POST", f"{_BASE}query", _rows, orjson.dumps(members), database=led)
 
 
 def execute(database: str, sql: str, args: Arguments, idempotency_key: Key) -> Call[Written]:
@@ -141,6 +144,7 @@ def execute(database: str, sql: str, args: Arguments, idempotency_key: Key) -> C
         orjson.dumps(members),
         writes=True,
         idempotency_key=key_of(idempotency_key),
+        database=database,
     )
 
 
@@ -156,6 +160,7 @@ def transaction(
         body,
         writes=True,
         idempotency_key=key_of(idempotency_key),
+        database=database,
     )
 
 
@@ -219,6 +224,7 @@ def session_step(
         writes=commits,
         once=session is not None,
         never_creates=never_creates,
+        database=None if consistency == "none" else database,
     )
 
 

@@ -29,6 +29,8 @@ from attrs import evolve, frozen
 from torpor.backoff import Backoff
 from torpor.calls import Call
 from torpor.errors import PREFIX, Problem, error_of
+from torpor.routes import Name, Routes
+from torpor.sockets import SILENT_S
 from torpor.wire import address_of
 
 T = TypeVar("T")
@@ -60,6 +62,12 @@ _COSTLY_S: Final = 1.0
 """A gateway is silent once a try ends without a response after this long, or at its timeout."""
 _VAGUE: Final = ("unreachable", "broken", "stopping", "not-a-member")
 """Problems of one gateway, which say nothing about the database."""
+SHORTCUT_CONNECT_S: Final = 0.25
+"""The timeout for connecting to a gateway that is tried only because it may lead the database. It
+is short, because the usual gateway can serve the call as well."""
+_STRANGE: Final = ("unauthorized", "not-understood")
+"""With these problems, such a gateway may differ from the usual one: a new key has not reached it
+yet, or its address is wrong. So the usual gateway decides."""
 TRIES: Final = 10
 """How often ``atomically`` runs a transaction by default."""
 _FIRST_CONFLICT_PAUSE: Final = 0.005
@@ -72,6 +80,8 @@ class Send:
 
     peer: str
     timeout: float
+    connect_timeout: float = SILENT_S
+    """Seconds within which the machine has to accept a new connection."""
 
 
 @frozen
@@ -127,12 +137,24 @@ class Gateways:
         self._failed: dict[str, float] = {}
         self.silent: set[str] = set()
         """A gateway stays here until it responds. After an expiry, calls would wait again."""
+        self.routes = Routes()
 
     def order(self, now: float) -> list[str]:
         return sorted(
             self._rotated(),
             key=lambda peer: (peer in self.silent, self._failed.get(peer, now) > now),
         )
+
+    def shortcut(self, database: Name, now: float) -> str | None:
+        """Return a gateway that a statement should try before the usual one, because it may lead
+        the database."""
+        usable = [
+            peer
+            for peer in self._rotated()
+            if peer not in self.silent and self._failed.get(peer, now) <= now
+        ]
+        best = self.routes.best(database, usable, now)
+        return None if best is None or best == usable[0] else best
 
     def copy(self) -> Gateways:
         """Return the same gateways in the present order, which then changes independently."""
@@ -160,6 +182,7 @@ def conversation(
     timeout: float,
     retry_timeout: float,
     chance: float,
+    app: str | None = None,
 ) -> Conversation[T]:
     """Run one call to completion.
 
@@ -170,6 +193,7 @@ def conversation(
         timeout: Seconds for the whole call.
         retry_timeout: Seconds after which no new round through the gateways begins.
         chance: Jitter from 0 to 1, so that clients which failed together do not retry together.
+        app: The application of the call's database.
 
     Raises:
         TorporError: The call failed. If every gateway had a transient problem, this is the most
@@ -180,30 +204,45 @@ def conversation(
     doubt = False  # This becomes true once an earlier try may have committed.
     latest: dict[str, Problem] = {}
     known_silent = gateways.silent.copy()
+    database = None if call.database is None else (app, call.database)
+    shortcut = None if database is None else gateways.shortcut(database, now)
     while True:
         pause = backoff.next()
         problem = None
-        for peer in gateways.order(now):
+        order = gateways.order(now)
+        if shortcut is not None:
+            order.remove(shortcut)
+            order.insert(0, shortcut)
+        for peer in order:
             # While other gateways ask for a retry, a silent one is left for the last round.
             if peer in gateways.silent and problem is not None and problem.type not in _VAGUE:
                 if now + _backoff(pause, problem) <= retry_deadline:
                     continue
             began = now
-            outcome = yield Send(peer, deadline - now)
+            connect_timeout = SHORTCUT_CONNECT_S if peer == shortcut else SILENT_S
+            outcome = yield Send(peer, deadline - now, connect_timeout)
             assert not isinstance(outcome, Rested)
             now = outcome.now
             if isinstance(outcome, Answered):
                 gateways.silent.discard(peer)
-            elif now >= min(began + _COSTLY_S, deadline):
-                gateways.silent.add(peer)
-                if peer not in known_silent:
-                    # The other nodes may have to elect a leader, so they get their full time.
-                    known_silent.add(peer)
-                    retry_deadline = min(now + retry_timeout, deadline)
-            if isinstance(outcome, Answered) and 200 <= outcome.status < 300:
-                gateways.answered(peer)
-                return _read(call, peer, outcome)
+                if database is not None:
+                    gateways.routes.responded(database, peer, outcome.headers, now)
+                if 200 <= outcome.status < 300:
+                    if peer != shortcut:
+                        gateways.answered(peer)
+                    return _read(call, peer, outcome)
+            else:
+                gateways.routes.failed(peer, now)
+                if now >= min(began + _COSTLY_S, deadline):
+                    gateways.silent.add(peer)
+                    if peer not in known_silent:
+                        # The other nodes may have to elect a leader, so they get their full time.
+                        known_silent.add(peer)
+                        retry_deadline = min(now + retry_timeout, deadline)
             problem, again = _judged(call, peer, outcome)
+            if peer == shortcut and problem.type in _STRANGE and not problem.may_have_committed:
+                problem = None
+                continue
             # Only `transaction-gone` reports the outcome of the earlier tries too.
             doubt = problem.may_have_committed or (doubt and problem.type != "transaction-gone")
             if again:
@@ -224,6 +263,7 @@ def conversation(
         if now + wait > retry_deadline:
             raise error_of(problem)
         now = (yield Pause(wait)).now
+        shortcut = None
 
 
 def pauses(tries: int) -> Iterator[float | None]:

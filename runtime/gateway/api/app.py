@@ -89,6 +89,7 @@ class Gateway:
         send: Callable[[Audited], None],
     ) -> None:
         self._worker = config.worker
+        self._peer = config.peer
         self.auditor = Auditor(config.worker, send)
         self._sql = sql
         self._callers = callers
@@ -348,6 +349,7 @@ class Gateway:
         manages = exchange.path.startswith(operations.PREFIX)
         caller = await self._callers.of(exchange.headers, NO_APP if manages else "")
         check_application(exchange.headers, caller)
+        exchange.node = self._peer
         if exchange.path == _SESSION:
             exchange.in_transaction = exchange.more_body or continues(exchange.body) is not None
         if named := _NAMED(exchange.query or exchange.body, 0, _GUESSED_BYTES):

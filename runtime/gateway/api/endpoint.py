@@ -161,7 +161,7 @@ class Endpoint:
             # A long poll, for example, may have read what was written after a revocation.
             call.caller.check()
         if isinstance(page, bytes):
-            await exchange.respond(page)
+            await exchange.respond(page, headers=_route_headers(exchange.node, call.ticket.leader))
         else:
             await exchange.respond(page.body, page.content_type, page.status, page.headers)
 
@@ -213,6 +213,15 @@ def begin_call(
     )
     request.call = call.with_headers(request.headers)
     return request.call
+
+
+def _route_headers(node: str, leader: str) -> Headers:
+    """Return the headers from which a client learns where to send the next statement for this
+    database. They have peer ids and no addresses, so that no client follows them to a stranger."""
+    if not node:
+        return ()
+    own = (b"x-torpor-node", node.encode())
+    return (own, (b"x-torpor-leader", leader.encode())) if leader else (own,)
 
 
 async def _pieces(exchange: Exchange) -> AsyncIterator[bytes]:

@@ -19,7 +19,7 @@ from runtime.gateway.routing.sessions import GONE
 from runtime.requests.calls import Call, checked
 from runtime.requests.problems import RESULT_LIMITS, ApiError
 from runtime.sql import lexer
-from runtime.sql.messages import Outcome, Request, State, Statement, Step, writes
+from runtime.sql.messages import Outcome, Request, State, Statement, Step, verb_of, writes
 
 _HOLDING: Final = lexer.CONTROL | {"create temp"}
 """After a statement with one of these verbs, a session may hold a transaction or a temporary
@@ -38,7 +38,7 @@ async def session(sql: Handlers, call: Call) -> bytes:
         run = partial(missing.run, sql.executor)
     if body.session is None:
         pages = bool(body.fetch) and request.statements[-1].verb in lexer.READS
-        holds = any(statement.verb in _HOLDING for statement in request.statements)
+        holds = not _HOLDING.isdisjoint(map(verb_of, request.statements))
         if not holds and not (pages and call.writes):
             outcome = await run(call, request)
             if not (pages and outcome.error is not None and outcome.error.limit in RESULT_LIMITS):
@@ -89,7 +89,7 @@ def _response_of(call: Call, request: Request, outcome: Outcome) -> bytes:
 
 def _may_commit(parsed: list[Statement], resumed: bool) -> bool:
     """Whether a step of a session may change its database."""
-    verbs = [statement.verb for statement in parsed]
+    verbs = [*map(verb_of, parsed)]
     ends = "commit" in verbs or "release" in verbs
     if resumed:
         return ends or writes(parsed)

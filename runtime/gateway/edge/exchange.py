@@ -75,6 +75,8 @@ class ClientRequest:
     in_transaction: bool = False
     """Whether the request seems to continue a transaction, or may do so because its body has not
     arrived yet. This only gives it priority over other requests of its application."""
+    node: str = ""
+    """The peer id of the node that answers. It is shown only to a caller with a key or token."""
     call: Call | None = None
     scheduler: Scheduler
     admission: Admission

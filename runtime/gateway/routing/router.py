@@ -380,6 +380,8 @@ class Router:
             if call.repeatable:
                 incarnation = NO_REPLICA if permit is None else permit.incarnation
             hop, result = await self._forwarding.send(members, call, attempt.work, incarnation)
+            if attempt.place != "any replica":
+                call.ticket.leader = hop.peer
         if remember:
             server = _Server(hop, role, self._clock() + _CACHED_S[role])
             self._servers[call.caller.app, attempt.work.database] = server
@@ -406,6 +408,8 @@ class Router:
         if attempt.permit is None:
             raise Retry(ApiError("unavailable", "this node has no replica of the database: retry"))
         local = self.local(attempt.permit)
+        if attempt.place != "any replica":
+            call.ticket.leader = self._config.peer  # A later attempt may replace this.
         try:
             if attempt.place == "writer" and self._leaving:
                 with suppress(Retry):  # perhaps nobody has taken its place yet

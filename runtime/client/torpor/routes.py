@@ -1,0 +1,67 @@
+"""Learns which of a client's gateways serves each database, so that statements are not forwarded.
+
+A response names the node that has sent it, and the node that leads the database. It names them by
+their ids, and never by an address. So the client can only choose among the addresses that its user
+has given, and sends its key nowhere else. A route is a hint, because any gateway serves any
+database.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping, Sequence
+from typing import Final, TypeAlias
+
+NODE: Final = b"x-torpor-node"
+LEADER: Final = b"x-torpor-leader"
+RECHECK_S: Final = 30.0
+"""While no address is known for a leader, each gateway gets one statement in this many seconds, to
+see whether it is that node."""
+DATABASES: Final = 10_000
+"""The leaders of at most this many databases are remembered."""
+
+Name: TypeAlias = tuple[str | None, str]
+"""A database's application, and its name."""
+
+
+class Routes:
+    """The leaders of databases, and the node behind each address. Threads and tasks share this
+    object, so each change is a single operation."""
+
+    def __init__(self) -> None:
+        self._leaders: dict[Name, bytes] = {}
+        self._nodes: dict[str, bytes] = {}
+        self._tried: dict[str, float] = {}
+        """The time at which each gateway has last responded or failed."""
+
+    def best(self, database: Name, peers: Sequence[str], now: float) -> str | None:
+        """Return the first of ``peers`` that leads the database, or else one that may do so.
+        Returns None if there is no reason to prefer any."""
+        leader = self._leaders.get(database)
+        if leader is None:
+            return None
+        for peer in peers:
+            if self._nodes.get(peer) == leader:
+                return peer
+        for peer in peers:
+            if now - self._tried.get(peer, -math.inf) > RECHECK_S:
+                return peer
+        return None
+
+    def responded(
+        self, database: Name, peer: str, headers: Mapping[bytes, bytes], now: float
+    ) -> None:
+        """Learn from the response to a statement. Errors, and all responses of version 0.5, name
+        no node."""
+        self._tried[peer] = now
+        if node := headers.get(NODE):
+            self._nodes[peer] = node
+        if leader := headers.get(LEADER):
+            if len(self._leaders) >= DATABASES and database not in self._leaders:
+                self._leaders.clear()  # Learning a route again costs one forwarded statement.
+            self._leaders[database] = leader
+
+    def failed(self, peer: str, now: float) -> None:
+        """Stop preferring a gateway that has not responded, for :data:`RECHECK_S`."""
+        self._tried[peer] = now
+        self._nodes.pop(peer, None)
