@@ -31,7 +31,7 @@ MODULES: Final = (
     (
         "awaiting_transport.py",
         "blocking_transport.py",
-        "The blocking transport, which sends one HTTP request to one gateway. Threads can share it.",
+        "The blocking transport, which sends one HTTP request to a gateway. Threads can share it.",
     ),
 )
 """Each row has a source, the file that is generated from it, and the summary of that file."""
