@@ -32,6 +32,7 @@ from tests.gateway.gateway_world import databases, rqliteds
 
 pytestmark = pytest.mark.real
 
+READS = 200
 SQL = "SELECT ? AS id"
 EXECUTE = {"type": "execute", "stmt": {"sql": SQL, "args": [{"type": "integer", "value": "1"}]}}
 STEP = {"database": "users", "format": "rows", "fetch": 5000, "missing_is_empty": True}
@@ -55,7 +56,9 @@ def step(number: int, previous: Any) -> tuple[str, Any]:
 def step_in_transaction(number: int, previous: Any) -> tuple[str, Any]:
     path, body = step(number, previous)
     assert not previous or previous["in_transaction"]
-    return path, body if previous else body | {"queries": ["BEGIN", QUERY]}
+    if not previous:
+        body["queries"] = ["BEGIN", QUERY]
+    return path, body | {"close": number == READS}
 
 
 Read = Callable[[int, Any], tuple[str, Any]]
@@ -89,7 +92,7 @@ async def calls_of_a_read(url: str, read: Read) -> Counter[str]:
     def send_reads() -> None:
         with socket.create_connection(listening.getsockname()) as client:
             previous = None
-            for number in range(1, 201):
+            for number in range(1, READS + 1):
                 path, members = read(number, previous)
                 body = json.dumps(members)
                 length = f"Content-Length: {len(body)}"
@@ -111,6 +114,7 @@ async def calls_of_a_read(url: str, read: Read) -> Counter[str]:
             sys.setprofile(None)
             listener.leave()
             listener.abort()
+            parts.router.leave()
             parts.upstream.retire(url)
             await parts.sandboxes.end()
     return min(reads[1:], key=Counter.total)

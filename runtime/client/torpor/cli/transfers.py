@@ -58,8 +58,11 @@ def _fetch(target: Target, into: BinaryIO, at: str | None) -> int:
         progress(f"Exporting {target.app}/{target.database}", unit="bytes") as advance,
         contextlib.closing(transport),
     ):
-        call = calls.backup(target.database, at)
-        call = evolve(call, sink=lambda piece: advance(into.write(piece)))
+
+        def write(piece: bytes) -> None:
+            advance(into.write(piece))
+
+        call = evolve(calls.backup(target.database, at), sink=write)
         outcome = transport.send(call, Send(url, LONGEST_S), headers)
     size = into.tell()
     if not isinstance(outcome, Answered):
