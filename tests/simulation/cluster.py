@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextvars
 import hashlib
 import itertools
@@ -379,12 +380,22 @@ class Machine:
         outgoing, pending = trio.open_memory_channel[bytes](math.inf)
         return _Leased(number, process, ours, outgoing, pending, 0.0)
 
+    async def _maybe_crash_under_read(self) -> None:
+        """If this fault is armed, hold a sandbox up until rqlited has been killed, and its
+        successor has restored its snapshot."""
+        if self.cluster.strikes("crash under a read"):
+            killed = [*self.rqliteds.values()]
+            for process in killed:
+                process.kill()
+            while all(process in killed for process in self.rqliteds.values()):  # noqa: ASYNC110
+                await asyncio.sleep(0.0001)
+
     async def _work(self, process: Process, channel: Endpoint, sockets: dict[str, Any]) -> None:
         self._enter_process()
         errors = self.cluster.errors
         loop = EventLoop(self._connect, errors.append)
         sandboxes: list[SqlSandbox] = []
-        pool = partial(SqlSandboxes, sandboxes)
+        pool = partial(SqlSandboxes, sandboxes, self._maybe_crash_under_read)
         listener = partial(_Listener, self)
         platform = WorkerPlatform(pool, _OnlyWorker, listener, partial(_Log, errors), process.exit)
 

@@ -650,6 +650,11 @@ class Life:
         """Have SQLite fail on one machine to apply an entry, after so many others."""
         self.cluster.armed["failed apply", self._machine(node)] = passes
 
+    async def crash_under_read(self) -> None:
+        """Restart the rqlited whose files the next read is about to use. A crash at a random time
+        hits that moment only in one of hundreds of lives."""
+        self.cluster.armed["crash under a read", None] = 0
+
     async def lag(self, node: int) -> None:
         for machine in self.cluster.machines:
             machine.lags = machine is self._machine(node)

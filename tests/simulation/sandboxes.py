@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
 import msgspec
@@ -25,7 +25,8 @@ from runtime.sql.messages import Reply, SandboxJob, decode, encode
 class SqlSandbox:
     """Stands for :mod:`runtime.sandbox.session.process`, and for the channel to it."""
 
-    def __init__(self, limits: Limits) -> None:
+    def __init__(self, limits: Limits, before_read: Callable[[], Awaitable[None]]) -> None:
+        self._before_read = before_read
         self.channel = self
         self.has_ended = False
         self.source = ""
@@ -67,6 +68,8 @@ class SqlSandbox:
 
     async def answer(self, _limit: int, _within: float) -> bytes:
         await asyncio.sleep(0.0002)
+        if self._job is not None and self._job.lock is None:
+            await self._before_read()
         while not self._replies:
             assert self._job is not None
             if self._runner is None:
@@ -99,15 +102,24 @@ class SqlSandbox:
 
 
 class SqlSandboxes(Processes):
-    """A worker's pool. It adds each sandbox to ``made``, so that they can end with the worker."""
+    """A worker's pool. It adds each sandbox to ``made``, so that they can end with the worker.
+    A sandbox awaits ``before_read`` before each answer to a job without the write lock."""
 
-    def __init__(self, made: list[SqlSandbox], module: str, arguments: tuple[str, ...]) -> None:
+    def __init__(
+        self,
+        made: list[SqlSandbox],
+        before_read: Callable[[], Awaitable[None]],
+        module: str,
+        arguments: tuple[str, ...],
+    ) -> None:
         super().__init__(module, arguments)
+        self._before_read = before_read
         self._all = made
 
     async def _made(self, again: bool = True) -> Any:
         self._all[:] = [sandbox for sandbox in self._all if not sandbox.has_ended]
-        self._all.append(SqlSandbox(msgspec.json.decode(self.arguments[0], type=Limits)))
+        limits = msgspec.json.decode(self.arguments[0], type=Limits)
+        self._all.append(SqlSandbox(limits, self._before_read))
         return self._all[-1]
 
 
