@@ -1,23 +1,43 @@
-"""Notices that some process has closed a file which it had opened for writing (inotify(7)).
+"""Notices what other processes do to files and directories (inotify(7)).
 
-All watches share one instance, because a user may have only 128 instances by default."""
+All watches share one instance, because a user may have only 128 instances by default. The kernel
+queues the events until somebody calls :func:`dispatch`."""
 
 from __future__ import annotations
 
 import ctypes
 import os
 import struct
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
 from typing import Final
 
-_CLOSE_WRITE: Final = 8
-_EVENT: Final = struct.Struct("=iI8x")
-"""The watch and the mask of an event. An event of a file that is watched itself has no name."""
-_libc: Final = ctypes.CDLL(None)
-_closed: Final[dict[int, bool]] = {}
-"""For each watch, whether it has had an event that nobody has taken yet."""
+CLOSE_WRITE: Final = 0x8
+"""A process has closed the file, which it had opened for writing."""
+_OVERFLOW: Final = 0x4000
+"""The kernel has dropped events, which may have been those of any watch."""
+_UNMOUNT: Final = 0x2000
+_MOVE_SELF: Final = 0x800
+_DELETE_SELF: Final = 0x400
+GONE: Final = _MOVE_SELF | _DELETE_SELF | _UNMOUNT | _OVERFLOW
+"""The directory may no longer be at its path."""
+_MODIFY: Final = 0x2
+_ATTRIB: Final = 0x4
+_OPEN: Final = 0x20
+_MOVE: Final = 0xC0
+_CREATE: Final = 0x100
+_DELETE: Final = 0x200
+TOUCHED: Final = GONE | _MODIFY | _ATTRIB | _OPEN | _MOVE | _CREATE | _DELETE
+"""The directory is :data:`GONE`, or an entry was opened, changed, moved, created or deleted."""
+
+_EVENT: Final = struct.Struct("=iI4xI")
+"""The watch descriptor and the mask of an event, and the length of the name that follows it."""
+_READ_BYTES: Final = 1 << 14
+_libc: Final = ctypes.CDLL(None, use_errno=True)
+_watches: Final[dict[int, list[Watch]]] = {}
+"""The open watches by their descriptor. All watches of one inode have the same descriptor."""
 
 
 @cache
@@ -25,24 +45,44 @@ def _instance() -> int:
     return _libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)
 
 
-class CloseWatch:
-    """Watches one file. If the kernel's limits allow no further watch, it notices nothing."""
+class Watch:
+    """Has :func:`dispatch` call ``on_event`` after any of ``events``, until the watch is closed.
 
-    def __init__(self, path: Path) -> None:
-        self._watch: int = _libc.inotify_add_watch(_instance(), bytes(path), _CLOSE_WRITE)
-        _closed[self._watch] = False
+    All watches of one path must name the same events. Raises OSError if the path does not exist, or
+    if the kernel's limits allow no further watch."""
 
-    def take(self) -> bool:
-        """Return whether the file was closed since the last call."""
-        with suppress(OSError):  # A read fails once there are no more events.
-            while events := os.read(_instance(), 256 * _EVENT.size):
-                for watch, mask in _EVENT.iter_unpack(events):
-                    if mask & _CLOSE_WRITE and watch in _closed:
-                        _closed[watch] = True
-        was_closed = _closed.get(self._watch, False)
-        _closed[self._watch] = False
-        return was_closed
+    def __init__(self, path: Path, events: int, on_event: Callable[[], None]) -> None:
+        self.events: Final = events
+        self.on_event: Final = on_event
+        self._descriptor: int = _libc.inotify_add_watch(_instance(), bytes(path), events)
+        if self._descriptor < 0:
+            number = ctypes.get_errno()
+            raise OSError(number, os.strerror(number), str(path))
+        _watches.setdefault(self._descriptor, []).append(self)
 
     def close(self) -> None:
-        _libc.inotify_rm_watch(_instance(), self._watch)
-        _closed.pop(self._watch, None)
+        _watches[self._descriptor].remove(self)
+        if not _watches[self._descriptor]:
+            del _watches[self._descriptor]
+            _libc.inotify_rm_watch(_instance(), self._descriptor)
+
+
+def dispatch() -> None:
+    """Pass the queued events to their watches. Without events, this takes one system call."""
+    for descriptor, mask in _queued():
+        for affected in [*_watches] if mask & _OVERFLOW else [descriptor]:
+            # A callback may close watches.
+            for watch in [*_watches.get(affected, ())]:
+                if mask & watch.events:
+                    watch.on_event()
+
+
+def _queued() -> Iterator[tuple[int, int]]:
+    """Yield the watch descriptor and the mask of each queued event."""
+    with suppress(OSError):  # A read fails once there are no more events.
+        while events := os.read(_instance(), _READ_BYTES):
+            offset = 0
+            while offset < len(events):
+                descriptor, mask, name_bytes = _EVENT.unpack_from(events, offset)
+                offset += _EVENT.size + name_bytes
+                yield descriptor, mask

@@ -10,5 +10,6 @@ flags) first. ``running`` is one live process, and ``outcomes`` has the values r
   which a new Raft group starts.
 - Whether those are right: ``verification`` checks the snapshot, and :mod:`runtime.pages.log_check`
   the database. ``guard`` protects them from other programs.
-- Cleanup and rescue: ``orphans``, ``salvage``. Periodic checks: ``monitors``. ``installs`` notices
-  a follower that never finishes installing a snapshot."""
+- Cleanup and rescue: ``orphans``, ``salvage``. Periodic checks: ``monitors``, and ``worklists``
+  for the processes that they visit. ``installs`` notices a follower that never finishes installing
+  a snapshot."""

@@ -23,15 +23,14 @@ from __future__ import annotations
 import errno
 import filecmp
 import os
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final
 
 from attrs import frozen
 
-from runtime.machine import threads
+from runtime.machine import inotify, threads
 from runtime.machine.directories import ReplicaFiles
-from runtime.machine.inotify import CloseWatch
 from runtime.pages import log_check, outer, wal_view
 from runtime.pages.outer import Touched
 from runtime.pages.snapshot_files import newest_snapshot
@@ -49,7 +48,6 @@ class _Held:
     """The descriptors that hold the locks of the database and of the WAL index."""
     inodes: tuple[int, ...]
     """The inodes of the WAL, its index and the database."""
-    closes: CloseWatch
 
 
 class FileGuard:
@@ -69,6 +67,8 @@ class FileGuard:
         self._resets: int | None = None
         """:attr:`wal.Index.resets` when checkpoints were last allowed. It is None if they were
         still allowed from a snapshot that had failed."""
+        self._was_closed = False
+        """Whether a process has closed the WAL index since the last :meth:`was_opened`."""
 
     def close(self) -> None:
         self.pid = None
@@ -76,6 +76,7 @@ class FileGuard:
 
     def _release(self) -> None:
         self._held = None
+        self._was_closed = False
         self._resources.close()
 
     def check(self) -> None:
@@ -119,12 +120,16 @@ class FileGuard:
                 raise OSError(errno.EAGAIN, "rqlited is replacing its file")
             if not wal_view.stamp(index, restored.commits):
                 raise Touched("another program has replaced its file")
-            closes = CloseWatch(files.wal_index)
-            resources.callback(closes.close)
-            self._held = _Held(database, index, tuple(stat.st_ino for stat in stats), closes)
+            with suppress(OSError):  # Without the watch, only a short connection goes unnoticed.
+                closes = inotify.Watch(files.wal_index, inotify.CLOSE_WRITE, self._note_close)
+                resources.callback(closes.close)
+            self._held = _Held(database, index, tuple(stat.st_ino for stat in stats))
             self._modified_ns = stats[-1].st_mtime_ns
             self._resets = None
             self._resources = resources.pop_all()
+
+    def _note_close(self) -> None:
+        self._was_closed = True
 
     def check_contents(self) -> _Held:
         """Like :meth:`check`, and also check that the WAL has rqlited's commits and no others. Also
@@ -141,9 +146,12 @@ class FileGuard:
         """Return whether another SQLite connection is open, or was closed since the last call."""
         if (held := self._held) is None:
             return False
+        inotify.dispatch()
+        was_closed = self._was_closed
+        self._was_closed = False
         # Every connection opens the index for writing. rqlited closes it only together with its
         # last connection, and then nobody has it locked any more.
-        if held.closes.take() and wal.holder(held.index, wal.CONNECTION_LOCK) is not None:
+        if was_closed and wal.holder(held.index, wal.CONNECTION_LOCK) is not None:
             return True
         return self._is_locked_by_another(held.database, wal.SHARED_LOCK)
 

@@ -169,7 +169,8 @@ class Run:
 
     @property
     def wal_state(self) -> WalState | None:
-        """The monitors poll this for every run, so it is read only once during a pause."""
+        """The state of the write-ahead log. During a pause it is read again only after somebody has
+        touched the replica's files (:mod:`runtime.rqlited.worklists`)."""
         usage = self.http.usage
         if not usage.paused:
             return self.files.wal_state

@@ -33,6 +33,7 @@ from runtime.rqlited.raft import remove
 from runtime.rqlited.relay import Relay
 from runtime.rqlited.running import Archiver, Difference, Run
 from runtime.rqlited.verification import FromHistory, Replay
+from runtime.rqlited.worklists import Worklists
 
 __all__ = ["Exit", "Orphan", "Probe", "Reached", "Ready", "StartSpec", "Supervisor", "Timers"]
 
@@ -97,6 +98,7 @@ class Supervisor:
             spawn=spawn,
         )
         self._runs: dict[str, Run] = {}
+        self.worklists: Final = Worklists()
         self._differences: dict[str, list[Difference]] = {}
         """For each incarnation whose last run has differed from its log, that difference and the
         one of the run before."""
@@ -143,6 +145,7 @@ class Supervisor:
             self.archiver,
             partial(self.note_touch, files),
         )
+        self.worklists.add(run)
         match self._differences.get(spec.incarnation):
             case [earlier, later] if later.lacks <= earlier.applied:
                 # The restart has not helped, so the fault may be in the entry and not in the disk.
@@ -160,6 +163,7 @@ class Supervisor:
             return ended
         finally:
             del self._runs[spec.incarnation]
+            self.worklists.remove(run)
             run.http.close()
             run.leader = None
             run.close_connections()

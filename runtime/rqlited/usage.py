@@ -41,6 +41,8 @@ class Usage:
         """When the last use has begun or ended, on trio's clock."""
         self.wal_state: WalState | None = None
         """See :attr:`runtime.rqlited.running.Run.wal_state`."""
+        self.on_resume: Callable[[], None] | None = None
+        """Is called whenever a pause ends."""
         self._users: set[object] = set()
         self._changed = trio.Event()
         self._unused = False
@@ -65,6 +67,8 @@ class Usage:
             self._stopped.send_signal(signal.SIGCONT)
             has_paid = trio.current_time() >= self._stopped_at + BREAK_EVEN_S
             self._linger_s = LINGER_S if has_paid else BREAK_EVEN_S
+        if self.paused and self.on_resume is not None:
+            self.on_resume()
         self.paused, self._stopped, self.wal_state = False, None, None
         self.uses += changes
         self.used_at = trio.current_time()

@@ -7,7 +7,7 @@ import asyncio
 import signal
 import subprocess
 import sys
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, closing, suppress
 from functools import cache, partial
 from pathlib import Path
@@ -247,6 +247,19 @@ class World:
         run = self.launch(self.spec(mode, **changes))
         await run.until_ready()
         return run
+
+    async def pause(self, *checks: Callable[[], Awaitable[None]]) -> None:
+        """Pause the only run as the engine does, and repeat these checks of monitors until they
+        have nothing left to follow up."""
+        (run,) = self.supervisor.running()
+        unused = trio.Event()
+        self.nursery.start_soon(run.usage.track, lambda: True, lambda _in_use: unused.set())
+        await unused.wait()
+        run.usage.pause(run.process)
+        for _ in range(3):
+            for check in checks:
+                await check()
+        assert run.paused
 
     async def hold_read_lock(self, run: Run, seconds: float) -> trio.Process:
         """Have another process hold a read lock on the outer file for so long. To a snapshot and to

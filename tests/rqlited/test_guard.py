@@ -216,14 +216,18 @@ async def test_foreign_write_to_the_snapshot_does_not_reach_the_next(
     ],
     ids=["write lock", "emptied", "overwritten", "replaced"],
 )
+@pytest.mark.parametrize("paused", [False, True], ids=["running", "paused"])
 async def test_replica_whose_files_were_changed_is_restarted(
-    tmp_path: Path, program: str, because: str
+    tmp_path: Path, program: str, because: str, paused: bool
 ) -> None:
     async with world(tmp_path) as w:
         run = await with_rows_in_its_wal(w)
         shutil.copyfile(run.files.database, f"{run.files.database}.old")
+        monitor = DamageMonitor(w.supervisor)
+        if paused:
+            await w.pause(monitor.check)
         async with other_programs.running(program, run.files.database):
-            await DamageMonitor(w.supervisor).check()
+            await monitor.check()
             assert (await run.until_ended()).detail == f"another program has {because}"
             assert await (await w.start("restart")).rows() == [[1]]
         assert not w.supervisor.recently_damaged()

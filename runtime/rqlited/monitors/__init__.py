@@ -6,5 +6,6 @@ and other programs. ``scrub``: wrong pages of hibernating replicas. ``replicatio
 get no entries. ``program``: whether rqlited starts at all. A monitor's ``run`` repeats its check
 until cancelled.
 
-A round that reads files or sends requests for each process goes through ``pacing``. No monitor
-polls a paused process."""
+A round takes its processes from a worklist, which leaves out the paused ones
+(:mod:`runtime.rqlited.worklists`). If it reads files or sends requests for each, it goes through
+``pacing``."""

@@ -57,6 +57,9 @@ class BoundsMonitor:
         self._on_shortage = on_shortage
         self._on_room = on_room
         self._stored = stored
+        self._wal_bytes: dict[Run, int] = {}
+        """The size of each run's write-ahead log at its last check."""
+        self._worklist = supervisor.worklists.create(lambda run: self._wal_bytes.pop(run, None))
         self._reported: tuple[bool, int, int, bool] | None = None
         self.shortage = ""
         """Why writes are rejected, or empty."""
@@ -77,8 +80,12 @@ class BoundsMonitor:
                 log.info("writes accepted again")
             self._on_shortage(shortage)
         self.shortage = shortage
+        runs = self._worklist.take()
+        for run in runs:
+            self._wal_bytes[run] = wal.size if (wal := run.wal_state) else 0
         self._report_space(bool(shortage))
-        for run in self._supervisor.running():
+        # A paused replica would write as soon as it is resumed, so a shortage concerns all.
+        for run in self._supervisor.running() if shortage else runs:
             need = shortage and self._reserve.critical(run.spec.incarnation)
             if need and run.spec.replicated:
                 run.abort("disk", need)
@@ -89,7 +96,7 @@ class BoundsMonitor:
         """Report the free space to the engine if it has changed notably. Twice the size of the
         write-ahead logs counts as used already, because the next snapshot writes their contents
         twice more."""
-        due = 2 * sum(wal.size for run in self._supervisor.running() if (wal := run.wal_state))
+        due = 2 * sum(self._wal_bytes.values())
         spare = max(0, self._reserve.spare() - due)
         reported, stored = self._reported, self._stored()
         exhausted = short and self._reserve.exhausted()

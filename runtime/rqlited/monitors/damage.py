@@ -56,28 +56,48 @@ class DamageMonitor:
         self._incomparable: dict[Run, float] = {}
         """Since when no comparison of each run has been possible, by :func:`timeouts.now`."""
         self._due = trio.Event()
+        self._worklist = supervisor.worklists.create(self._forget)
+        self._snapshot_worklist = supervisor.worklists.create()
+
+    def _forget(self, run: Run) -> None:
+        self._intact.pop(run, None)
+        self._incomparable.pop(run, None)
 
     async def run(self) -> None:
         """Check the replicas at every interval, until cancelled."""
         async with trio.open_nursery() as nursery:
             # A large snapshot takes long to verify, which must not delay the other checks.
-            nursery.start_soon(self._verify_snapshots)
+            nursery.start_soon(self._keep_verifying_snapshots)
             while True:
                 with trio.move_on_at(timeouts.next_poll(INTERVAL_S)):
                     await self._due.wait()
                 self._due = trio.Event()
                 await self.check()
 
-    async def _verify_snapshots(self) -> None:
+    async def _keep_verifying_snapshots(self) -> None:
         while True:
             await timeouts.sleep_until_poll(INTERVAL_S)
-            await visit(self._supervisor.running(), _verify_snapshot, at_once=1)
+            await self.verify_snapshots()
+
+    async def verify_snapshots(self) -> None:
+        await visit(self._snapshot_worklist.take(), self._verify_snapshot, at_once=1)
+
+    async def _verify_snapshot(self, run: Run) -> None:
+        """Kill an rqlited whose suspect snapshot is damaged, so that it sends it to nobody. The
+        next start replaces the snapshot."""
+        try:
+            if run.files.suspect.exists():
+                self._snapshot_worklist.keep(run)
+                async with run.snapshot_lock:
+                    if not run.killed:  # Otherwise a sync may have failed.
+                        await verification.verify(run.files)
+        except (outer.Damaged, verification.SyncFailed) as damage:
+            run.end_damaged("crashed", f"its snapshot: {damage}")
+        except OSError:
+            pass  # The mark stays, so the next round tries again.
 
     async def check(self) -> None:
-        runs = self._supervisor.running()
-        self._intact = {run: self._intact[run] for run in runs if run in self._intact}
-        self._incomparable = {run: at for run, at in self._incomparable.items() if run in runs}
-        await visit(runs, self._check)
+        await visit(self._worklist.take(), self._check)
 
     async def _check(self, run: Run) -> None:
         if not run.is_serving:
@@ -88,6 +108,7 @@ class DamageMonitor:
         # A replica is paused only once it has applied its log.
         if unchanged and (run.paused or run.has_applied_log()):
             return
+        self._worklist.keep(run)
         self._intact.pop(run, None)
         since = self._incomparable.pop(run, None)
         try:
@@ -108,6 +129,8 @@ class DamageMonitor:
             self._repair(run, str(damage))
         else:
             self._intact[run] = state
+        if not run.is_serving:
+            self._forget(run)  # It may have ended during this check.
 
     def report(self, incarnation: str, because: str) -> None:
         """Repair this node's replica of a database, if it is running. Without a reason, compare it
@@ -139,20 +162,6 @@ class DamageMonitor:
         elif restarted > RESTART_S:
             self._restarted[incarnation] = now
             run.end_damaged("crashed", because)
-
-
-async def _verify_snapshot(run: Run) -> None:
-    """Kill an rqlited whose suspect snapshot is damaged, so that it sends it to nobody. The next
-    start replaces the snapshot."""
-    try:
-        if run.files.suspect.exists():
-            async with run.snapshot_lock:
-                if not run.killed:  # Otherwise a sync may have failed.
-                    await verification.verify(run.files)
-    except (outer.Damaged, verification.SyncFailed) as damage:
-        run.end_damaged("crashed", f"its snapshot: {damage}")
-    except OSError:
-        pass  # The mark stays, so the next round tries again.
 
 
 def _read(files: ReplicaFiles) -> None:

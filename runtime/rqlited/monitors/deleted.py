@@ -28,19 +28,23 @@ log = structlog.stdlib.get_logger("rqlited")
 
 class DeletedFilesMonitor:
     def __init__(self, supervisor: Supervisor) -> None:
-        self._supervisor = supervisor
+        self._worklist = supervisor.worklists.create()
         self._checks: dict[int, int] = {}
         """Maps a run's number to the count of consecutive checks that found its files missing."""
 
     async def run(self) -> None:
         while True:
             await timeouts.sleep_until_poll(timeouts.stretched(INTERVAL_S))
-            earlier, self._checks = self._checks, {}
-            await visit(self._supervisor.running(), partial(self._check, earlier), at_once=1)
+            await self.check()
+
+    async def check(self) -> None:
+        earlier, self._checks = self._checks, {}
+        await visit(self._worklist.take(), partial(self._check, earlier), at_once=1)
 
     async def _check(self, earlier: dict[int, int], run: Run) -> None:
         if not run.is_serving or not _missing(run.files):
             return
+        self._worklist.keep(run)
         checks = earlier.get(run.spec.run, 0) + 1
         self._checks[run.spec.run] = checks
         if len(run.spec.sources) > 1:

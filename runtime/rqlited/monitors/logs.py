@@ -55,6 +55,7 @@ class LogMonitor:
         self._unpinned = unpinned
         self._short_at: dict[Run, int] = {}
         """The count of each run's uses when it was last found to need no snapshot."""
+        self._worklist = supervisor.worklists.create(lambda run: self._short_at.pop(run, None))
 
     async def run(self) -> None:
         while True:
@@ -62,13 +63,14 @@ class LogMonitor:
             await self.check()
 
     async def check(self) -> None:
-        runs = self._supervisor.running()
-        self._short_at = {run: self._short_at[run] for run in runs if run in self._short_at}
-        await visit(filter(self._may_be_long, runs), self._shorten)
+        await visit(self._worklist.take(), self._check)
 
-    def _may_be_long(self, run: Run) -> bool:
-        unchanged = run.paused and self._short_at.get(run) == run.usage.uses
-        return run.is_serving and not unchanged and not run.snapshot_lock.locked()
+    async def _check(self, run: Run) -> None:
+        if run.paused and self._short_at.get(run) == run.usage.uses:
+            return
+        self._worklist.keep(run)
+        if run.is_serving and not run.snapshot_lock.locked():
+            await self._shorten(run)
 
     async def _shorten(self, run: Run) -> None:
         files, long = run.files, self._supervisor.config.long_log

@@ -5,7 +5,7 @@ engine would wait behind it. Here a busy node takes longer for a round instead."
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, TypeVar
 
 import trio
@@ -20,10 +20,9 @@ would cost more than most of them do."""
 
 
 async def visit(
-    items: Iterable[T], check: Callable[[T], Awaitable[None]], *, at_once: int = AT_ONCE
+    items: Sequence[T], check: Callable[[T], Awaitable[None]], *, at_once: int = AT_ONCE
 ) -> None:
-    """Call ``check`` for each item, with at most ``at_once`` calls in progress. An item is taken
-    only when its check can begin, so a lazy filter sees the state of that moment."""
+    """Call ``check`` for each item, with at most ``at_once`` calls in progress."""
     queue = iter(items)
 
     async def work() -> None:
@@ -35,5 +34,5 @@ async def visit(
                 yielded_at = trio.current_time()
 
     async with trio.open_nursery() as nursery:
-        for _ in range(at_once):
+        for _ in range(min(at_once, len(items))):
             nursery.start_soon(work)

@@ -57,16 +57,21 @@ class _Stall:
 
 class ReplicationMonitor:
     def __init__(self, supervisor: Supervisor) -> None:
-        self._supervisor = supervisor
+        self._worklist = supervisor.worklists.create()
         self._stalls: dict[Run, _Stall] = {}
 
     async def run(self) -> None:
         while True:
             await trio.sleep(timeouts.stretched(INTERVAL_S))
-            earlier, self._stalls = self._stalls, {}
-            await visit(filter(_follows, self._supervisor.running()), partial(self._check, earlier))
+            await self.check()
+
+    async def check(self) -> None:
+        earlier, self._stalls = self._stalls, {}
+        await visit(self._worklist.take(), partial(self._check, earlier))
 
     async def _check(self, earlier: dict[Run, _Stall], run: Run) -> None:
+        if not _follows(run):
+            return
         stall = earlier.get(run)
         with suppress(OSError, RqliteError):
             progress = await threads.run(_progress, run.files, abandon_on_cancel=True)

@@ -5,10 +5,9 @@ cost nothing per query, but writes between two checks can exceed them."""
 
 from __future__ import annotations
 
-import contextlib
 from collections import Counter
 from collections.abc import Callable, Mapping
-from itertools import islice
+from itertools import filterfalse, islice
 from typing import Final
 
 from protocol.state.replica import Replica
@@ -60,7 +59,7 @@ class SizeMonitor:
         self._on_full = on_full
         self._origin_size = origin_size
         self._stale: set[str] = set()
-        self._logs: dict[str, WalState | None] = {}
+        self._logs: dict[str, WalState] = {}
         """The size and modification time of each WAL at the last check, by incarnation."""
         self.sizes: dict[str, int] = {}
         """The size of each database in bytes, by incarnation. The most recently written one comes
@@ -76,6 +75,7 @@ class SizeMonitor:
         self.total = 0
         """The sum of ``sizes``."""
         self.full = Full()
+        self._worklist = supervisor.worklists.create(self._on_exit)
 
     async def run(self) -> None:
         while True:
@@ -83,13 +83,9 @@ class SizeMonitor:
             await timeouts.sleep_until_poll(INTERVAL_S)
 
     async def check(self) -> None:
-        running = {
-            run.spec.incarnation: run
-            for run in self._supervisor.running()
-            if run.spec.incarnation in self._replicas
-        }
-        self._measure_running(running)
-        await self._measure_sleeping(running)
+        for run in self._worklist.take():
+            self._measure_running(run)
+        await self._measure_sleeping()
         databases = _last(self._databases.full(self._large))
         applications = _last(self._applications.full(self._held))
         full = Full(databases, applications)
@@ -118,25 +114,32 @@ class SizeMonitor:
         room = self.room(self._apps[incarnation]) if incarnation in self._apps else None
         return room is None or self._counts[incarnation] <= room
 
-    def _measure_running(self, running: Mapping[str, Run]) -> None:
-        for key, run in running.items():
-            if (written := run.wal_state) not in (None, self._logs.get(key)):
-                # If the files are unreadable, the next check tries again.
-                with contextlib.suppress(*_UNREADABLE):
-                    self._record(key, _committed_size(run.files, self.sizes.get(key, 0)))
-                    self._logs[key] = written
+    def _on_exit(self, run: Run) -> None:
+        if self._logs.pop(run.spec.incarnation, None) is not None:
+            self.changed(run.spec.incarnation)
 
-    async def _measure_sleeping(self, running: Mapping[str, Run]) -> None:
-        # Measure the replicas whose size is stale, and those whose process has ended.
-        changed = [*((self._logs.keys() | self._stale) - running.keys())]
+    def _is_running(self, key: str) -> bool:
+        run = self._supervisor.run_of(key)
+        return run is not None and run.process is not None
+
+    def _measure_running(self, run: Run) -> None:
+        key = run.spec.incarnation
+        if key in self._replicas and (written := run.wal_state) not in (None, self._logs.get(key)):
+            try:
+                self._record(key, _committed_size(run.files, self.sizes.get(key, 0)))
+                self._logs[key] = written
+            except _UNREADABLE:
+                self._worklist.keep(run)
+
+    async def _measure_sleeping(self) -> None:
+        changed = [key for key in self._stale if not self._is_running(key)]
         self._stale.clear()
         if len(self.sizes) != len(self._replicas):
             for key in self.sizes.keys() - self._replicas.keys():
                 self._forget(key)
-            new = (key for key in self._replicas if key not in self.sizes and key not in running)
-            changed += islice(new, SLEEPING_BATCH)
+            new = (key for key in self._replicas if key not in self.sizes)
+            changed += islice(filterfalse(self._is_running, new), SLEEPING_BATCH)
         for key in changed:
-            self._logs.pop(key, None)
             if (replica := self._replicas.get(key)) is None:
                 continue
             files = self._directories.replica(replica.internal, key)

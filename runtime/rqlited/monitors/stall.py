@@ -40,6 +40,7 @@ class Stall:
 class StallMonitor:
     def __init__(self, supervisor: Supervisor) -> None:
         self._supervisor = supervisor
+        self._worklist = supervisor.worklists.create()
         self._waits: dict[tuple[Run, StoppedThread], float] = {}
         """When each wait was first seen."""
 
@@ -66,7 +67,7 @@ class StallMonitor:
                 for wait in processes.stopped_threads(run.process.pid):
                     waits[run, wait] = self._waits.get((run, wait), now)
 
-        await visit(self._supervisor.running(), find_waits, at_once=1)
+        await visit(self._worklist.take(), find_waits, at_once=1)
         self._waits = waits
         for run, since in self._since().items():
             if now - since >= KILL_AFTER_S and not run.killed:
