@@ -52,6 +52,11 @@ class Timers:
     def is_set(self, kind: str, key: str) -> bool:
         return (kind, key) in self._due
 
+    def bring_forward(self, kind: str, key: str, at: int) -> None:
+        """Let (kind, key) expire at ``at`` (µs), if it is set to expire later."""
+        if self.is_set(kind, key) and at < self._due[kind, key][0]:
+            self.set(kind, key, at)
+
     def names(self) -> tuple[Name, ...]:
         """Return all timers that are set."""
         return tuple(self._due)

@@ -77,17 +77,30 @@ def idle_interval(timeout: int) -> int:
 
 
 def schedule_idle_check(turn: Turn, replica: Replica) -> None:
-    """Schedule the next idle check. There are four per hibernation timeout, and one at its end."""
+    """Schedule the next idle check. There are four per hibernation timeout, and one at its end.
+    A paused replica gets only the last, because the others would find nothing new."""
     timeout = replica.sleeps_after(turn.state.config)
     if turn.now < replica.sleep.requested_until:
         turn.after("idle", replica.incarnation, limits.PROBE_RETRY)
     elif timeout:
-        due, soon = replica.sleep.last_used + timeout, turn.now + idle_interval(timeout)
-        # If the check is overdue, the chart has blocked the sleep. Checking again at once would
-        # then loop.
-        turn.state.timers.set(
-            "idle", replica.incarnation, min(due, soon) if due > turn.now else soon
-        )
+        due = replica.sleep.last_used + timeout
+        soon = turn.now + idle_interval(timeout)
+        if due <= turn.now:
+            # The chart has blocked the sleep, so checking again at once would loop.
+            due = soon
+        elif not _rests(replica):
+            due = min(due, soon)
+        turn.state.timers.set("idle", replica.incarnation, due)
+
+
+def _rests(replica: Replica) -> bool:
+    return replica.process.paused
+
+
+def resume_idle_checks(turn: Turn, replica: Replica) -> None:
+    """Return to four idle checks per hibernation timeout, because the replica is in use again."""
+    if interval := idle_interval(replica.sleeps_after(turn.state.config)):
+        turn.state.timers.bring_forward("idle", replica.incarnation, turn.now + interval)
 
 
 def drained(turn: Turn, replica: Replica) -> bool:

@@ -26,7 +26,7 @@ from protocol.cluster import epochs
 from protocol.effects import CheckFollowers, Pause, Resume, StepDown
 from protocol.ids import Peer
 from protocol.inputs import FollowersChecked, FollowerState, UsageChanged
-from protocol.local import overload
+from protocol.local import gates, overload
 from protocol.state.replica import Replica
 from protocol.state.rounds import FollowerCheck, Leadership
 from protocol.turn import Turn
@@ -37,6 +37,8 @@ def on_usage(turn: Turn, usage: UsageChanged) -> None:
     replica = turn.state.replicas.get(usage.incarnation)
     if replica is None or replica.process.run != usage.run or replica.process.state == "none":
         return
+    if usage.in_use:
+        gates.resume_idle_checks(turn, replica)
     replica.process.paused_at = 0
     replica.process.unused_since = 0 if usage.in_use else turn.now
     _pause_if_unused(turn, replica)

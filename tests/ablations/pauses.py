@@ -8,6 +8,7 @@ from typing import Final
 
 from protocol import limits
 from protocol.inputs import LeaseWanted, UsageChanged
+from protocol.local import gates
 from protocol.reconfigure import fence
 from protocol.replica import lease, pause
 from protocol.state.replica import Replica
@@ -169,5 +170,17 @@ PAUSES: Final[tuple[Ablation, ...]] = (
         "a leader that is in use is checked only for a slow query on its own node",
         replaced(pause, "review", nothing),
         _test("test_P81_leader_in_use_checks_its_followers_with_each_heartbeat"),
+    ),
+    Ablation(
+        "idle-checks",
+        "a paused replica is probed four times per hibernation timeout",
+        replaced(gates, "_rests", never),
+        _test("test_paused_replica_is_probed_only_when_it_may_hibernate"),
+    ),
+    Ablation(
+        "idle-checks",
+        "a replica that is resumed is not probed before it may hibernate",
+        replaced(gates, "resume_idle_checks", nothing),
+        _test("test_replica_that_is_resumed_again_and_again_is_still_probed"),
     ),
 )

@@ -271,3 +271,27 @@ def test_paused_database_does_not_hibernate_while_its_nodes_lag() -> None:
     assert not world.events("database idle")
     world.run(30 * SECOND)
     assert world.events("database idle")
+
+
+def test_paused_replica_is_probed_only_when_it_may_hibernate() -> None:
+    world = Led(hibernation_timeout=60 * SECOND)
+    world.leave_unused()
+    world.run(15 * SECOND)  # This check was scheduled before the pause.
+    probes = watch(world, fx.Probe)
+    world.run(40 * SECOND)
+    assert not probes
+    world.run(2 * SECOND)
+    assert world.events("database idle")
+
+
+def test_replica_that_is_resumed_again_and_again_is_still_probed() -> None:
+    """Only a probe shows the leader of a busy database its stray voters."""
+    world = Led(hibernation_timeout=60 * SECOND)
+    world.leave_unused()
+    world.run(15 * SECOND)
+    probes = watch(world, fx.Probe)
+    for _ in range(16):
+        world.step("p1", ip.UsageChanged, **world.run_of("p1"), in_use=True)
+        world.leave_unused()
+        world.run(SECOND)
+    assert [peer for peer, _ in probes] == ["p1"]
