@@ -61,16 +61,19 @@ def serves(turn: Turn, record: Record) -> bool:
 
 def gateways(turn: Turn, record: Record) -> tuple[Hop, ...]:
     """Return the gateways of the other live members, those with the fewest missed heartbeats first,
-    and those that are stopping or have a closed port last. Each node breaks ties differently, so
-    that the load spreads over the members."""
-    ranked: dict[tuple[bool, int, str], Hop] = {}
+    and those that are stopping or have a closed port last. Among equals the known leader comes
+    first, because a follower would reject the call, and have its leader checked. Each node breaks
+    the other ties differently, so that the load spreads over the members."""
+    ranked: dict[tuple[bool, int, bool, str], Hop] = {}
+    leader = _known_leader(turn, record)
     for peer in _usable_members(turn, record):
         view = turn.state.peers.get(peer)
         if peer != turn.me and view is not None and view.gateway and is_live(turn, peer):
             is_avoided = peer in turn.state.away or "gateway" in turn.state.blocked.get(peer, ())
             missed = (turn.now - view.last_seen) // turn.state.heartbeat_interval(peer)
             own = derived(b"", "hop", turn.me, record.incarnation, peer)
-            ranked[is_avoided, missed, own] = Hop(peer, view.gateway, view.fingerprint)
+            place = is_avoided, missed, peer != leader, own
+            ranked[place] = Hop(peer, view.gateway, view.fingerprint)
     return tuple(ranked[place] for place in sorted(ranked))
 
 
@@ -80,10 +83,15 @@ def _usable_members(turn: Turn, record: Record) -> Sequence[Peer]:
     degraded = turn.state.degraded
     if not degraded or not enough(health.fit_to_lead(turn, record.peers), record):
         return record.peers
+    leader = _known_leader(turn, record)
+    return [peer for peer in record.peers if peer not in degraded or peer == leader]
+
+
+def _known_leader(turn: Turn, record: Record) -> Peer:
+    """Return the leader that this node's rqlited has reported, or an empty string."""
     replica = turn.state.replicas.get(record.incarnation)
     election = replica.process.election if replica is not None else None
-    leader = election.leader if election is not None else ""
-    return [peer for peer in record.peers if peer not in degraded or peer == leader]
+    return election.leader if election is not None else ""
 
 
 def _members(turn: Turn, record: Record) -> str:

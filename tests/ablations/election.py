@@ -11,6 +11,7 @@ from attrs import evolve
 from protocol import limits
 from protocol.inputs import CampaignEnded, LeaderChecked, LeaderSuspected
 from protocol.replica import election
+from protocol.serve import routing
 from protocol.state.replica import Replica
 from protocol.state.rounds import Election
 from protocol.turn import Turn
@@ -122,5 +123,11 @@ ELECTION: Final[tuple[Ablation, ...]] = (
         "a node whose leader has exited does not notify its followers",
         replaced(election, "step_aside", nothing),
         "leader_exits_unnoticed",
+    ),
+    Ablation(
+        "forwarding",
+        "a member's gateway tries the other members in the order of a hash",
+        replaced(routing, "_known_leader", nothing),
+        "known_leader_comes_first",
     ),
 )
