@@ -171,6 +171,8 @@ class NewLeader:
     That rqlited may have forwarded queries to the previous leader, which may never answer them."""
 
     incarnation: str
+    is_elsewhere: bool = False
+    """Whether the local rqlited now follows another member."""
 
 
 @frozen

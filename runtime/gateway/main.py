@@ -424,7 +424,7 @@ class Worker:
                 parts.gates.leases.end(frame.incarnation)
                 if url := self._urls.get(frame.incarnation):
                     parts.upstream.leader_changed(url)
-                parts.router.new_leader(frame.incarnation)
+                parts.router.new_leader(frame.incarnation, is_elsewhere=frame.is_elsewhere)
             case SnapshotPending():
                 self._unpin(parts, frame, _UNPIN_TRIES)
             case Hold():

@@ -295,7 +295,7 @@ async def assemble(
 
     def leader_changed(spec: StartSpec, leader: str) -> None:
         feed(LeaderChanged(0, spec.incarnation, spec.run, leader))
-        gateway.send(None, NewLeader(spec.incarnation))
+        gateway.send(None, NewLeader(spec.incarnation, leader not in ("", spec.node_id)))
 
     def usage_changed(spec: StartSpec, in_use: bool) -> None:
         feed(UsageChanged(0, spec.incarnation, spec.run, in_use))

@@ -1,7 +1,7 @@
 """Routes a call to the node whose replica leads its database, and there to the right worker.
 
-- A call is forwarded with its work. A member that does not lead rejects it, and the first gateway
-  tries the next. The member that served it is cached.
+- A call is forwarded with its work, first to the leader that this node knows of. A member that does
+  not lead rejects it, and the first gateway tries the next. The member that served it is cached.
 - A call is retried only if it certainly had no effect, or is repeatable. So clients do not
   notice a change of leader.
 - If no leader responds for :data:`DETOUR_AFTER_S`, the link to it may be broken, so the other
@@ -33,7 +33,7 @@ from protocol.workers import Hop, LeaderSuspected
 from runtime.channel.frames import Gate, ReplicaDamaged
 from runtime.channel.worker_config import WorkerConfig
 from runtime.gateway.database.gates import Permit
-from runtime.gateway.database.replica import Replica
+from runtime.gateway.database.replica import Replica, not_leading
 from runtime.gateway.database.upstream.client import Upstream
 from runtime.gateway.database.write_lock import FINAL, Services, Writer
 from runtime.gateway.routing.forwarding import NO_REPLICA, Forwarding, most_useful
@@ -154,6 +154,8 @@ class Router:
         self._gates, self._storage = services.gates, services.storage
         self._locals: dict[str, Local] = {}
         """The databases that are awake on this node, by incarnation."""
+        self._following: set[str] = set()
+        """The incarnations whose local rqlited follows another member."""
         self._servers = FIFOCache[tuple[str, str], _Server](ROUTES)
         self._degraded: frozenset[str] = frozenset()
         self._leaving = False
@@ -170,6 +172,7 @@ class Router:
 
     def opened(self, gate: Gate) -> None:
         """Handle the opening of a gate, behind which rqlited may have restarted."""
+        self._suspicion.opened(gate.incarnation, gate.run)
         if (local := self._locals.get(gate.incarnation)) and local.replica.gate != gate:
             local.replica.reopened(gate)
             if local.claim != self._claim(gate):
@@ -182,8 +185,13 @@ class Router:
         if local := self._locals.get(incarnation):
             self._services.sandboxes.forget(local.replica.source)
 
-    def new_leader(self, incarnation: str) -> None:
-        """Handle the news that the local rqlited has a new leader, or has lost its leader."""
+    def new_leader(self, incarnation: str, *, is_elsewhere: bool) -> None:
+        """Handle the news that the local rqlited has a new leader, or has lost its leader.
+        ``is_elsewhere`` says whether it now follows another member."""
+        if is_elsewhere:
+            self._following.add(incarnation)
+        else:
+            self._following.discard(incarnation)
         if local := self._locals.get(incarnation):
             local.leader_changed_at = self._clock()
             self._forwarding.abandon(incarnation)
@@ -209,6 +217,7 @@ class Router:
     def forget(self, incarnation: str) -> None:
         """Discard all state for a database that hibernates or was dropped."""
         self._suspicion.forget(incarnation)
+        self._following.discard(incarnation)
         if local := self._locals.pop(incarnation, None):
             self._siblings.release(local.claim)
             self._services.sandboxes.forget(local.replica.source)
@@ -330,6 +339,10 @@ class Router:
             self._servers.pop(key, None)
         if permit is not None:
             try:
+                # Asking a follower would resume it. A later round asks it nevertheless, because
+                # the news of its election may be late.
+                if permit.incarnation in self._following and not tries:
+                    raise not_leading()
                 return await self._here(_addressed(call, "leader"), attempt)
             except Retry as retry:
                 failures.append(retry.problem)

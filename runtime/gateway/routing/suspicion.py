@@ -4,11 +4,16 @@ The node then has the leader checked, and starts an election if it is dead
 (``specs/design/hibernation.md#elections``). A check takes several TLS handshakes. With a fixed time
 for "slow", a machine that is merely busy would check all its leaders all the time, and become
 busier. So the time follows that of the calls that succeed, and grows with the lag.
+
+The first call after a wake is always slow, since it starts a sandbox and a writer. But the start of
+rqlited has just shown that there is a leader, so it counts as a check: a report is deferred, and is
+sent only if the call is still waiting then.
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable
 from typing import Final
 
@@ -21,7 +26,7 @@ SUSPECT_AFTER_S: Final = 0.1
 SUSPECT_BY_S: Final = 1.0
 """The upper limit of that time, unless the node lags."""
 SUSPECT_EVERY_S: Final = 0.5
-"""The minimum interval between two reports about one database."""
+"""The minimum interval between two reports about one database, and from its start to the first."""
 _RECENT_S: Final = 10.0
 _POLL_S: Final = 0.05
 
@@ -34,6 +39,9 @@ class Suspicion:
         self._send, self._loop = send, asyncio.get_running_loop()
         self._reported: dict[str, float] = {}
         """The loop time of the last report, by incarnation."""
+        self._started: dict[str, tuple[int, float]] = {}
+        """The newest run of rqlited, with the loop time at which its gate first opened, by
+        incarnation."""
         self._began: dict[Permit, float] = {}
         """The calls in flight, each with the loop time at which it began."""
         self._watched: dict[Permit, float] = {}
@@ -41,6 +49,12 @@ class Suspicion:
         self._timer_is_set = False
         self._slowest_s, self._slowest_until = 0.0, 0.0
         """The time of the slowest recent success, and the loop time until which it counts."""
+
+    def opened(self, incarnation: str, run: int) -> None:
+        """Note that the gate to this run of rqlited is open. Only the first time counts, because a
+        gate also opens again for reasons that say nothing about the leader."""
+        if incarnation not in self._started or self._started[incarnation][0] != run:
+            self._started[incarnation] = run, self._loop.time()
 
     def watch(self, permit: Permit) -> None:
         """Report the leader if this call is slow. All calls share one timer."""
@@ -68,18 +82,20 @@ class Suspicion:
                 break
             self.report(permit.incarnation)
             # A report from before this call does not count, because the leader may have died since.
-            if self._reported[permit.incarnation] >= began:
+            if self._reported.get(permit.incarnation, -math.inf) >= began:
                 del self._watched[permit]
         self._timer_is_set = bool(self._watched)
         if self._timer_is_set:
             self._loop.call_later(_POLL_S, self._report_slow_calls)
 
     def report(self, incarnation: str) -> None:
-        """Report the leader of this database, unless that was done a moment ago."""
+        """Report the leader of this database, unless it was reported or started a moment ago."""
         now = self._loop.time()
-        if now >= self._reported.get(incarnation, -SUSPECT_EVERY_S) + SUSPECT_EVERY_S:
+        _, started_at = self._started.get(incarnation, (0, -math.inf))
+        if now >= max(started_at, self._reported.get(incarnation, -math.inf)) + SUSPECT_EVERY_S:
             self._reported[incarnation] = now
             self._send(LeaderSuspected(0, incarnation))
 
     def forget(self, incarnation: str) -> None:
         self._reported.pop(incarnation, None)
+        self._started.pop(incarnation, None)

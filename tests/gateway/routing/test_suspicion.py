@@ -51,6 +51,27 @@ def test_time_until_a_report_follows_the_recent_successes(
     node.run(story())
 
 
+@pytest.mark.parametrize(("takes_s", "reports_s"), [(0.4, []), (2, [SUSPECT_EVERY_S])])
+def test_first_call_after_a_wake_is_reported_only_if_it_stays_stuck(
+    takes_s: float, reports_s: list[float]
+) -> None:
+    node = SlowNode(0)
+    reported_at: list[float] = []
+
+    async def story() -> None:
+        suspicion = Suspicion(lambda _report: reported_at.append(node.now), node.lag)
+        suspicion.opened("woken", run=1)
+        suspicion.watch(permit := Permit("woken", ""))
+        await asyncio.sleep(0.3)
+        suspicion.opened("woken", run=1)  # This gate has been refreshed, which defers nothing.
+        await asyncio.sleep(takes_s - 0.3)
+        suspicion.end(permit, served=True)
+        await asyncio.sleep(2)
+
+    node.run(story())
+    assert reported_at == pytest.approx(reports_s, abs=0.07)
+
+
 def test_calls_that_get_stuck_just_after_a_report_cause_one_more_report() -> None:
     node = SlowNode(0)
     reported_at: list[float] = []
