@@ -335,8 +335,9 @@ class RevokeKey:
 
 @frozen
 class ProcessReady:
-    """The first strong read on this run has succeeded. This input comes at most once for a run, and
-    before the run's exit."""
+    """The first strong read on this run has succeeded, or its leader has shown a follower that
+    nothing was written since the hibernation. This input comes at most once for a run, and before
+    the run's exit."""
 
     now: int
     incarnation: str

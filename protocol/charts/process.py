@@ -20,7 +20,7 @@ class Process(StateMachine):
 
     class running(State.Compound):  # noqa: N801
         starting = State(initial=True)  # This state begins when the start is queued.
-        ready = State()  # A strong read has succeeded.
+        ready = State()  # Its Raft group has had a leader.
         snapshotting = State()
         stopping = State()  # SIGTERM has been sent.
 

@@ -48,7 +48,7 @@ def on_ready(turn: Turn, ready: ProcessReady) -> None:
     replica.process.voters, replica.process.leader = ready.voters, ready.leader
     replica.process.voters_current = True
     replica.process.hung = replica.process.overdue = 0
-    because = "a strong read passed for the first time"
+    because = "its Raft group has a leader"
     raft = turn.state.config.raft
     turn.decide("instance started", replica, because, http_port=ready.http, raft_port=raft)
     if not join.complete(turn, replica, ready.applied):

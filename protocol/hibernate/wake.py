@@ -161,7 +161,7 @@ def _too_few(turn: Turn, replica: Replica) -> bool:
 
 
 def on_quorum_poll(turn: Turn, replica: Replica) -> None:
-    """Request the status of the other members. No strong read has passed yet, which may be because
+    """Request the status of the other members. This one is not ready yet, which may be because
     they are still hibernating (P33)."""
     turn.after("quorum", replica.incarnation, limits.QUORUM_POLL)
     # A member without data wakes nobody, and a member whose start is queued is not running yet.
@@ -173,15 +173,15 @@ def on_quorum_poll(turn: Turn, replica: Replica) -> None:
 
 
 def on_ready(turn: Turn, replica: Replica) -> None:
-    """Begin to serve, because a strong read has passed. The record is updated afterwards, under the
-    next promised epoch (P41)."""
+    """Begin to serve, because rqlited is ready. The record is updated afterwards, under the next
+    promised epoch (P41)."""
     # A member that has lost its store has seen no wake, and so has no time for it.
     began = replica.process.woken_at or turn.now
     took = (turn.now - began) // limits.MILLISECOND
     if not fire(turn, replica, "served"):
         return
     room.poll_now(turn)
-    because, port = "a strong read passed", replica.process.http
+    because, port = "its rqlited is ready", replica.process.http
     if created := replica.process.created_at:
         took = (turn.now - created) // limits.MILLISECOND
         turn.decide(

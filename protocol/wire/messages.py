@@ -603,7 +603,7 @@ class ReplicaStatus:
       have none.
     - ``slept`` is the epoch of the replica's current sleep or prepared drop (R8). It is 0 while the
       replica is awake.
-    - ``ready`` means that the replica has passed a strong read.
+    - ``ready`` means that the replica has found a leader since its start.
     """
 
     incarnation: str

@@ -52,6 +52,9 @@ SNAPSHOT_TIMEOUT: Final = 8.0
 
 REMOVAL_TIMEOUT: Final = 5.0
 """Seconds for a change of the Raft configuration, below the engine's ``REBUILD_WINDOW``."""
+WAKE_CAMPAIGN_CHECK: Final = 0.4
+"""Seconds in place of ``CAMPAIGN_CHECK`` for the election of a wake. That one is slow, because its
+members have just started, and is seldom lost, because they have hibernated with equal logs."""
 READERS: Final = 4
 """The most replicas that are read at one time to be compared, and the most that are synced."""
 
@@ -422,7 +425,9 @@ class Executor:
         within = (action.deadline - monotonic()) / 1e6
         if await self._supervisor.campaign(run, within, action.leaders_seen):
             # Most campaigns are won by then, which saves the connections to the supporters.
-            await trio.sleep(timeouts.stretched(CAMPAIGN_CHECK / 1e6))
+            is_wake = run.sleep_index and not action.leaders_seen
+            wait_s = WAKE_CAMPAIGN_CHECK if is_wake else CAMPAIGN_CHECK / 1e6
+            await trio.sleep(timeouts.stretched(wait_s))
             if run.leaders_seen > action.leaders_seen:
                 return
             began = trio.current_time()

@@ -1,6 +1,7 @@
 """Runs one rqlited process, from preparing its files to reaping it.
 
-- It starts only once its marker is durable, and is ready only after a strong read has passed.
+- It starts only once its marker is durable. It is ready only after a strong read has passed, or
+  after its leader has shown that its snapshot lacks no write (:func:`_has_every_write`).
 - Cancellation kills and reaps the process before it propagates.
 - No replica starts on a snapshot that may lack writes, and none of several on a damaged one.
 - No rqlited starts without its database's TLS identity (:mod:`runtime.rqlited.tls`).
@@ -31,14 +32,14 @@ from runtime.machine import priority, processes, threads
 from runtime.machine.directories import Directories, ReplicaFiles, make_durable, sync_directory
 from runtime.machine.ports import LOOPBACK
 from runtime.machine.reserve import DiskReserve
-from runtime.pages import outer
+from runtime.pages import boltdb, outer
 from runtime.pages.log_check import LacksWrites
 from runtime.pages.snapshot_files import (
     incoming_bytes,
     snapshot_bytes,
     snapshot_end,
 )
-from runtime.rqlited import bootstrap, credentials, orphans, verification
+from runtime.rqlited import bootstrap, credentials, orphans, raft_log, verification
 from runtime.rqlited.binary import Binary
 from runtime.rqlited.confinement import confinement
 from runtime.rqlited.http import RqliteError, Store
@@ -64,6 +65,9 @@ on a loaded machine took 1.4 times the baseline instead of 1.2."""
 _POLL_AFTER_LINE: Final = 0.002
 """The same after rqlited has logged a leader, whose first entry is about to be committed."""
 _LONGEST_POLL: Final = 1.0
+_FIRST_ENTRY: Final = 0.1
+"""Seconds that a follower waits for the entry with which its leader has announced itself."""
+_POLL_FIRST_ENTRY: Final = 0.005
 _READ_TIMEOUT: Final = 10.0
 """Seconds for one strong read during a start: a long log may have to be replayed first."""
 _PROGRESS: Final = 0.5
@@ -207,6 +211,7 @@ async def _supervise(
             await _settle(run, config, config.replay, on_progress)
         _admit(run, config, stack)
         own_snapshot = snapshot_end(run.files)
+        run.sleep_index = _sleep_index(run, own_snapshot)
         try:
             stderr = await config.spawn(run, config, stack)
         except OSError as error:
@@ -350,6 +355,16 @@ async def _settle(
         except OSError as error:
             log.warning("log not replayed", database=run.files.name, because=str(error))
         nursery.cancel_scope.cancel()
+
+
+def _sleep_index(run: Run, own_snapshot: tuple[int, int]) -> int:
+    """Return :attr:`Run.sleep_index`. ``own_snapshot`` is the term and index of its snapshot."""
+    _, index = own_snapshot
+    # A new generation has its first snapshot, and serves only after a strong read (P13).
+    has_served = index > max(run.spec.index, bootstrap.LOWEST_INDEX)
+    if not has_served or not run.spec.replicated or run.spec.join or run.is_behind_history():
+        return 0
+    return index if raft_log.end_of(run.files) == own_snapshot else 0
 
 
 def _admit(run: Run, config: ProcessConfig, stack: ExitStack) -> None:
@@ -523,13 +538,13 @@ async def _await_ready(run: Run, config: ProcessConfig, on_ready: Callable[[Read
 
 async def _ready_state(run: Run) -> tuple[Store, int] | None:
     """Return the state of rqlited's store and the leader's count of batches if the member is ready,
-    and None otherwise. It is ready when a strong read has passed. A joining member must also appear
-    in the Raft configuration with its address, because it may lead its group before that is the
-    case."""
+    and None otherwise. It is ready when a strong read has passed, or if it needs none. A joining
+    member must also appear in the Raft configuration with its address, because it may lead its
+    group before that is the case."""
     if run.leader is None:
         return None  # Raft has not started, so the read would fail.
     try:
-        batches = await run.http.strong_read(_READ_TIMEOUT)
+        batches = 0 if await _has_every_write(run) else await run.http.strong_read(_READ_TIMEOUT)
         store = await run.http.store(_READ_TIMEOUT)
         await run.sync_received()
     except (RqliteError, OSError):
@@ -537,6 +552,35 @@ async def _ready_state(run: Run) -> tuple[Store, int] | None:
     known = store.addresses if run.spec.votes else store.copying
     arrived = not run.spec.join or known.get(run.spec.node_id) == run.spec.raft_address
     return (store, batches) if arrived else None
+
+
+async def _has_every_write(run: Run) -> bool:
+    """Return whether this is a follower whose leader has shown that nothing was written since the
+    hibernation. A strong read would only establish that again, at the price of a connection through
+    the leader's relay, and of an entry in each member's log.
+
+    The log had ended at the snapshot, so the leader has sent all later entries during this run. It
+    sends up to :data:`raft_log.BATCH` at once. If there are fewer, its log has no others."""
+    if not run.sleep_index or run.leader in ("", run.spec.node_id):
+        return False
+    first = run.sleep_index + 1
+    entries: list[boltdb.Entry] = []
+
+    def read() -> list[boltdb.Entry]:
+        return [*boltdb.between(run.files.raft_log, first, first + raft_log.BATCH - 1)]
+
+    # rqlited logs its leader before it stores the entries of that leader's request.
+    with trio.move_on_after(_FIRST_ENTRY), suppress(boltdb.Unreadable):
+        while not (entries := await threads.run(read, abandon_on_cancel=True)):  # noqa: ASYNC110
+            await trio.sleep(_POLL_FIRST_ENTRY)
+    if not 0 < len(entries) < raft_log.BATCH or entries[0].index != first:
+        return False
+    return not any(map(_changes_replica, entries))
+
+
+def _changes_replica(entry: boltdb.Entry) -> bool:
+    """Return whether this entry is or was a write, or changes the members."""
+    return entry.write() is not None or entry.is_erased() or entry.is_configuration()
 
 
 def _written(files: ReplicaFiles) -> int:

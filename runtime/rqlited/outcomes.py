@@ -21,8 +21,9 @@ class OriginMissing(Exception):
 
 @frozen
 class Ready:
-    """A process is ready, because a strong read has passed. On a follower the leader answered that
-    read, so only ``applied_index`` shows whether the follower has caught up."""
+    """A process is ready, because a strong read has passed, or a follower has needed none. The
+    leader answers a follower's read, so only ``applied_index`` shows whether the follower has
+    caught up."""
 
     http_url: str = field(repr=False)
     """rqlited's URL. It includes the password, so it must not be logged."""
@@ -33,7 +34,8 @@ class Ready:
     leader: bool
     pid: int
     batches: int
-    """How many batches the leader had when it answered the read."""
+    """How many batches the leader had when it answered the read. It is 0 if there was no read,
+    because the follower's snapshot has them all."""
 
 
 @frozen

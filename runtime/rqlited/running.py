@@ -132,6 +132,9 @@ class Run:
     have been given that position."""
     archived: int = 0
     """The highest index that its history had at the start, or 0 once its log has reached that."""
+    sleep_index: int = 0
+    """The index of its snapshot if it has started as a hibernation leaves a member, with no later
+    entry in its log. Otherwise it is 0."""
     log_check: LogCheck = Factory(lambda self: LogCheck(self.files), takes_self=True)
     guard: FileGuard = Factory(lambda self: FileGuard(self.files), takes_self=True)
     damaged: bool = False

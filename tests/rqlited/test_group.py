@@ -16,6 +16,7 @@ from attrs import evolve
 
 from runtime.pages import snapshot_files
 from runtime.rqlited import lifecycle, raft, raft_log, tls
+from runtime.rqlited.preparation import TEN_YEARS
 from tests.rqlited.rqlited_group import WITHIN, Group, group
 
 pytestmark = pytest.mark.real
@@ -156,6 +157,46 @@ async def test_P13_a_group_that_slept_wakes_with_the_same_voters_and_all_its_dat
             await g.start()
             assert [run.ready.voters for run in g.runs if run.ready] == [g.voters] * 3
             assert [await g.rows(member) for member in range(3)] == [list(range(n + 1))] * 3
+
+
+async def test_follower_makes_a_strong_read_at_its_start_only_if_it_has_missed_a_write(
+    tmp_path: Path,
+) -> None:
+    async with group(tmp_path, heartbeat=TEN_YEARS) as g:
+
+        async def start_and_elect(mode: str, *members: int) -> None:
+            for member in members:
+                g.launch(member, mode, voters=voters)
+            for member in members:
+                await until_raft_runs(g, member)
+            leader = g.worlds[0].supervisor.running()[0]
+            assert await raft.campaign(leader, trio.current_time() + WITHIN, 0)
+            for member in members:
+                await g.runs[member].until_ready()
+
+        voters = tuple((spec.node_id, spec.raft_address) for spec in g.specs)
+        await start_and_elect("bootstrap", 0, 1, 2)
+        await g.insert(1)
+        for member, member_world in enumerate(g.worlds):
+            assert await g.rows(member, "weak") == [1]
+            assert (await member_world.supervisor.snapshot(g.incarnation, WITHIN)).ok
+        await g.stop()
+
+        _, slept_at = raft_log.end_of(g.runs[0].files)
+        await start_and_elect("restart", 0, 1)
+        # The leader has appended its no-op and its own strong read.
+        assert raft_log.end_of(g.runs[0].files)[1] == slept_at + 2
+
+        await g.insert(2)
+        late = await g.launch(2).until_ready()
+        assert late.batches == (await g.runs[0].position()).batches
+
+
+async def until_raft_runs(g: Group, member: int) -> None:
+    supervisor = g.worlds[member].supervisor
+    with trio.fail_after(WITHIN):
+        while not any(run.leader is not None for run in supervisor.running()):  # noqa: ASYNC110
+            await trio.sleep(0.01)
 
 
 async def test_a_wiped_member_never_starts_by_itself_and_joins_again_under_a_new_node_id(

@@ -52,9 +52,9 @@ OPERATIONS = {
 LIMITS = {
     "hibernation": (86, 39, 11, 15, 81, 0, 0, 0.4),
     "read of a sleeper": (10, 7.2, 2.4, 0, 9, 0, 0, 0),
-    "wake and write": (50, 22, 11, 9, 57, 1.2, 0.4, 1.2),
+    "wake and write": (50, 22, 11, 9, 57, 1.2, 0, 1.2),
     "resume, write and pause": (18, 3.3, 2.4, 0, 42, 0, 0, 1.5),
-    "read of a paused tenant": (8, 2.4, 0, 0, 0.9, 0, 0, 0),
+    "read of a paused tenant": (8, 2.4, 0, 0, 1.1, 0, 0, 0),
 }
 """The most that three nodes may do for one operation, in the order of :data:`COUNTED`."""
 
