@@ -252,9 +252,8 @@ class World:
         """Pause the only run as the engine does, and repeat these checks of monitors until they
         have nothing left to follow up."""
         (run,) = self.supervisor.running()
-        unused = trio.Event()
-        self.nursery.start_soon(run.usage.track, lambda: True, lambda _in_use: unused.set())
-        await unused.wait()
+        with trio.CancelScope() as until_unused:
+            await run.usage.track(lambda: True, lambda _in_use: until_unused.cancel())
         run.usage.pause(run.process)
         for _ in range(3):
             for check in checks:
