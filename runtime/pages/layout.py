@@ -28,11 +28,11 @@ from __future__ import annotations
 
 import functools
 import struct
-import zlib
 from contextlib import closing
 from typing import Any, Final, NamedTuple
 
 import apsw
+from zlib_ng.zlib_ng import crc32  # pyright: ignore[reportUnknownVariableType]
 
 from runtime.machine import randomness
 
@@ -131,7 +131,7 @@ class AppliedMigration(NamedTuple):
 def checksum(number: int, usable: bytes) -> bytes:
     """Return the CRC-32 of a page, big-endian. It starts from the page's number, so that a page is
     also rejected if it is found in another page's place."""
-    return zlib.crc32(usable, number).to_bytes(4)
+    return crc32(usable, number).to_bytes(4)
 
 
 def new_head() -> int:

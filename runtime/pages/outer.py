@@ -7,7 +7,9 @@ because a query for each page would be several times slower. SQLite reads the ot
 from __future__ import annotations
 
 import os
+import struct
 import time
+from array import array
 from bisect import bisect_left
 from collections.abc import Generator, Iterator, Sequence
 from contextlib import closing, contextmanager
@@ -19,7 +21,7 @@ import apsw
 import msgspec
 
 from runtime.pages import layout
-from runtime.pages.layout import PAGE, STORED, USABLE, AppliedMigration, State
+from runtime.pages.layout import PAGE, STORED, USABLE, AppliedMigration, State, checksum
 from runtime.pages.vfs import Scratch, connect
 from runtime.pages.wal_view import FilesReplaced, ViewLost, WalView
 
@@ -28,7 +30,17 @@ FREE: Final = bytes(STORED)
 FOREIGN_WRITE: Final = "another program has written to its file"
 _INTERIOR, _LEAF = 5, 13
 _MAX_DEPTH: Final = 20
-_ALL_KEYS: Final = 1, 1 << 32
+_BLOCK_PAGES: Final = 64
+"""So many consecutive pages usually have the same parent, which has about 450 children."""
+_ROW: Final = slice(PAGE - STORED, PAGE)
+"""Where a leaf usually has its row, because SQLite fills a page from its end."""
+_ROW_DATA: Final = slice(_ROW.start, _ROW.start + USABLE)
+_ROW_CHECKSUM: Final = slice(_ROW_DATA.stop, PAGE)
+_PADDING: Final = bytes(PAGE - STORED)
+_SEARCHES_BEFORE_DECODING: Final = 16
+"""Decoding all keys of an interior page costs about as much as this many searches without them."""
+_SIZE_BYTES: Final = 2
+"""The bytes before the key of a page's row, which have the size of that row."""
 _RECORD_HEADER: Final = 4
 """The bytes between the key of a page's row and its data."""
 _INTEGER_BYTES: Final = (0, 1, 2, 3, 4, 6, 8, 8, 0, 0)
@@ -38,6 +50,12 @@ _TRIES: Final = 500
 _STATE_TRIES: Final = 20
 """The row of state is also read in event loops, which must not wait for long."""
 _PAUSE_S: Final = 0.001
+_MALFORMED: Final = IndexError, OverflowError, struct.error
+"""What the search of a malformed tree raises."""
+_read_leaf_header: Final = struct.Struct(">3xH3xH").unpack_from
+"""Returns the number of a leaf's cells, and the offset of the first."""
+_read_offset: Final = struct.Struct(">H").unpack_from
+_read_page_number: Final = struct.Struct(">I").unpack_from
 
 
 class Damaged(Exception):
@@ -46,6 +64,47 @@ class Damaged(Exception):
 
 class Touched(Damaged):
     """Another program has changed the replica's files. The text says how."""
+
+
+class _InteriorPage:
+    """An interior page of the table ``pages``. Each of its cells has the number of a child, and
+    then the highest key below that child. Its header has the child for all higher keys.
+
+    A malformed page raises one of :data:`_MALFORMED`."""
+
+    def __init__(self, page: bytes) -> None:
+        self._page = page
+        self._count = _cell_count(page)
+        self._searches = 0
+        self._first = _key(page, 0) if self._count else 0
+        self._consecutive = 0
+        """The number of cells if their keys have no gap, and otherwise 0. Unless inner pages are
+        free, the lowest level has no gaps, and a key gives the index of its cell."""
+        if self._count and _key(page, self._count - 1) - self._first == self._count - 1:
+            self._consecutive = self._count
+        self._keys: Sequence[int] | None = None
+        """The keys of all cells, once they are decoded."""
+
+    def child(self, key: int) -> int:
+        """Return the number of the child below which this key would be."""
+        page = self._page
+        index = key - self._first
+        if not 0 <= index < self._consecutive:
+            index = self._search(key) if self._keys is None else bisect_left(self._keys, key)
+        at = _read_offset(page, 12 + 2 * index)[0] if index < self._count else 8
+        (number,) = _read_page_number(page, at)
+        if not number:
+            raise IndexError
+        return number
+
+    def _search(self, key: int) -> int:
+        """Return the index of the first cell whose key is not lower. A short statement decodes only
+        the keys that it compares."""
+        indexes, key_at = range(self._count), partial(_key, self._page)
+        self._searches += 1
+        if self._searches == _SEARCHES_BEFORE_DECODING:
+            self._keys = array("I", map(key_at, indexes))
+        return bisect_left(indexes, key, key=key_at)
 
 
 class OuterFile:
@@ -66,11 +125,15 @@ class OuterFile:
         self._current = False
         """The view has the version that the last refresh found."""
         self._first: bytes | None = None
-        self._interior: dict[int, tuple[object, bytes]] = {}
-        """Interior pages by their number, each with its version."""
-        self._parent: tuple[int, int, bytes] = (1, 0, b"")
-        """A cache of the last search: the lowest and the highest key below its lowest interior
-        page, and that page."""
+        self._interior: dict[int, _InteriorPage] = {}
+        """The interior pages that have been read in this state, by their numbers. Nothing about
+        the tree is kept for another state, in which an old copy of a page may still lie in its
+        former place, with a valid checksum."""
+        self._parent: _InteriorPage | None = None
+        """The lowest interior page of the last search."""
+        self._parents: dict[int, _InteriorPage] = {}
+        """For each block of inner pages, the lowest interior page of its last search in this
+        state."""
         self._trunks: set[int] = set()
         self._free: set[int] = set()
         self._next_trunk = 0
@@ -106,7 +169,7 @@ class OuterFile:
         if state.head is None:
             raise Damaged("it has missed a write")
         _check_commits(state, self._view)
-        self._parent = (1, 0, b"")
+        self._interior, self._parent, self._parents = {}, None, {}
         if state.head != self.state.head:
             first = self._search(1)
             if first is None and state.head != layout.EMPTY_HEAD:
@@ -156,6 +219,27 @@ class OuterFile:
             raise Damaged(f"its page {number} is missing")
         return FREE
 
+    def padded(self, number: int) -> bytes:
+        """Like :meth:`page`, but padded with zeros to :data:`PAGE` bytes, as SQLite reads it.
+
+        This is the cost of each miss in SQLite's cache, so it first tries the parent of a nearby
+        page. That guess cannot give wrong bytes. Every child of that parent is a leaf of the
+        present tree, and never an old copy. And the row of another page fails the checksum, because
+        two different starting values never give the same CRC for the same bytes."""
+        parent = self._parents.get(number // _BLOCK_PAGES)
+        if parent is not None and self._current:
+            try:
+                leaf = self._view.page(parent.child(number))
+            except (ViewLost, *_MALFORMED):
+                pass  # The search below meets the same error, and handles it.
+            else:
+                if checksum(number, leaf[_ROW_DATA]) == leaf[_ROW_CHECKSUM]:
+                    return leaf[_ROW] + _PADDING
+        page = self.page(number)
+        if self._parent is not None:
+            self._parents[number // _BLOCK_PAGES] = self._parent
+        return page + _PADDING
+
     def pages(self) -> Iterator[bytes]:
         """All pages in order, as :meth:`page` gives them."""
         return map(self.page, range(1, self.page_count + 1))
@@ -174,50 +258,33 @@ class OuterFile:
     def _search(self, number: int) -> bytes | None:
         try:
             leaf = self._leaf(number)
-            if not _cell_count(leaf):
+            count, cell = _read_leaf_header(leaf)
+            if not count:
                 return None
-            _, at = _varint(leaf, leaf[8] << 8 | leaf[9])  # Skip the size of the leaf's only cell.
-            key, at = _varint(leaf, at)
-        except IndexError:
+            key, at = _varint(leaf, cell + _SIZE_BYTES)
+        except _MALFORMED:
             raise Damaged(f"the path to its page {number} is malformed") from None
         if key != number:
             return None
         row = leaf[at + _RECORD_HEADER : at + _RECORD_HEADER + STORED]
-        if layout.checksum(number, row[:USABLE]) != row[USABLE:]:
+        if checksum(number, row[:USABLE]) != row[USABLE:]:
             raise Damaged(f"its page {number} has a wrong checksum")
         return row
 
     def _leaf(self, key: int) -> bytes:
-        """Return the leaf in which this key would be. Raises IndexError for a malformed tree."""
-        low, high, page = self._parent
-        if not low <= key <= high:
-            (low, high), page = _ALL_KEYS, self._tree_page(layout.PAGES_ROOT)
+        """Return the leaf in which this key would be. Raises one of :data:`_MALFORMED`."""
+        number, parent = layout.PAGES_ROOT, None
         for _ in range(_MAX_DEPTH):
-            if page[0] != _INTERIOR:
-                break
-            self._parent = low, high, page
-            count, index = _cell_count(page), key - low
-            # Unless pages are free, the lowest level has a cell for each key.
-            if index >= count or _key(page, index) != key:
-                index = bisect_left(range(count), key, key=partial(_key, page))
-            at = _cell(page, index) if index < count else 8
-            child = self._tree_page(int.from_bytes(page[at : at + 4]))
-            if child[0] == _INTERIOR:
-                low = _key(page, index - 1) + 1 if index else low
-                high = _key(page, index) if index < count else high
-            page = child
-        if page[0] != _LEAF:
-            raise IndexError
-        return page
-
-    def _tree_page(self, number: int) -> bytes:
-        cached = self._interior.get(number)
-        if cached is not None and cached[0] == self._view.version(number):
-            return cached[1]
-        page = self._view.page(number) if number else b""
-        if page[0] == _INTERIOR:
-            self._interior[number] = self._view.version(number), page
-        return page
+            if (interior := self._interior.get(number)) is None:
+                page = self._view.page(number)
+                if page[0] == _LEAF:
+                    self._parent = parent
+                    return page
+                if page[0] != _INTERIOR:
+                    break
+                interior = self._interior[number] = _InteriorPage(page)
+            number, parent = interior.child(key), interior
+        raise IndexError
 
     # The other tables.
 
@@ -309,13 +376,9 @@ def _cell_count(page: bytes) -> int:
     return page[3] << 8 | page[4]
 
 
-def _cell(interior: bytes, index: int) -> int:
-    """The offset of a cell, which has the number of a child and then the child's highest key."""
-    return interior[12 + 2 * index] << 8 | interior[13 + 2 * index]
-
-
 def _key(interior: bytes, index: int) -> int:
-    return _varint(interior, _cell(interior, index) + 4)[0]
+    (cell,) = _read_offset(interior, 12 + 2 * index)
+    return _varint(interior, cell + 4)[0]
 
 
 def _varint(page: bytes, at: int) -> tuple[int, int]:

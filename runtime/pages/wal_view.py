@@ -143,10 +143,6 @@ class WalView(File):
         file_bytes = os.fstat(self._files[0]).st_size if self._files else len(empty_file())
         self._size = pages * PAGE or file_bytes
 
-    def version(self, number: int) -> object:
-        """Return a value that stays equal in later states only while this page is unchanged."""
-        return self._salt, self._newest.get(number)
-
     def page(self, number: int) -> bytes:
         """Return a page of this state, which is short if the file ends within or before it. Raises
         :class:`ViewLost`."""

@@ -14,7 +14,7 @@ from typing import Final
 import apsw
 
 from runtime.pages import layout
-from runtime.pages.layout import PAGE, STORED, USABLE, Edits
+from runtime.pages.layout import PAGE, USABLE, Edits
 from runtime.pages.outer import FREE, OuterFile
 from runtime.pages.vfs import File, Scratch, TemporaryFile
 
@@ -24,7 +24,6 @@ _MAX_RANGES: Final = 12
 _GAP: Final = bytes(24)
 """A range of changes ends only at a run of at least this many unchanged bytes."""
 _find_change: Final = re.compile(rb"[^\0]").search
-_PADDING: Final = bytes(PAGE - STORED)
 _LAYOUT: Final = PAGE.to_bytes(2) + bytes((1, 1, PAGE - USABLE))
 """The bytes 16 to 20 of the first page: the page size, no write-ahead log, the reserved bytes."""
 
@@ -128,7 +127,7 @@ class InnerFile(File):
     def _page(self, number: int) -> bytes:
         if (offset := self._offsets.get(number)) is not None:
             return self._written.xRead(PAGE, offset)
-        return self.outer.page(number) + _PADDING
+        return self.outer.padded(number)
 
     # The difference.
 

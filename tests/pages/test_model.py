@@ -39,17 +39,18 @@ class Mistake(NamedTuple):
 
 
 MISTAKES = {
-    "lower bound of a cached parent": Mistake(
-        outer, "_key(page, index - 1) + 1 if index else low", "low"
+    "keys with gaps are taken for consecutive ones": Mistake(
+        outer, " - self._first == self._count - 1:", " - self._first >= self._count - 1:"
     ),
-    "upper bound of a cached parent": Mistake(
-        outer, "_key(page, index) if index < count else high", "high"
+    "interior pages outlive their state": Mistake(
+        outer,
+        "self._interior, self._parent, self._parents = {}, ",
+        "self._parent, self._parents = ",
     ),
-    "guess of a cell is trusted": Mistake(outer, " or _key(page, index) != key", ""),
-    "cached parent outlives its state": Mistake(outer, '        self._parent = (1, 0, b"")\n', ""),
-    "cached interior page is never checked": Mistake(
-        outer, " and cached[0] == self._view.version(number)", ""
+    "guessed parents outlive their state": Mistake(
+        outer, "self._parent, self._parents = {}, None, {}", "self._parent = {}, None"
     ),
+    "guessed leaf is not verified": Mistake(outer, "== leaf[_ROW_CHECKSUM]:", "or True:"),
     "key of a leaf is not compared": Mistake(outer, "if key != number:", "if False:"),
     "checksum is not verified": Mistake(outer, "row[:USABLE]) != row[USABLE:]", "b'') is None"),
     "missing row reads as zeros": Mistake(outer, "if not unused and", "if False and"),
