@@ -69,6 +69,7 @@ class Allowance:
         scratch: A directory in which it may create files without a name.
         directory: A directory in which it may read, create and delete files.
         readable: Files that it may read. They require a ``directory``.
+        extra_bytes: By how much its parent may raise ``memory_bytes`` later.
     """
 
     memory_bytes: int
@@ -77,14 +78,18 @@ class Allowance:
     scratch: Path | None = None
     directory: Path | None = None
     readable: tuple[Path, ...] = ()
+    extra_bytes: int = 0
 
     @classmethod
     def for_sql(cls, limits: Limits) -> Allowance:
         """Return the allowance of a session or a rehearsal, which gets a database's files as
         descriptors."""
-        if not limits.scratch:
-            return cls(limits.memory_bytes, file_bytes=0)
-        return cls(limits.memory_bytes, limits.scratch_bytes or None, scratch=Path(limits.scratch))
+        return cls(
+            limits.memory_bytes,
+            file_bytes=(limits.scratch_bytes or None) if limits.scratch else 0,
+            scratch=Path(limits.scratch) if limits.scratch else None,
+            extra_bytes=limits.cache_bytes,
+        )
 
 
 def enter(allowance: Allowance) -> socket.socket:
@@ -138,7 +143,7 @@ def end_with(parent: int) -> None:
 def _limit_resources(allowance: Allowance) -> None:
     _limit(resource.RLIMIT_CORE, 0)
     _limit(resource.RLIMIT_NOFILE, _OPEN_FILES)
-    _limit(resource.RLIMIT_AS, _address_space() + allowance.memory_bytes)
+    _limit(resource.RLIMIT_AS, _address_space() + allowance.memory_bytes, allowance.extra_bytes)
     if allowance.file_bytes is not None:
         _limit(resource.RLIMIT_FSIZE, allowance.file_bytes)
     if allowance.cpu_seconds is not None:

@@ -28,6 +28,16 @@ class Limits(Struct, frozen=True):
     """The space that temporary files must leave free on their disk."""
 
     @property
+    def cache_bytes(self) -> int:
+        """The most that the page caches of one database get in addition to ``memory_bytes``."""
+        return self.memory_bytes // 4
+
+    @property
+    def worker_cache_bytes(self) -> int:
+        """The most that the page caches of all databases get together."""
+        return self.memory_bytes // 2
+
+    @property
     def scratch_bytes(self) -> int:
         """The limit for the temporary files of one connection; 0 means no limit. VACUUM needs the
         most, because it has a copy of the database, a journal and the written pages."""

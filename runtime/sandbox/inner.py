@@ -26,6 +26,26 @@ _GAP: Final = bytes(24)
 _find_change: Final = re.compile(rb"[^\0]").search
 _LAYOUT: Final = PAGE.to_bytes(2) + bytes((1, 1, PAGE - USABLE))
 """The bytes 16 to 20 of the first page: the page size, no write-ahead log, the reserved bytes."""
+SAMPLE: Final = 17
+""":class:`Misses` follows one page in so many. It is a prime, because the pages of tables that grow
+together alternate in regular patterns."""
+
+
+class Misses:
+    """A sample of the pages that SQLite has read into its cache."""
+
+    def __init__(self) -> None:
+        self.pages: set[int] = set()
+        self.repeated = 0
+        """How often it has read one of them again, which a larger cache would have saved."""
+
+    def add(self, number: int) -> None:
+        self.repeated += number in self.pages
+        self.pages.add(number)
+
+    def clear(self) -> None:
+        self.pages.clear()
+        self.repeated = 0
 
 
 class InnerFile(File):
@@ -50,6 +70,7 @@ class InnerFile(File):
         holds its pages."""
         self.writes = 0
         """How many pages SQLite has written so far."""
+        self.misses = Misses()
         self.wants_lock = False
         """SQLite has tried to write without the write lock."""
         self.pinned = False
@@ -190,7 +211,13 @@ class InnerFile(File):
         index, begin = divmod(offset, PAGE)
         if index >= self._count:
             return b""
-        page = self._page(index + 1)
+        number = index + 1
+        # SQLite reads less than a page only past its cache, as it does for a large value.
+        if amount == PAGE and not number % SAMPLE:
+            self.misses.add(number)
+        if amount == PAGE and index and not self._offsets:
+            return self.outer.padded(number)  # Nearly all misses of a read end here.
+        page = self._page(number)
         if not index and 1 not in self._offsets:
             page = _with_counters(page, self._counter)
         return page if amount == PAGE else page[begin : begin + amount]

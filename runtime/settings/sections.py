@@ -365,7 +365,8 @@ class GatewaySettings:
         1 << 30,
         "How much memory the statements and sessions of one database may take together in one "
         "worker. A write moves its changed pages "
-        "and its temporary data to the disk. A read sorts in memory.",
+        "and its temporary data to the disk. A read sorts in memory. The page caches of long "
+        "statements take up to half as much again, for all databases of a worker together.",
         scope="node",
     )
     max_statements: int = setting(

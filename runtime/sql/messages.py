@@ -426,11 +426,22 @@ class Effect(Struct, omit_defaults=True):
 
 
 Status = Literal[
-    "done", "files", "past", "stage", "lock", "behind", "damaged", "fenced", "aborted", "lost"
+    "done",
+    "files",
+    "past",
+    "stage",
+    "cache",
+    "lock",
+    "behind",
+    "damaged",
+    "fenced",
+    "aborted",
+    "lost",
 ]
 """``files``: the sandbox waits for the database's open files, and ``past``: for those of past
-states. ``stage``: a part of a large change set, after which another reply follows. ``lock``: the
-next statement needs the write lock.
+states. ``stage``: a part of a large change set, after which another reply follows. ``cache``: the
+sandbox waits for the size that its page cache may have, in bytes and as decimal digits. ``lock``:
+the next statement needs the write lock.
 ``behind``: the replica has not reached the position yet. ``damaged``: it must not be read, and the
 only outcome has the error. ``fenced``: it shows a newer writer. ``lost``: the session's files were
 replaced, so its transaction is gone.
@@ -458,6 +469,10 @@ class Reply(Struct, array_like=True):
     """The CPU time of the job."""
     effects: Annotated[list[Effect], Meta(max_length=GROUP)] = []
     """With ``changes``: the effect of each request that has an outcome."""
+    cache_bytes: _Count = 0
+    """With the status ``cache``: the size that the page cache should have."""
+    keeps_cache: bool = False
+    """The sandbox still has the page cache that it was granted."""
 
 
 encode: Final = msgspec.msgpack.Encoder().encode

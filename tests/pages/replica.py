@@ -101,12 +101,19 @@ class Sandbox:
         self._replica = replica
         self.stages: list[bytes] = []
         """The encoded stages of the last reply."""
+        self.cache_requests: list[int] = []
+        """The sizes of page cache that it has requested, all of which were granted."""
         files = [os.open(path, os.O_RDONLY) for path in replica.paths]
         self.runner = Runner(
             MigratingConnection(files, limits),
             limits,
             lambda edits: self.stages.append(encode(edits)),
+            self._grant_cache,
         )
+
+    def _grant_cache(self, wanted: int) -> int:
+        self.cache_requests.append(wanted)
+        return wanted
 
     def close(self) -> None:
         self.runner.close()

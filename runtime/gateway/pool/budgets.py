@@ -10,6 +10,9 @@ sandboxes that are in use:
   single one. Beyond that, the largest is ended. The kernel measures both, so a sandbox cannot lie.
 - A long statement is ended when nobody wants its result any more. Nothing of it has been replicated
   at that point.
+- The page caches of long statements come from one pool. A statement that finds it empty runs on
+  with the cache that it has. A cache does not count as memory of its database, so that it is never
+  the reason why a statement fails.
 
 See ``specs/design/overload.md#budgets-of-a-database``.
 """
@@ -30,7 +33,7 @@ from runtime.gateway.pool.processes import Confined
 from runtime.machine import clock, cores
 from runtime.requests.calls import CLIENT_LEFT, Call
 from runtime.requests.problems import ApiError
-from runtime.requests.shares import Report, Tenant
+from runtime.requests.shares import Report, Shares, Tenant
 
 LONG_S: Final = 0.1
 """A statement that has run for this long is a long one. This is also the length of its turns."""
@@ -47,6 +50,8 @@ _REPORTED_S: Final = 1.0
 MEASURED_S: Final = 0.002
 """A session is measured after its first step, and again after this much CPU time,
 because a measurement costs as much as a short statement."""
+_LEAST_GROWTH: Final = 1 << 20
+"""A page cache grows by at least this many bytes."""
 
 
 @define(eq=False)
@@ -66,6 +71,8 @@ class Account:
     """The bytes of its memory and of its temporary files, when they were last measured."""
     unmeasured_s: float = MEASURED_S
     """The CPU time that it has taken since then."""
+    cache: int = 0
+    """The bytes that were granted for its page cache. ``memory`` leaves them out."""
     repeatable: bool = False
     """Whether its present job is a step that the client can repeat."""
     wanted_at: float = 0.0
@@ -84,6 +91,7 @@ class Budgets:
         self._limits, self._report = limits, report
         self._cores = cores.usable()
         self.accounts: set[Account] = set()
+        self.caches = Shares("page caches", limits.worker_cache_bytes, report, limits.cache_bytes)
         self.timer: asyncio.TimerHandle | None = None
         """Is set while the sandboxes are being watched."""
         self._used: dict[str | Tenant | Account, float] = {}
@@ -136,6 +144,29 @@ class Budgets:
                 self._report(account.tenant, "CPU time")
         return ran
 
+    def grow_cache(self, account: Account, wanted: int) -> bool:
+        """Raise :attr:`Account.cache` towards ``wanted`` bytes, as far as its database's share
+        permits, and return whether it has grown."""
+        if account.problem is not None:  # Its process was killed, so the pid may be another's.
+            return False
+        growth = min(wanted, self._limits.cache_bytes) - account.cache
+        while growth >= _LEAST_GROWTH and not self.caches.try_take(account.tenant, growth):
+            growth //= 2
+        if growth < _LEAST_GROWTH:
+            return False
+        try:
+            account.process.allow_extra(account.cache + growth)
+        except OSError:  # The process has ended, or a security policy denies the call.
+            self.caches.release(account.tenant, growth)
+            return False
+        account.cache += growth
+        return True
+
+    def release_cache(self, account: Account) -> None:
+        """Return a sandbox's page cache to the pool."""
+        self.caches.release(account.tenant, account.cache)
+        account.cache = 0
+
     def replied(self, account: Account, cpu_s: float) -> None:
         """Account for a step of a session that has taken so much CPU time. This may end the
         session's sandbox, or another one of its database."""
@@ -147,14 +178,15 @@ class Budgets:
         """Measure these accounts, and enforce the budgets of their databases."""
         for account in accounts:
             if account.problem is None:
-                account.memory, account.files = account.process.usage()
+                memory, account.files = account.process.usage()
+                account.memory = max(0, memory - account.cache)
                 account.unmeasured_s = 0.0
         for tenant in {account.tenant for account in accounts}:
             own = [account for account in self.accounts if account.tenant == tenant]
             # A statement that has nearly all of the memory runs on to its own limit. Its error then
             # says that it is too large, and not that it may be repeated.
-            memory = [account.memory for account in own]
-            if sum(memory) - max(memory, default=0) > self._limits.memory_bytes * _BESIDE_ONE:
+            sizes = [account.memory for account in own]
+            if sum(sizes) - max(sizes, default=0) > self._limits.memory_bytes * _BESIDE_ONE:
                 self._enforce(own, "memory", self._limits.memory_bytes)
             if self._limits.scratch_bytes:
                 self._enforce(own, "files", self._limits.scratch_bytes)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import resource
 import signal
 import socket
 import threading
@@ -94,6 +95,8 @@ class Confined:
     spare."""
     idle_timer: asyncio.TimerHandle | None = None
     """The timer that ends the process if no more work comes."""
+    _extra_bytes: int = field(default=0, init=False)
+    """By how much :meth:`allow_extra` has raised its memory limit."""
     _giving: threading.Lock = field(factory=threading.Lock, init=False)
     """Keeps the socket from being closed during :meth:`give`. Otherwise its descriptor could be
     reused for another sandbox, which would then get the files."""
@@ -107,6 +110,16 @@ class Confined:
         """Return the bytes of memory that it has taken, and those of its temporary files."""
         memory = processes.anonymous_bytes(self.pid) - self.inherited_bytes
         return max(0, memory), processes.written_file_bytes(self.pid)
+
+    def allow_extra(self, size: int) -> None:
+        """Let it take ``size`` bytes beyond its original memory limit, as far as its allowance
+        permits. The limit is never lowered again, because it applies to addresses, which a process
+        keeps when it gives memory back. Raises OSError."""
+        if size > self._extra_bytes:
+            soft, hard = resource.prlimit(self.pid, resource.RLIMIT_AS)
+            soft = min(soft + size - self._extra_bytes, hard)
+            resource.prlimit(self.pid, resource.RLIMIT_AS, (soft, hard))
+            self._extra_bytes = size
 
     def stop(self) -> None:
         """Take the CPU from it until :meth:`resume`."""

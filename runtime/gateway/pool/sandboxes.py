@@ -46,6 +46,9 @@ killed."""
 _MARGIN_S: Final = 0.02
 """A statement is interrupted this long before its call's deadline, so that its error has a
 cause."""
+_DENIAL_S: Final = 0.001
+"""A request for a larger cache is denied after this long, so that a hostile sandbox cannot keep its
+worker busy with such requests."""
 _PROCESS: Final = "runtime.sandbox.sql_sandbox"
 
 
@@ -140,6 +143,10 @@ class Sandbox:
                         await loop.run_in_executor(None, self._give, paths)
                     if self.source.is_replaced:
                         raise restarted()
+                elif reply.status == "cache":
+                    if not self.budgets.grow_cache(account, reply.cache_bytes):
+                        await asyncio.sleep(_DENIAL_S)
+                    channel.send(b"%d" % account.cache)
                 elif reply.status == "lost":
                     raise restarted()
                 elif reply.status != "stage":
@@ -160,6 +167,8 @@ class Sandbox:
             account.calls, account.began = (), None
             if account.process.stopped:
                 account.process.resume()
+        if account.cache and not reply.keeps_cache:
+            self.budgets.release_cache(account)
         if job.session:
             self.budgets.replied(account, reply.cpu_s)
             # A commit goes ahead even so, because its changes have left the process.
@@ -281,6 +290,8 @@ class Sandboxes:
         possible, and killed otherwise."""
         account, process, source = sandbox.account, sandbox.account.process, sandbox.source
         self._budgets.accounts.remove(account)
+        if account.cache:
+            self._budgets.release_cache(account)
         if account.problem is not None or not sandbox.reusable or process.channel.has_ended:
             process.kill()
         else:

@@ -6,6 +6,7 @@ Start with ``runner``, and go on with ``connection``.
 
 - ``process``: the sandbox's main loop. ``runner``: requests, and the steps of a session.
 - ``connection``: one statement, and what it may not do. ``pragmas``, ``errors``: its rules.
+- ``page_cache``: enlarges SQLite's cache for a long statement.
 - ``parameters``: binds Hrana's arguments. ``alter_column``: libSQL's ALTER COLUMN.
 - ``migration_record``: the migrations that a database has, which are part of a change set.
 - ``changed_rows``: what a statement has changed. ``results``: rows as JSON.

@@ -32,6 +32,7 @@ from runtime.sandbox.session.effects import DEFINING, DROPPING, Effects
 from runtime.sandbox.session.errors import TIMEOUT, Aborted, Failed, NeedsLock, failed
 from runtime.sandbox.session.migration_record import MigrationRecord
 from runtime.sandbox.session.orphans import Orphans, is_parent
+from runtime.sandbox.session.page_cache import DEFAULT_KIB, PageCache
 from runtime.sandbox.session.results import Cursor, Description, hrana_columns
 from runtime.sandbox.session.revert.steps import Revert
 from runtime.sandbox.session.tables import VECTOR_CHUNKS
@@ -64,7 +65,6 @@ _REDEFINING: Final = (
 """Actions that lead to a write of the table in their second argument."""
 _CACHED: Final = lexer.DML | {"select"}
 _ANALYZING: Final = ("analyze", "pragma optimize")
-_CACHE_KIB: Final = 1000
 _PROGRESS: Final = 20_000
 """Instructions of SQLite between two checks of the deadline: about half a millisecond."""
 _LEGACY_ALTER: Final = apsw.SQLITE_DBCONFIG_LEGACY_ALTER_TABLE
@@ -104,7 +104,8 @@ class Connection:
         db.limit(apsw.SQLITE_LIMIT_WORKER_THREADS, 0)
         for counter in (self.last_insert_rowid, self.changes, self.total_changes):
             db.create_scalar_function(counter.__name__, counter, 0, flags=apsw.SQLITE_INNOCUOUS)
-        db.set_progress_handler(self._is_late, _PROGRESS)
+        self.cache = PageCache(db, self.file.misses)
+        db.set_progress_handler(self._on_progress, _PROGRESS)
         self._effects = Effects(db)
         self._changed = ChangedRows(db, self._effects)
         self._row_limit = 0
@@ -164,11 +165,18 @@ class Connection:
         self._interrupted = False
         db.authorizer = self._authorize
 
-    def _is_late(self) -> bool:
+    def _on_progress(self) -> bool:
+        """Let the cache grow, and return whether the running statement has to be interrupted."""
         if self.deadline == math.inf:  # a statement of ours, such as a rollback
             return False
         late = time.monotonic() > self.deadline or time.thread_time() > self.cpu_deadline
         self._interrupted = self._interrupted or late
+        if not late and not self._preparing:
+            client, self._client = self._client, False  # The authorizer must permit the pragma.
+            try:
+                self.cache.grow()
+            finally:
+                self._client = client
         return late
 
     def close(self) -> None:
@@ -230,7 +238,7 @@ class Connection:
                 # With FAST, a freed page would keep deleted values when it becomes a trunk of the
                 # freelist or an overflow page. History and local copies would get them.
                 self._query(
-                    f"PRAGMA cache_size = -{_CACHE_KIB}; PRAGMA secure_delete = ON; "
+                    f"PRAGMA cache_size = -{DEFAULT_KIB}; PRAGMA secure_delete = ON; "
                     f"PRAGMA max_page_count = {self._limits.database_bytes // layout.PAGE}"
                 )
         except apsw.Error as error:
@@ -443,6 +451,8 @@ class Connection:
         if len(value) > PRAGMA_CHARACTERS:
             detail = f"the value of PRAGMA {name} may have {PRAGMA_CHARACTERS} characters"
             raise Failed("sql-refused", detail)
+        if name == "cache_size":
+            self.cache.shrink()  # A later shrink would overwrite this value.
         if name not in self._defaults:
             found = self._query(f"PRAGMA {name}")
             self._defaults[name] = str(found[0][0]) if found else "0"
@@ -557,6 +567,8 @@ class Connection:
                 self._publish_statistics()
             if "defer_foreign_keys" in self._pragmas and not db.in_transaction:
                 self._forget_deferral()
+            if cursor is None or cursor.done:
+                self.cache.shrink()
         except apsw.Error as ours:  # of a statement that was not the client's
             failure = failed(ours).failure
             raise Aborted(*astuple(failure)) from None

@@ -77,7 +77,9 @@ class _Sandbox:
                 if job.session == "resume":
                     return Reply("lost")
                 connection = self._connect(self._request_files("files"), self._limits)
-                self._runner = Runner(connection, self._limits, self._send_stage)
+                self._runner = Runner(
+                    connection, self._limits, self._send_stage, self._request_cache
+                )
             try:
                 return self._runner.run(job, self._request_files("past") if job.past else ())
             except FilesReplaced:
@@ -89,6 +91,10 @@ class _Sandbox:
 
     def _send_stage(self, edits: Edits) -> None:
         send(self._channel, encode(Reply("stage", stage=encode(edits))))
+
+    def _request_cache(self, wanted: int) -> int:
+        send(self._channel, encode(Reply("cache", cache_bytes=wanted)))
+        return int(receive(self._channel) or 0)
 
     def _close(self) -> None:
         runner, self._runner = self._runner, None

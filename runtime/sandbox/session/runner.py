@@ -22,6 +22,7 @@ import traceback
 from collections.abc import Callable, Sequence
 from typing import Final
 
+import apsw
 import msgspec
 from msgspec import Struct
 
@@ -35,6 +36,7 @@ from runtime.requests.operations import RowCounts
 from runtime.sandbox.session import parameters, pragmas
 from runtime.sandbox.session.connection import Connection
 from runtime.sandbox.session.errors import NO_MEMORY, Aborted, Failed, NeedsLock, no_room
+from runtime.sandbox.session.page_cache import RequestCache
 from runtime.sandbox.session.results import Cursor, hrana_columns
 from runtime.sql import lexer
 from runtime.sql.changed import listed_changes, with_text_integers
@@ -121,12 +123,18 @@ class _Seen(Struct, frozen=True):
 
 class Runner:
     """``send_stage`` gets the stages of a large change set, before :meth:`run` returns its reply.
-    ``broken``: the connection must not be used again."""
+    Without ``request_cache`` the page cache never grows. ``broken``: the connection must not be
+    used again."""
 
     def __init__(
-        self, connection: Connection, limits: Limits, send_stage: Callable[[Edits], None]
+        self,
+        connection: Connection,
+        limits: Limits,
+        send_stage: Callable[[Edits], None],
+        request_cache: RequestCache | None = None,
     ) -> None:
         self._connection, self._limits, self._send_stage = connection, limits, send_stage
+        self._request_cache = request_cache
         self._cursor: Cursor | None = None
         self._history: list[_Seen] = []
         self._history_bytes = 0
@@ -139,6 +147,15 @@ class Runner:
         """Run the worker's requests, and return the reply. ``past`` has the files for
         :attr:`SandboxJob.past`. If this raises :class:`FilesReplaced`, nothing has taken effect,
         and the run has to be repeated on a new connection."""
+        cache = self._connection.cache
+        cache.request = None if job.quick else self._request_cache
+        reply = self._run(job, past)
+        if self._cursor is None:  # The next page of a cursor goes on with the same statement.
+            self._shrink_cache()
+        reply.keeps_cache = cache.granted > 0
+        return reply
+
+    def _run(self, job: SandboxJob, past: Sequence[int]) -> Reply:
         began = time.monotonic()
         self._connection.past_files = past
         self._connection.cpu_deadline = time.thread_time() + QUICK_S if job.quick else math.inf
@@ -194,7 +211,16 @@ class Runner:
     def reset(self) -> None:
         """End the session, if there is one."""
         self._abort()
+        self._shrink_cache()
         self.broken = self.broken or not self._connection.is_reusable
+
+    def _shrink_cache(self) -> None:
+        """Shrink a cache that no statement has shrunk at its end, such as that of a cursor."""
+        if not self.broken:
+            try:
+                self._connection.cache.shrink()
+            except (apsw.Error, Damaged, ViewLost, NoRoom, MemoryError):
+                self.broken = True  # Closing the connection frees its cache too.
 
     def close(self) -> None:
         self._connection.close()

@@ -11,16 +11,24 @@ from pathlib import Path
 import pytest
 
 from runtime.channel.worker_config import WorkerConfig
+from runtime.confinement.sql_limits import Limits
 from runtime.gateway.pool.sandboxes import Sandbox, Sandboxes, Source
 from runtime.machine import cores
+from runtime.pages.layout import PAGE
 from runtime.requests.problems import ApiError, Retry
-from runtime.sql.messages import SandboxJob
-from tests.pages.replica import replica_with_sandbox, request, rows_of
+from runtime.sql.messages import Reply, SandboxJob
+from tests.pages.model import series
+from tests.pages.replica import replica_with_sandbox, request, rows_of, stored
+from tests.pages.reports import PAGES, REPORT, TABLE, TOTAL
+
+DEFAULTS = WorkerConfig({}).of_sessions
+SMALL = WorkerConfig({}, session_bytes=64 << 20).of_sessions
+"""The least that ``gateway.max_session_memory`` may be."""
 
 
 @asynccontextmanager
-async def pool() -> AsyncIterator[Sandboxes]:
-    sandboxes = Sandboxes(WorkerConfig({}).of_sessions, lambda *_: None)
+async def pool(limits: Limits = DEFAULTS) -> AsyncIterator[Sandboxes]:
+    sandboxes = Sandboxes(limits, lambda *_: None)
     try:
         yield sandboxes
     finally:
@@ -88,3 +96,67 @@ def test_session_whose_replica_has_lost_its_files_is_retried_and_has_not_crashed
     with replica_with_sandbox(tmp_path / "db") as (_, writer):
         writer.write(request("CREATE TABLE t (v)"))
         asyncio.run(story(tmp_path / "db"))
+
+
+async def step(sandbox: Sandbox, *texts: str, fetch: int = 0) -> Reply:
+    job = SandboxJob(sandbox.source.name, [request(*texts, fetch=fetch)], session="open")
+    return await sandbox.run(job, (), asyncio.get_running_loop().time() + 60)
+
+
+@pytest.mark.slow
+def test_twenty_reports_at_once_stay_within_the_bound_and_give_their_memory_back(
+    tmp_path: Path,
+) -> None:
+    """Together they could use nearly four times the bound. Each has an open cursor, so that all
+    keep their caches until the kernel has measured them."""
+    path = str(stored(tmp_path / "db", TABLE))
+
+    async def story() -> None:
+        async with pool(SMALL) as sandboxes:
+            names = [f"tenant{n}" for n in range(20)]
+            held = [await sandboxes.for_session("shop", n, Source(n, (path,))) for n in names]
+
+            async def memory_after(*texts: str, fetch: int = 0, first: int) -> int:
+                for reply in await asyncio.gather(*(step(s, *texts, fetch=fetch) for s in held)):
+                    assert rows_of(reply) == [(first,)]
+                return sum(sandbox.account.process.usage()[0] for sandbox in held)
+
+            bound = SMALL.worker_cache_bytes
+            before = await memory_after("SELECT max(k) FROM t", first=PAGES)
+            during = await memory_after(f"SELECT ({REPORT}) FROM t", fetch=1, first=TOTAL)
+            after = await memory_after("SELECT 7", first=7)
+            assert bound / 4 < during - before < bound
+            assert after - before < (during - before) / 2
+            assert sandboxes._budgets.caches.used == 0
+            for sandbox in held:
+                sandboxes.release(sandbox)
+
+    asyncio.run(story())
+
+
+@pytest.mark.slow
+def test_cache_takes_nothing_from_the_memory_of_its_database(tmp_path: Path) -> None:
+    """Each statement has a cache of 14 MB, and a value that leaves less room than that."""
+    rows = 3400
+    table = f"CREATE TABLE t AS {series(rows)} SELECT i AS k, zeroblob(3000) AS v FROM s"
+    source = Source("users", (str(stored(tmp_path / "db", table)),))
+    passes = f"SELECT count(k) FROM ({series(4)} SELECT i FROM s) CROSS JOIN t"
+
+    def holding(megabytes: int) -> str:
+        return f"SELECT ({passes}), length(randomblob({megabytes}000000)) FROM t"
+
+    async def story() -> None:
+        async with pool(SMALL) as sandboxes:
+            first, second = [await sandboxes.for_session("shop", "users", source) for _ in "12"]
+            # The kernel limits one sandbox, and the worker limits both together.
+            assert rows_of(await step(first, holding(56), fetch=1)) == [(4 * rows, 56_000_000)]
+            assert first.account.cache > rows * PAGE
+            await step(first, "SELECT 1")
+            assert (await step(first, holding(26), fetch=1)).keeps_cache
+            await step(second, holding(26), fetch=1)
+            assert (first.account.problem, second.account.problem) == (None, None)
+            sandboxes.release(first)
+            sandboxes.release(second)
+            assert sandboxes._budgets.caches.used == 0
+
+    asyncio.run(story())

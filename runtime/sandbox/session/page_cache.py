@@ -1,0 +1,92 @@
+"""Sizes SQLite's page cache for the work of a connection.
+
+The cache is small, because a worker has hundreds of connections. If a statement keeps reading pages
+that it has read before, the connection requests a larger cache from its worker, which bounds the
+caches of all its sandboxes (:mod:`runtime.gateway.pool.budgets`). A scan reads each page once, and
+so requests nothing.
+
+The cache shrinks again when its statement ends. It would also serve the next one, but SQLite gives
+each new sorter a buffer of the cache's size, and a large buffer makes a sort slower.
+
+See ``specs/design/overload.md#page-caches``.
+"""
+
+from __future__ import annotations
+
+import ctypes
+from collections.abc import Callable
+from typing import Any, Final
+
+import apsw
+
+from runtime.pages.layout import PAGE
+from runtime.sandbox.inner import SAMPLE, Misses
+
+DEFAULT_KIB: Final = 1000
+_REPEATED: Final = 256 // SAMPLE
+"""The size is reconsidered after this many repeated misses in the sample, which stand for 1 MiB."""
+_BACKOFF: Final = 64 * _REPEATED
+"""So many more have to follow a request that the worker has not granted in full."""
+_malloc_trim: Final = getattr(ctypes.CDLL(None), "malloc_trim", None)
+"""The GNU C library keeps freed memory in the process until this function is called."""
+
+RequestCache = Callable[[int], int]
+"""Takes the bytes that a cache should have in all, and returns how many it may have."""
+
+
+class PageCache:
+    """The cache of the main database of ``db``, whose file counts its ``misses``."""
+
+    def __init__(self, db: Any, misses: Misses) -> None:
+        self._db = db
+        self._misses = misses
+        self.request: RequestCache | None = None
+        """The cache grows only while this is set."""
+        self.granted = 0
+        """The bytes that the worker has granted since the last :meth:`shrink`."""
+        self._setting: int | None = None
+        """The value that ``PRAGMA cache_size`` had before the cache grew, or None if it has not
+        grown. A client may have set it."""
+
+    def grow(self) -> None:
+        """Enlarge the cache if the misses call for it and the worker has room. Raises apsw.Error.
+
+        The progress handler calls this, because the work of a statement is not known before it
+        runs. SQLite's documentation forbids statements there. But this pragma opens no transaction
+        and reads no page, and a function may run it between the same two instructions."""
+        misses = self._misses
+        if misses.repeated < _REPEATED or self.request is None:
+            return
+        misses.repeated = 0
+        try:
+            setting: int = self._db.execute("PRAGMA main.cache_size", can_cache=False).get
+        except apsw.SQLError:
+            return  # SQLite is reading the schema, and meanwhile rejects any qualified name.
+        size = -setting * 1024 if setting < 0 else setting * PAGE
+        working_set = len(misses.pages) * SAMPLE * PAGE
+        if working_set <= size:  # These pages were evicted before the cache had this size.
+            return
+        # SQLite allocates a page only when it reads one, so room to spare takes no memory.
+        wanted = 2 * working_set
+        self.granted = self.request(wanted)
+        if self.granted < wanted:
+            misses.repeated = -_BACKOFF
+        if self.granted > size:
+            if self._setting is None:
+                self._setting = setting
+            self._resize(-(self.granted // 1024))
+
+    def shrink(self) -> None:
+        """Return to the former size, give the memory back to the kernel, and forget the misses.
+        Raises apsw.Error, and what the reads and writes of the file raise."""
+        self._misses.clear()
+        if self._setting is not None:
+            self._db.cache_flush()  # SQLite would keep the pages that a transaction has changed.
+            self._resize(self._setting)
+            self._setting = None
+            if _malloc_trim is not None:
+                _malloc_trim(ctypes.c_size_t(0))
+        self.granted = 0
+
+    def _resize(self, setting: int) -> None:
+        self._db.execute(f"PRAGMA main.cache_size = {setting}", can_cache=False)
