@@ -227,7 +227,8 @@ class OuterFile:
         present tree, and never an old copy. And the row of another page fails the checksum, because
         two different starting values never give the same CRC for the same bytes."""
         parent = self._parents.get(number // _BLOCK_PAGES)
-        if parent is not None and self._current:
+        # Each statement reads the first page several times, and :meth:`row` has it in memory.
+        if parent is not None and number != 1 and self._current:
             try:
                 leaf = self._view.page(parent.child(number))
             except (ViewLost, *_MALFORMED):

@@ -53,3 +53,19 @@ def test_page_is_verified_although_its_neighbour_has_shown_where_it_is(tmp_path:
             file.padded(10)
             with pytest.raises(outer.Damaged, match="page 11 has a wrong checksum"):
                 file.padded(11)
+
+
+def test_warm_point_read_verifies_no_page_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    sql, verified = "SELECT i FROM t WHERE rowid = 9", list[int]()
+
+    def counted(number: int, usable: bytes) -> bytes:
+        verified.append(number)
+        return layout.checksum(number, usable)
+
+    with replica_with_sandbox(stored(tmp_path / "db", fill("t", 30))) as (_, sandbox):
+        sandbox.read(sql)
+        monkeypatch.setattr(outer, "checksum", counted)
+        sandbox.read(sql)
+    assert not verified
