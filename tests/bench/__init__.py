@@ -2,5 +2,6 @@
 
 ``python -m tests.bench --help`` lists them; each has a module of its name. :mod:`figures` is their
 common output format, :mod:`plot` draws an overload, :mod:`measured` talks to the nodes, and
-:mod:`load` generates the load. The baseline is :mod:`tests.bench.baseline`.
+:mod:`load` generates the load. The baseline is :mod:`tests.bench.baseline`. :mod:`program` and
+:mod:`tpch` are the work of :mod:`app`.
 """

@@ -15,13 +15,14 @@ from pathlib import Path
 from typing import Any, Final, cast
 
 import httpx
+import psutil
 import trio
 from rich.console import Console
 
 from protocol.limits import REPLICA_COUNTS, WHY_REPLICA_COUNTS
 from runtime.rqlited.binary import RqlitedMissing, find_binary
 from runtime.spawned.node import NodeDidNotStart, until_interrupted
-from tests.bench import attacks, figures, plot, tenants
+from tests.bench import app, attacks, figures, plot, tenants
 from tests.bench.baseline import BaselineFailed
 from tests.bench.copies import copies
 from tests.bench.failover import failover
@@ -33,8 +34,10 @@ from tests.bench.neighbours import neighbours
 from tests.bench.query import CASES, query
 from tests.bench.revert import revert
 from tests.bench.scale import scale
+from tests.bench.systems import POSTGRES
+from torpor import TorporError
 
-_FAILURES: Final = (BenchFailed, NodeDidNotStart, BaselineFailed, httpx.HTTPError)
+_FAILURES: Final = (BenchFailed, NodeDidNotStart, BaselineFailed, httpx.HTTPError, TorporError)
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -54,6 +57,8 @@ def _run(given: Any, directory: Path) -> int:
     console = Console(
         highlight=False, stderr=given.json, width=None if sys.stdout.isatty() else 200
     )
+    if given.bench in ("app", "tenants") and _is_in_memory(directory):
+        console.print("torpor: the data is in memory, where writes cost less: set TMPDIR to a disk")
     try:
         find_binary()
         found = trio.run(_measure, directory, given, console)
@@ -82,6 +87,15 @@ def _run(given: Any, directory: Path) -> int:
     for line in broken:
         console.print(f"torpor: missed: {line}", soft_wrap=True, markup=False)
     return 1 if broken else 0
+
+
+def _is_in_memory(directory: Path) -> bool:
+    mounts = [
+        mount
+        for mount in psutil.disk_partitions(all=True)
+        if directory.resolve().is_relative_to(mount.mountpoint)
+    ]
+    return max(mounts, key=lambda mount: len(mount.mountpoint)).fstype == "tmpfs"
 
 
 async def _measure(directory: Path, given: Any, console: Console) -> list[Figure]:
@@ -170,6 +184,7 @@ def _parsed(arguments: Sequence[str] | None) -> Any:
     command.add_argument("--megabytes", type=_at_least(100), default=500, help="(default: 500)")
     command.set_defaults(run=_copies, shown=("megabytes",), beside="remote; a tenth")
 
+    _add_app(commands.add_parser("app", help="pages, transactions and reports of a program"))
     _add_tenants(commands.add_parser("tenants", help="many tenants, of which few are busy"))
     _add_neighbours(commands.add_parser("neighbours", help="a quiet tenant beside attacks"))
 
@@ -180,7 +195,30 @@ def _parsed(arguments: Sequence[str] | None) -> Any:
         parser.error(f"--rf: {WHY_REPLICA_COUNTS}")
     if getattr(given, "plot", None) and given.case != "overload":
         parser.error("--plot: only --case overload measures the goodput at several loads")
+    if given.bench == "app" and len(set(given.against) - {app.SQLITE, POSTGRES}) > 1:
+        parser.error("--against: name at most one other checkout")
     return given
+
+
+def _add_app(command: argparse.ArgumentParser) -> None:
+    for option, choices in (("--case", app.CASES), ("--client", app.CLIENTS)):
+        command.add_argument(
+            option, action="append", choices=choices, help="may be repeated (default: all)"
+        )
+    command.add_argument(
+        "--against",
+        action="append",
+        type=lambda text: text if text == app.SQLITE else _postgres_or_checkout(text),
+        default=[],
+        metavar="WHAT",
+        help="`postgres` (the default), the directory of a checkout whose nodes and client run, or "
+        "`sqlite`, which always runs; may be repeated",
+    )
+    command.add_argument(
+        "--turns", type=_at_least(1), default=5, help="of each work and query (default: 5)"
+    )
+    command.add_argument("--scale", type=float, default=0.1, help="of TPC-H (default: 0.1)")
+    command.set_defaults(run=_app, shown=("against", "turns", "scale"), beside="beside")
 
 
 def _add_tenants(command: argparse.ArgumentParser) -> None:
@@ -218,16 +256,13 @@ def _add_tenants(command: argparse.ArgumentParser) -> None:
         "SECTION.KEY=VALUE, and show the ratios; may be repeated for more settings",
     )
     command.add_argument(
-        "--runs", type=_at_least(1), default=1, help="show the medians of so many (default: 1)"
-    )
-    command.add_argument(
         "--keep", type=Path, metavar="DIR", help="keep the prepared cluster here, or reuse it"
     )
     command.add_argument(
         "--plot", type=Path, metavar="FILE", help="draw the goodput of an overload, as SVG"
     )
     shown = ("case", "tenants", "rate", "seconds", "warm_up", "set", "against")
-    command.set_defaults(run=_tenants, shown=(*shown, "runs"), beside="against")
+    command.set_defaults(run=_tenants, shown=shown, beside="against")
 
 
 def _defaults(option: str) -> str:
@@ -256,14 +291,14 @@ def _setting(text: str) -> str:
 
 
 def _other_system(text: str) -> str:
-    if text == tenants.POSTGRES:
+    return _setting(text) if "=" in text else _postgres_or_checkout(text)
+
+
+def _postgres_or_checkout(text: str) -> str:
+    if text == POSTGRES:
         return text
-    if "=" in text:
-        return _setting(text)
     if not Path(text, "runtime", "node").is_dir():
-        raise argparse.ArgumentTypeError(
-            "this is not `postgres`, a setting or a checkout of Torpor"
-        )
+        raise argparse.ArgumentTypeError("this is neither `postgres` nor a checkout of Torpor")
     return str(Path(text).resolve())
 
 
@@ -314,6 +349,18 @@ async def _query(directory: Path, given: Any, console: Console) -> list[Figure]:
     return await query(directory, given.case or CASES, given.rounds, given.seconds, console)
 
 
+async def _app(directory: Path, given: Any, console: Console) -> list[Figure]:
+    return await app.app(
+        directory,
+        given.case or app.CASES,
+        given.client or app.CLIENTS,
+        given.against or [POSTGRES],
+        turns=given.turns,
+        scale=given.scale,
+        console=console,
+    )
+
+
 async def _tenants(directory: Path, given: Any, console: Console) -> list[Figure]:
     case = tenants.CASES[given.case]
     given.tenants, given.seconds = given.tenants or case.tenants, given.seconds or case.seconds
@@ -325,7 +372,6 @@ async def _tenants(directory: Path, given: Any, console: Console) -> list[Figure
         load,
         given.set,
         given.against,
-        runs=given.runs,
         kept=given.keep,
         console=console,
     )

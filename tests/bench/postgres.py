@@ -1,90 +1,87 @@
 """PostgreSQL as a baseline for many tenants: a primary and two standbys, of which one must confirm
 each commit. So a write is as durable as on three replicas. Each tenant has a schema.
 
-The client speaks only the simple query protocol, and does not decode rows. So it prepares no
-statements, like the clients of Torpor, and needs no driver."""
+The client is psycopg at its defaults, so it prepares the statements that it repeats."""
 
 from __future__ import annotations
 
-import asyncio
 import os
 import shutil
 import signal
-import struct
 import subprocess
 import sys
-from collections.abc import AsyncGenerator, Sequence
+from collections import defaultdict
+from collections.abc import AsyncGenerator
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
+import psycopg
 import trio
-from attrs import Factory, define
+from attrs import frozen
 
 from tests.bench import traffic
 from tests.bench.baseline import CREATE
 from tests.bench.figures import BenchFailed
-from tests.bench.load import generate
 from tests.bench.measured import eventually
 from tests.ports import free_port
 
 _HOST: Final = "127.0.0.1"
 _STANDBYS: Final = ("standby1", "standby2")
 _WITHIN: Final = 60.0
-_STARTUP: Final = b"\0\3\0\0user\0bench\0database\0postgres\0\0"
-_READY: Final = b"Z\0\0\0\5"
-"""The last message of each response begins with these bytes, and one more follows."""
-_ERROR: Final = b"SERROR\0"
 _BEGIN: Final[traffic.Statement] = ("BEGIN", [])
 _COMMIT: Final[traffic.Statement] = ("COMMIT", [])
 
-_Connection = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+_idle = defaultdict[str, list[psycopg.AsyncConnection[Any]]](list)
+"""The unused connections to each server. They outlive a turn of the load generator, as those of a
+pool would, because each new one costs the server a process."""
 
 
-@define(eq=False)
+def url(place: str) -> str:
+    """Return the URL of the database at ``host:port``."""
+    return f"postgresql://bench@{place}/postgres"
+
+
+@frozen
 class Primary:
-    """A :class:`tests.bench.traffic.Client` of the primary, which has all tenants."""
+    """A :class:`tests.bench.traffic.Client` of the primary at ``host:port``, which has all
+    tenants."""
 
-    port: int
-    _idle: list[_Connection] = Factory(list[_Connection])
+    place: str
 
     async def send(self, request: traffic.Request) -> str:
         reads, writes = request.statements()
         if request.page:
             writes = [_BEGIN, *writes, _COMMIT]
-        table = f"t{request.tenant}.bench"
-        return await self.run(
-            [
-                sql.replace("bench", table).replace("?", "{}").format(*arguments)
-                for sql, arguments in (*reads, *writes)
-            ]
-        )
-
-    async def run(self, statements: Sequence[str]) -> str:
-        """Run the statements on one connection, each in a round trip of its own. Returns the type
-        of the failure, or nothing. Raises OSError."""
-        if self._idle:
-            connection = self._idle.pop()
-        else:
-            connection = await asyncio.open_connection(_HOST, self.port)
-            await _exchange(connection, b"", _STARTUP)
-        for sql in statements:
-            if _ERROR in await _exchange(connection, b"Q", sql.encode() + b"\0"):
-                connection[1].close()
-                return "sql-error"
-        self._idle.append(connection)
+        idle = _idle[self.place]
+        try:
+            if idle:
+                connection = idle.pop()
+            else:
+                connection = await psycopg.AsyncConnection.connect(url(self.place), autocommit=True)
+        except psycopg.OperationalError:
+            return "connection-failed"
+        try:
+            for sql, arguments in (*reads, *writes):
+                text = sql.replace("bench", f"t{request.tenant}.bench").replace("?", "%s")
+                cursor = await connection.execute(text.encode(), arguments)
+                if cursor.description:
+                    await cursor.fetchall()
+        except psycopg.Error:
+            await connection.close()
+            return "sql-error"
+        idle.append(connection)
         return ""
 
 
-async def _exchange(connection: _Connection, kind: bytes, payload: bytes) -> bytes:
-    reader, writer = connection
-    writer.write(kind + struct.pack(">I", len(payload) + 4) + payload)
-    response = b""
-    while response[-6:-1] != _READY:
-        if not (data := await reader.read(1 << 16)):
-            raise ConnectionResetError
-        response += data
-    return response
+async def execute(place: str, script: str) -> None:
+    """Run statements on a new connection to ``host:port``. Raises ``psycopg.Error``."""
+
+    def run() -> None:
+        with psycopg.connect(url(place), autocommit=True) as connection:
+            connection.execute(script.encode())
+
+    await trio.to_thread.run_sync(run)
 
 
 def programs() -> Path:
@@ -103,16 +100,17 @@ async def started(directory: Path, tenants: int) -> AsyncGenerator[tuple[Primary
     :class:`BenchFailed`."""
     await trio.Path(directory).mkdir(parents=True)
     port, primary = free_port(), directory / "primary"
+    place = f"{_HOST}:{port}"
     options = ("--username=bench", "--auth=trust", "--data-checksums", "--no-locale", "--no-sync")
-    await _run("initdb", *options, primary)
+    await _run("initdb", *options, "--encoding=UTF8", primary)
     async with AsyncExitStack() as stack:
         pids = [await stack.enter_async_context(_server(primary, port))]
-        await _until_success(port, "SELECT 1")
+        await _until_success(place, "SELECT 1")
         schemas = "".join(
             f"CREATE SCHEMA t{tenant}; {CREATE.replace('bench', f't{tenant}.bench')}; COMMIT;"
             for tenant in range(1, tenants + 1)
         )
-        await _until_success(port, schemas)
+        await execute(place, schemas)
         for name in _STANDBYS:
             source = f"host={_HOST} port={port} user=bench application_name={name}"
             options = ("--write-recovery-conf", "--checkpoint=fast", "--no-sync")
@@ -124,9 +122,9 @@ async def started(directory: Path, tenants: int) -> AsyncGenerator[tuple[Primary
             # This divides by zero until both standbys take part in commits.
             "SELECT 1 / (count(*) / 2) FROM pg_stat_replication WHERE sync_state = 'quorum'",
         ):
-            await _until_success(port, sql)
+            await _until_success(place, sql)
         os.sync()  # Otherwise the first commits would wait for the copies to be written.
-        yield Primary(port), pids
+        yield Primary(place), pids
 
 
 def _command(program: str, *arguments: object) -> list[str]:
@@ -158,11 +156,12 @@ async def _server(data: Path, port: int) -> AsyncGenerator[int]:
             await process.wait()
 
 
-async def _until_success(port: int, sql: str) -> None:
+async def _until_success(place: str, sql: str) -> None:
     async def succeeds() -> bool:
         try:
-            return not await generate(Primary(port).run, [sql])
-        except OSError:
+            await execute(place, sql)
+        except psycopg.Error:
             return False
+        return True
 
     await eventually(succeeds, _WITHIN, f"PostgreSQL has not run {sql[:60]}", 0.1)

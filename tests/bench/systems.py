@@ -28,7 +28,7 @@ from attrs import Factory, define, field
 
 from runtime.node.recorder import DIRECTORY as RECORDINGS
 from runtime.spawned.cluster import formed
-from runtime.spawned.node import command
+from runtime.spawned.node import Start, command
 from tests.bench import postgres, traffic
 from tests.bench.baseline import CREATE
 from tests.bench.clones import MODEL, name_of_clone
@@ -41,11 +41,13 @@ from tests.ports import port_block
 
 HERE: Final = Path(__file__).parents[2]
 """This checkout."""
+POSTGRES: Final = "postgres"
 WITHIN: Final = 120.0
 NONE_LOST: Final = Objective(most=0, binding=True)
 NEVER: Final = Objective(most=0, binding=True)
-_PORTS: Final = 999
-"""The size of the default port ranges."""
+_PORTS: Final = 499
+"""The size of a port range. This is half of the default, so that two clusters fit into the ports of
+a test."""
 _SHORTENED: Final = (
     ("database", "max_databases"),
     ("discovery", "health_check_interval"),
@@ -62,6 +64,28 @@ for data in sys.argv[2:]:
 """
 
 
+def _processes(pids: Sequence[int]) -> list[psutil.Process]:
+    servers = [psutil.Process(pid) for pid in pids]
+    return [process for root in servers for process in (root, *root.children(recursive=True))]
+
+
+def cpu_seconds(pids: Sequence[int]) -> float:
+    """Return the CPU time of these processes and their descendants. The time of a process that has
+    exited is among the children's times of its parent."""
+    seconds = 0.0
+    for process in _processes(pids):
+        with suppress(psutil.NoSuchProcess):
+            seconds += sum(process.cpu_times()[:4])
+    return seconds
+
+
+async def cores_of(pids: Sequence[int], seconds: float) -> float:
+    """Return the cores that these processes and their descendants use during the next ``seconds``."""
+    before, began = cpu_seconds(pids), time.monotonic()
+    await trio.sleep(seconds)
+    return (cpu_seconds(pids) - before) / (time.monotonic() - began)
+
+
 @define(eq=False)
 class Run:
     """A running system. ``pids`` are its three servers, from which all its processes descend."""
@@ -70,6 +94,9 @@ class Run:
     pids: Sequence[int]
     acknowledged: defaultdict[int, set[int]] = Factory(lambda: defaultdict[int, set[int]](set))
     """The rows that the system has acknowledged for each tenant."""
+    turn: trio.Lock = Factory(trio.Lock)
+    """Is held while the system gets its load. Systems that share this lock take turns, because the
+    one that has waited gets it next."""
 
     async def send(self, requests: Sequence[Request], begins: float) -> list[Response]:
         """Send each request at its time after ``begins``, a time of ``time.monotonic``."""
@@ -106,28 +133,14 @@ class Run:
         """Return the figures that show whether the system has worked correctly."""
         return []
 
-    def _processes(self) -> list[psutil.Process]:
-        servers = [psutil.Process(pid) for pid in self.pids]
-        return [process for root in servers for process in (root, *root.children(recursive=True))]
-
-    def _cpu_seconds(self) -> float:
-        """The time of a process that has exited is among the children's times of its parent."""
-        seconds = 0.0
-        for process in self._processes():
-            with suppress(psutil.NoSuchProcess):
-                seconds += sum(process.cpu_times()[:4])
-        return seconds
-
     async def cores(self, seconds: float) -> float:
         """Return the cores that all processes use during the next ``seconds``."""
-        before, began = self._cpu_seconds(), time.monotonic()
-        await trio.sleep(seconds)
-        return (self._cpu_seconds() - before) / (time.monotonic() - began)
+        return await cores_of(self.pids, seconds)
 
     def footprint(self) -> list[Figure]:
         """Return the memory of all processes."""
         memory = 0
-        for process in self._processes():
+        for process in _processes(self.pids):
             with suppress(psutil.NoSuchProcess):
                 memory += process.memory_full_info().pss
         return [Figure("memory", memory / 2**20, "MiB", note="PSS of all three nodes")]
@@ -259,19 +272,13 @@ async def started_torpor(
     for number, sections in enumerate(stored["settings"]):
         node = Node.of(directory / f"node{number}", {})
         node.keys, node.settings = stored["keys"], sections
-        node.configure(node={"data_dir": str(node.data)})
+        node.configure(node={"data_dir": str(node.data)}, database=_new_ranges(sections))
         shutil.copytree(prepared / f"node{number}", node.data)
         nodes.append(node)
     await _python(checkout, "-c", _CLONE, tenants, *(node.data for node in nodes))
     os.sync()  # Otherwise the nodes' own syncs would wait for the clones to be written.
 
-    # The nodes are not forked, because they would share their memory with the fork server.
-    async def start(
-        arguments: Sequence[str], environment: Mapping[str, str], stderr: int | None
-    ) -> trio.Process:
-        environment = {**environment, **_imports_from(checkout)}
-        return await command(arguments, environment, stderr, inside=inside)
-
+    start = start_from(checkout, inside)
     arguments = [word for setting in settings for word in ("--set", setting)]
     async with AsyncExitStack() as stack:
         for node in nodes:
@@ -285,22 +292,44 @@ async def started_torpor(
         yield TorporRun(client, [node.pid for node in nodes], ours=ours)
 
 
-def _imports_from(checkout: Path) -> dict[str, str]:
+def imports_from(checkout: Path) -> dict[str, str]:
+    """Return the environment variables with which Python imports this checkout's server and client."""
     return {"PYTHONPATH": f"{checkout}{os.pathsep}{checkout / 'runtime' / 'client'}"}
 
 
-async def _python(checkout: Path, *arguments: object) -> None:
+def start_from(checkout: Path, inside: Sequence[str] = ()) -> Start:
+    """Return the function that starts a node of this checkout, in the program ``inside``. The node is
+    not forked, because it would share its memory with the fork server."""
+
+    async def start(
+        arguments: Sequence[str], environment: Mapping[str, str], stderr: int | None
+    ) -> trio.Process:
+        environment = {**environment, **imports_from(checkout)}
+        return await command(arguments, environment, stderr, inside=inside)
+
+    return start
+
+
+async def output_of(what: str, *arguments: object, checkout: Path = HERE) -> str:
+    """Run a program in a checkout, and return its standard output. If it fails, this raises
+    :class:`BenchFailed` with a message that begins with ``what``."""
     done = await trio.run_process(
-        [sys.executable, *map(str, arguments)],
+        [str(argument) for argument in arguments],
         cwd=checkout,
-        env=os.environ | _imports_from(checkout),
+        env=os.environ | imports_from(checkout),
         capture_stdout=True,
         capture_stderr=True,
         check=False,
     )
     if done.returncode:
         output = " ".join((done.stdout + done.stderr).decode().split())
-        raise BenchFailed(f"{checkout} could not prepare its nodes: {output[-300:]}")
+        raise BenchFailed(f"{what} has failed: {output[-300:]}")
+    return done.stdout.decode()
+
+
+async def _python(checkout: Path, *arguments: object) -> None:
+    what = f"the preparation of the nodes of {checkout}"
+    await output_of(what, sys.executable, *arguments, checkout=checkout)
 
 
 async def _prepare(directory: Path, prepared: Path) -> None:
@@ -322,6 +351,22 @@ async def _prepare(directory: Path, prepared: Path) -> None:
         node.settings["security"].pop("cluster_secret_file", None)  # The node has joined.
     stored = {"keys": ours.nodes[0].keys, "settings": [node.settings for node in ours.nodes]}
     (prepared / _PREPARED).write_text(json.dumps(stored))
+
+
+def _new_ranges(prepared: Settings) -> dict[str, int]:
+    """Return new port ranges for the databases of a prepared node. Another process may have chosen
+    its old ones, which could then overlap with those of the cluster that runs beside it."""
+    node = prepared["node"]
+    listening = [int(address.rpartition("/")[2]) for address in node["listen_addresses"]]
+    while True:
+        ranges = _ports()["database"]
+        # A node does not start if one of its own ports lies in one of its ranges.
+        if not any(
+            ranges[f"port_range_{kind}_start"] <= port <= ranges[f"port_range_{kind}_end"]
+            for kind in ("http", "raft")
+            for port in (node["raft_port"], *listening)
+        ):
+            return ranges
 
 
 def _ports() -> Settings:

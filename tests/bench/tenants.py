@@ -8,34 +8,33 @@
     burst     hibernating tenants, and then all awake ones, are written at once; a node is killed
 
 The same work can run beside it on other settings, on another checkout or on PostgreSQL
-(:mod:`tests.bench.systems`). Each run of Torpor ends with a check that every acknowledged write is
-there."""
+(:mod:`tests.bench.systems`). Both systems then run at once, and get their load in turns of a few
+seconds, because a machine's speed changes within a run. Each run of Torpor ends with a check that
+every acknowledged write is there."""
 
 from __future__ import annotations
 
 import itertools
+import math
 import os
-import shutil
 import statistics
 import time
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from functools import partial
 from pathlib import Path
 from typing import Final
 
-import psutil
 import trio
 from attrs import evolve, frozen
 from rich.console import Console
 
 from tests.bench import postgres, systems, traffic
 from tests.bench.figures import BenchFailed, Figure, Objective
-from tests.bench.systems import NONE_LOST, Run
+from tests.bench.systems import NONE_LOST, POSTGRES, Run
 from tests.bench.traffic import GATEWAYS, Request, Response, between, percentile
 
-POSTGRES: Final = "postgres"
 NO_FAILURE: Final = Objective(most=0)
 AT_REST: Final = Objective(most=1.3)
 AFTER_QUIET: Final = Objective(most=1.3)
@@ -65,6 +64,11 @@ _BUSY_READS: Final = 1_000
 _READERS: Final = 16
 _SETTLE_S: Final = 5.0
 """How long the nodes get to finish their starts and wakes, before they count as being at rest."""
+TURN_S: Final = 5.0
+"""How long one of two systems gets its load, before it is the turn of the other."""
+_DOUBLED_TIMEOUT: Final = "database.hibernation_timeout=120s"
+"""A system that takes turns gets its load for half of the time. With the default timeout, half as
+many tenants would be awake."""
 
 Start = Callable[[Path, int], AbstractAsyncContextManager[Run]]
 """Starts a system in a directory, with a number of tenants."""
@@ -78,6 +82,13 @@ class Load:
     rate: int
     seconds: int
     warm_up: int
+    turn: float = math.inf
+    """The length of a turn. A system that runs alone has only one."""
+
+    def turns(self, seconds: float) -> list[tuple[float, float]]:
+        """Divide so many seconds into turns, and return the start and the end of each."""
+        starts = [0.0, *(n * self.turn for n in range(1, math.ceil(seconds / self.turn)))]
+        return list(itertools.pairwise([*starts, seconds]))
 
 
 def failures(name: str, responses: Sequence[Response], objective: Objective | None) -> Figure:
@@ -109,24 +120,6 @@ def _served(responses: Sequence[Response]) -> dict[str, list[Response]]:
     return dict(sorted(by_kind.items()))
 
 
-def medians(runs: Sequence[Sequence[Figure]]) -> list[Figure]:
-    """Return the median of each figure over several runs. Figures that must be 0 are added up
-    instead, because a median would hide a run with failures."""
-    if len(runs) == 1:
-        return list(runs[0])
-    by_name = defaultdict[str, list[Figure]](list)
-    for figure in itertools.chain(*runs):
-        by_name[figure.name].append(figure)
-    combined: list[Figure] = []
-    for figures in by_name.values():
-        values = [figure.value for figure in figures]
-        must_be_zero = figures[0].objective in (NO_FAILURE, NONE_LOST)
-        value = sum(values) if must_be_zero else statistics.median(values)
-        note = f"runs: {', '.join(f'{value:.4g}' for value in values)}"
-        combined.append(evolve(figures[0], value=value, note=note, details={"runs": values}))
-    return combined
-
-
 def compared(figures: Sequence[Figure], others: Sequence[Figure]) -> list[Figure]:
     """Put the value of the same name beside each figure. The writes that either run has lost count,
     because only the figure's own value decides the exit code."""
@@ -142,27 +135,43 @@ def compared(figures: Sequence[Figure], others: Sequence[Figure]) -> list[Figure
 # The cases.
 
 
-def _soon() -> float:
+def _soon(lead: float = 1) -> float:
     """Return a time by which the generator will have received its requests."""
-    return time.monotonic() + 1
+    return time.monotonic() + lead
 
 
 async def _zipf(run: Run, load: Load) -> list[Figure]:
     end = load.warm_up + load.seconds
-    requests, begins = traffic.zipf_schedule(load.tenants, [(load.rate, end)]), _soon()
-    used: list[Figure] = []
+    requests = traffic.zipf_schedule(load.tenants, [(load.rate, end)])
+    responses: list[Response] = []
+    cores: list[float] = []
+    cpu_at_start: list[float] = []
+    footprint: list[Figure] = []
 
-    async def observe() -> None:
-        await trio.sleep(begins + load.warm_up - time.monotonic())
-        cores = await run.cores(load.seconds)
-        used.extend([Figure("cores", cores, "", note="of all three nodes"), *run.footprint()])
+    async def observe(begins: float, start: float, stop: float) -> None:
+        await trio.sleep(max(0, begins + start - time.monotonic()))
+        if not cpu_at_start:
+            cpu_at_start.append(systems.cpu_seconds(run.pids))
+        cores.append(await run.cores(stop - start))
+        if stop == end:
+            in_all = (systems.cpu_seconds(run.pids) - cpu_at_start[0]) / load.seconds
+            if len(cores) > 1:
+                note = "the mean, with the work between the turns"
+                footprint.append(Figure("cores_in_all", in_all, "", note=note))
+            footprint.extend(run.footprint())
 
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(observe)
-        responses = await run.send(requests, begins)
+    for start, stop in load.turns(end):
+        async with run.turn, trio.open_nursery() as nursery:
+            # The schedule stands still between two turns.
+            begins = _soon(1 if start == 0 else 0.2) - start
+            if stop > load.warm_up:
+                nursery.start_soon(observe, begins, max(start, load.warm_up), stop)
+            due = [request for request in requests if start <= request.at < stop]
+            responses += await run.send(due, begins)
     counted = between(responses, load.warm_up, end)
     return [
-        *used,
+        Figure("cores", statistics.median(cores), "", note="of all three nodes"),
+        *footprint,
         failures("failures", counted, NO_FAILURE),
         failures("failures_in_warm_up", between(responses, 0, load.warm_up), None),
         *latencies(counted),
@@ -170,16 +179,26 @@ async def _zipf(run: Run, load: Load) -> list[Figure]:
 
 
 async def _awake(run: Run, load: Load) -> list[Figure]:
-    await run.wake(load.tenants)
+    async with run.turn:
+        await run.wake(load.tenants)
     return await _zipf(run, load)
 
 
+async def _cores_at_rest(run: Run, load: Load) -> float:
+    async with run.turn:
+        await trio.sleep(_SETTLE_S)
+    cores: list[float] = []
+    for start, stop in load.turns(load.seconds):
+        async with run.turn:
+            cores.append(await run.cores(stop - start))
+    return statistics.median(cores)
+
+
 async def _rest(run: Run, load: Load) -> list[Figure]:
-    await trio.sleep(_SETTLE_S)
-    without = await run.cores(load.seconds)
-    await run.wake(load.tenants)
-    await trio.sleep(_SETTLE_S)
-    cores = await run.cores(load.seconds)
+    without = await _cores_at_rest(run, load)
+    async with run.turn:
+        await run.wake(load.tenants)
+    cores = await _cores_at_rest(run, load)
     return [
         Figure("cpu_with_none_awake", 100 * without, "%", note="of a core, for all three nodes"),
         Figure("cpu_at_rest", 100 * cores, "%"),
@@ -199,16 +218,23 @@ async def _pages(run: Run, load: Load) -> list[Figure]:
         row = next(rows)
         return Request(at, tenant, row % GATEWAYS, row, page=True)
 
-    # These pages wake the busy tenant and start its sandboxes.
-    await run.send_in_turn([page(1) for _ in range(3 * GATEWAYS)])
-    busy = await run.send_in_turn([page(1) for _ in range(_BUSY_PAGES * load.seconds)])
-    requests = [Request(0, 1, number % GATEWAYS) for number in range(_BUSY_READS * load.seconds)]
-    reads = await run.send_in_turn(requests, _READERS)
-    first = await run.send_in_turn([page(tenant) for tenant in others])
-    await trio.sleep(QUIET_S - 1)
-    visits = [*others] * max(1, round(load.seconds / QUIET_S))
-    requests = [page(tenant, QUIET_S * turn / len(others)) for turn, tenant in enumerate(visits)]
-    quiet = await run.send(requests, _soon())
+    async with run.turn:
+        # These pages wake the busy tenant and start its sandboxes.
+        await run.send_in_turn([page(1) for _ in range(3 * GATEWAYS)])
+    busy: list[Response] = []
+    reads: list[Response] = []
+    for _ in range(load.seconds):
+        async with run.turn:
+            busy += await run.send_in_turn([page(1) for _ in range(_BUSY_PAGES)])
+            requests = [Request(0, 1, number % GATEWAYS) for number in range(_BUSY_READS)]
+            reads += await run.send_in_turn(requests, _READERS)
+    # These pages share one turn, because the time between two of them is what is measured.
+    async with run.turn:
+        first = await run.send_in_turn([page(tenant) for tenant in others])
+        await trio.sleep(QUIET_S - 1)
+        visits = [*others] * max(1, round(load.seconds / QUIET_S))
+        requests = [page(tenant, QUIET_S * n / len(others)) for n, tenant in enumerate(visits)]
+        quiet = await run.send(requests, _soon())
     busy_ms, quiet_ms = _median_ms(busy), _median_ms(quiet)
     return [
         Figure("busy_page", busy_ms, "ms"),
@@ -356,6 +382,9 @@ class Case:
     seconds: int
     warm_up: int = 30
     settings: tuple[str, ...] = ()
+    takes_turns: bool = True
+    """False if a pause would let the system recover from what is measured. Two systems then run one
+    after the other."""
 
 
 _STAY_AWAKE: Final = "database.hibernation_timeout=1h"
@@ -366,8 +395,8 @@ CASES: Final[Mapping[str, Case]] = {
     "awake": Case(_awake, 150, 24, 8, _ALL_AWAKE),
     "pages": Case(_pages, 25, 6),
     "rest": Case(_rest, 100, 15, settings=(_STAY_AWAKE,)),
-    "overload": Case(_overload, 1_000, 60, warm_up=90),
-    "burst": Case(_burst, 150, 30, settings=_ALL_AWAKE),
+    "overload": Case(_overload, 1_000, 60, warm_up=90, takes_turns=False),
+    "burst": Case(_burst, 150, 30, settings=_ALL_AWAKE, takes_turns=False),
 }
 
 
@@ -378,7 +407,6 @@ async def tenants(
     settings: Sequence[str],
     against: Sequence[str],
     *,
-    runs: int,
     kept: Path | None,
     console: Console,
 ) -> list[Figure]:
@@ -391,17 +419,18 @@ async def tenants(
         settings: Settings of all nodes, each as ``section.key=value``.
         against: Describes a second system, whose figures stand beside those of the first. It is
             :data:`POSTGRES`, or has further settings and the path of another checkout.
-        runs: How often each system is measured. They take turns, because a machine's speed drifts.
         kept: Where the prepared cluster is, or is to be kept. The default is in ``directory``.
         console: Shows the progress.
     """
-    if _is_in_memory(directory):
-        console.print("torpor: the data is in memory, where writes cost less: set TMPDIR to a disk")
+    alternating = bool(against) and case.takes_turns
+    if alternating:
+        load = evolve(load, turn=TURN_S)
+    settings = [*([_DOUBLED_TIMEOUT] if alternating else []), *case.settings, *settings]
     ours = partial(
         systems.started_torpor,
         checkout=systems.HERE,
         prepared=kept or directory / "prepared",
-        settings=[*case.settings, *settings],
+        settings=settings,
     )
     starts: dict[str, Start] = {"measured": ours}
     if POSTGRES in against:
@@ -409,27 +438,35 @@ async def tenants(
         starts["against"] = systems.started_postgres
     elif against:
         further = [word for word in against if "=" in word]
-        other = partial(ours, settings=[*case.settings, *settings, *further])
+        other = partial(ours, settings=[*settings, *further], prepared=directory / "other")
         for checkout in set(against).difference(further):
-            other = partial(other, checkout=Path(checkout), prepared=directory / "other")
+            other = partial(other, checkout=Path(checkout))
         starts["against"] = other
-    found: dict[str, list[list[Figure]]] = {name: [] for name in starts}
-    for number, name in itertools.product(range(1, runs + 1), starts):
-        with console.status(f"{load.tenants} tenants: {name}, run {number} of {runs}"):
-            async with starts[name](directory / name, load.tenants) as run:
-                await run.send([], 0)  # This starts the generator's process.
-                figures = await case.measure(run, load)
-                machine = Figure("load_average", os.getloadavg()[0], "", note="of the machine")
-                found[name].append([*figures, *await run.checks(), machine])
-            shutil.rmtree(directory / name)
-    figures = medians(found["measured"])
-    return compared(figures, medians(found["against"])) if against else figures
+    found: dict[str, list[Figure]] = {}
+    for names in [list(starts)] if alternating else [[name] for name in starts]:
+        with console.status(f"{load.tenants} tenants: {' and '.join(names)}"):
+            found |= await _measure(directory, case, load, {name: starts[name] for name in names})
+    return compared(found["measured"], found.get("against", []))
 
 
-def _is_in_memory(directory: Path) -> bool:
-    mounts = [
-        mount
-        for mount in psutil.disk_partitions(all=True)
-        if directory.resolve().is_relative_to(mount.mountpoint)
-    ]
-    return max(mounts, key=lambda mount: len(mount.mountpoint)).fstype == "tmpfs"
+async def _measure(
+    directory: Path, case: Case, load: Load, starts: Mapping[str, Start]
+) -> dict[str, list[Figure]]:
+    """Start these systems, let them take turns, and return the figures of each."""
+    runs: dict[str, Run] = {}
+    found: dict[str, list[Figure]] = {}
+    turn = trio.Lock()
+
+    async def measure(name: str) -> None:
+        found[name] = await case.measure(runs[name], load)
+
+    async with AsyncExitStack() as stack:
+        for name, start in starts.items():
+            runs[name] = await stack.enter_async_context(start(directory / name, load.tenants))
+            runs[name].turn = turn
+            await runs[name].send([], 0)  # This starts the generator's process.
+        async with trio.open_nursery() as nursery:
+            for name in runs:
+                nursery.start_soon(measure, name)
+        machine = Figure("load_average", os.getloadavg()[0], "", note="of the machine")
+        return {name: [*found[name], *await run.checks(), machine] for name, run in runs.items()}

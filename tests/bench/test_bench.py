@@ -194,6 +194,22 @@ async def test_tenants_benchmark_sends_the_same_pages_to_torpor_and_postgres(
 
 @pytest.mark.real
 @pytest.mark.long
+async def test_app_benchmark_gets_the_same_answers_to_tpch_from_every_system(
+    tmp_path: Path,
+) -> None:
+    options = f"--turns 1 --scale 0.01 --against postgres --against {REPOSITORY}"
+    code, report = await bench(tmp_path, "app", *options.split())
+    assert code == 0, report
+    figures = report["figures"]
+    assert figures.pop("tpch_different")["value"] == 0
+    assert len(figures["tpch_beside_sqlite"]["queries"]) == 22
+    for other in ("sqlite", "postgres", "checkout"):
+        assert {f"{work}_beside_{other}" for work in ("tpch", "django_page_cpu")} <= set(figures)
+    assert all(figure["ratio"] > 0 for figure in figures.values())
+
+
+@pytest.mark.real
+@pytest.mark.long
 def test_terminated_benchmark_says_so_and_leaves_no_node(tmp_path: Path) -> None:
     with subprocess.Popen(
         [sys.executable, "-m", "tests.bench", "lifecycle", "--runs", "1000"],

@@ -10,7 +10,7 @@ import pytest
 from tests.bench.figures import Figure, broken
 from tests.bench.plot import goodput_svg
 from tests.bench.systems import NONE_LOST
-from tests.bench.tenants import NO_FAILURE, compared, failures, latencies, medians, phase_figures
+from tests.bench.tenants import Load, compared, failures, latencies, phase_figures
 from tests.bench.traffic import Request, Response, recovery, zipf_schedule
 
 
@@ -111,9 +111,7 @@ def test_comparison_gives_ratios_and_fails_if_the_second_run_lost_a_write() -> N
     assert broken(figures) == ["lost_writes: 1, accepted is ≤ 0"]
 
 
-def test_several_runs_give_medians_but_hide_no_failure() -> None:
-    runs = [
-        [Figure("cores", cores, ""), Figure("failures", failed, "", None, NO_FAILURE)]
-        for cores, failed in ((1, 0), (9, 4), (2, 0))
-    ]
-    assert [figure.value for figure in medians(runs)] == [2, 4]
+def test_turns_cover_the_load_and_a_system_alone_has_one() -> None:
+    assert Load(1, 1, 1, 1, turn=5).turns(12) == [(0, 5), (5, 10), (10, 12)]
+    assert Load(1, 1, 1, 1, turn=5).turns(10) == [(0, 5), (5, 10)]
+    assert Load(1, 1, 1, 1).turns(12) == [(0, 12)]

@@ -1,0 +1,329 @@
+"""``python -m tests.bench app``: what a program waits for, on three nodes and on other systems.
+
+    page          30 point reads
+    transaction   ten statements, of which four write
+    tpch          the 22 queries of TPC-H through the DB-API, with their answers compared
+
+Each client of each system is a process of its own (:mod:`tests.bench.program`). All systems are
+started once, and take turns of about a second or of one query, because a machine's speed changes
+within a run. A figure is the median of its turns."""
+
+from __future__ import annotations
+
+import itertools
+import json
+import os
+import statistics
+import subprocess
+import sys
+from collections import defaultdict
+from collections.abc import AsyncGenerator, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
+from pathlib import Path
+from typing import Any, Final
+
+import apsw
+import trio
+from attrs import frozen
+from rich.console import Console
+
+from tests.bench import postgres, systems, tpch
+from tests.bench.figures import BenchFailed, Figure, Objective
+from tests.bench.measured import eventually
+from tests.bench.systems import HERE, POSTGRES
+from tests.bench.traffic import GATEWAYS
+from tests.examples.project import TOOLS
+from tests.launcher import Node, cluster
+from torpor import AsyncClient
+
+WORKS: Final = ("page", "transaction")
+CASES: Final = (*WORKS, "tpch")
+CLIENTS: Final = ("dbapi", "django", "sqlalchemy", "libsql")
+OURS: Final = "torpor"
+SQLITE: Final = "sqlite"
+AS_FAST_AS_SQLITE: Final = Objective(most=1, of="ratio")
+EQUAL_ANSWERS: Final = Objective(most=0, binding=True)
+_TURN_S: Final = 0.5
+_SCHEMA: Final = """
+CREATE TABLE item (id INTEGER PRIMARY KEY, name TEXT, n INTEGER);
+CREATE TABLE entry (id {} PRIMARY KEY, item INTEGER);
+CREATE INDEX entry_item ON entry (item);
+WITH RECURSIVE numbers (id) AS (SELECT 1 UNION ALL SELECT id + 1 FROM numbers WHERE id < 1000)
+INSERT INTO item SELECT id, 'name ' || id, 0 FROM numbers"""
+_SETTINGS: Final[dict[str, Any]] = {
+    "hibernation_timeout": "1h",
+    # These are the defaults, which the launcher shortens.
+    "discovery": {"health_check_interval": "10s", "discovery_interval": "30s"},
+    # On a slow machine, 0.5.0 needs more than the default of 30 s for one of TPC-H's queries.
+    "gateway": {"query_timeout": "5m"},
+}
+_AT_REST_CORES: Final = 0.25
+_WITHIN: Final = 300.0
+
+
+@frozen
+class System:
+    """A running system. ``name`` appears in the figures, and ``kind`` is ``sqlite``, ``postgres`` or
+    ``torpor``. ``places`` is explained in :class:`tests.bench.program.Target`. The programs import
+    the client from ``checkout``."""
+
+    name: str
+    kind: str
+    places: Sequence[str]
+    nodes: Sequence[Node] = ()
+    checkout: Path = HERE
+
+    @classmethod
+    def of_nodes(cls, name: str, nodes: Sequence[Node], checkout: Path) -> System:
+        places = [node.gateway.removeprefix("http://") for node in nodes]
+        return cls(name, OURS, places, nodes, checkout)
+
+
+@frozen
+class _Program:
+    """A running :mod:`tests.bench.program`."""
+
+    name: str
+    process: trio.Process
+
+    async def request(self, **members: object) -> dict[str, Any]:
+        """Send a request, and return the answer. Raises :class:`BenchFailed`."""
+        assert self.process.stdin is not None
+        assert self.process.stdout is not None
+        with suppress(trio.BrokenResourceError):
+            await self.process.stdin.send_all(json.dumps(members).encode() + b"\n")
+        line = bytearray()
+        while not line.endswith(b"\n"):
+            received = await self.process.stdout.receive_some()
+            if not received:
+                raise BenchFailed(f"{self.name} has ended with the error above")
+            line += received
+        return json.loads(line)
+
+
+@asynccontextmanager
+async def _program(system: System, client: str, database: str) -> AsyncGenerator[_Program]:
+    given = {"client": client, "system": system.kind, "places": system.places, "app": "", "key": ""}
+    if system.nodes:
+        given |= {"app": system.nodes[0].app, "key": system.nodes[0].key}
+    script = Path(__file__).with_name("program.py")
+    command = [sys.executable, "-P", script]
+    directory = None
+    if client == "libsql":
+        if not (TOOLS / "node_modules").exists():
+            raise BenchFailed("@libsql/client is not installed: run `make test-tools`")
+        # Unlike a file, this text finds the packages in the working directory.
+        text = script.with_suffix(".mjs").read_text()
+        command = [TOOLS / "bin/node", "--input-type=module", "--eval", text]
+        directory = TOOLS
+    process = await trio.lowlevel.open_process(
+        [*command, json.dumps(given | {"database": database})],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        cwd=directory,
+        env=os.environ | systems.imports_from(system.checkout),
+    )
+    try:
+        yield _Program(f"{client} on {system.name}", process)
+    finally:
+        process.kill()
+        with trio.CancelScope(shield=True):
+            await process.wait()
+            assert process.stdio is not None
+            await process.stdio.aclose()
+
+
+async def _programs(
+    stack: AsyncExitStack, compared: Sequence[System], client: str, database: str
+) -> dict[str, _Program]:
+    """Start a program for each system that this client can use, and return them by system."""
+    return {
+        system.name: await stack.enter_async_context(_program(system, client, database))
+        for system in compared
+        if (system.kind, client) != (POSTGRES, "libsql")
+    }
+
+
+def _in_turn(programs: dict[str, _Program], turn: int) -> list[tuple[str, _Program]]:
+    """Every other turn has the reverse order, so that no system always runs after the same one."""
+    return list(programs.items())[:: -1 if turn % 2 else 1]
+
+
+def _beside_others(name: str, unit: str, values: dict[str, float]) -> list[Figure]:
+    """Return a figure for each other system, with our value and theirs. ``values`` is by system."""
+    return [
+        Figure(f"{name}_beside_{other}", values[OURS], unit, value)
+        for other, value in values.items()
+        if other != OURS
+    ]
+
+
+# Pages and transactions.
+
+
+async def _create_shop(system: System) -> None:
+    if system.kind == SQLITE:
+        db: Any = apsw.Connection(f"{system.places[0]}/shop.db")
+        with closing(db):
+            db.execute(_SCHEMA.format("INTEGER"))
+    elif system.kind == POSTGRES:
+        await postgres.execute(system.places[0], _SCHEMA.format("SERIAL"))
+    else:
+        await system.nodes[0].execute("shop", _SCHEMA.format("INTEGER"))
+
+
+async def small_works(
+    compared: Sequence[System],
+    works: Sequence[str],
+    clients: Sequence[str],
+    turns: int,
+    seconds: float,
+) -> list[Figure]:
+    """Measure some of :data:`WORKS` through some of :data:`CLIENTS`, in so many turns of
+    ``seconds``. Each has figures for its time, and for the program's own CPU time. Raises
+    :class:`BenchFailed`."""
+    for system in compared:
+        await _create_shop(system)
+    figures: list[Figure] = []
+    for client in clients:
+        async with AsyncExitStack() as stack:
+            programs = await _programs(stack, compared, client, "shop")
+            for work in works:
+                # No turn begins until all programs have loaded their code.
+                for program in programs.values():
+                    await program.request(work=work, seconds=0)
+                answers = defaultdict[str, list[dict[str, float]]](list)
+                for turn in range(turns):
+                    for name, program in _in_turn(programs, turn):
+                        answers[name].append(await program.request(work=work, seconds=seconds))
+                for suffix, member in (("", "ms"), ("_cpu", "cpu_ms")):
+                    medians = {
+                        name: statistics.median(answer[member] for answer in answers[name])
+                        for name in programs
+                    }
+                    figures += _beside_others(f"{client}_{work}{suffix}", "ms", medians)
+    return figures
+
+
+# TPC-H.
+
+
+async def _import(nodes: Sequence[Node], file: Path) -> None:
+    """Import the file as the database ``tpch``, wake that, and wait until the nodes have finished
+    their work in the background, which would slow down the turns of every system."""
+    first = nodes[0]
+    async with AsyncClient(first.app, [first.gateway], first.key) as client:
+        await client.database("tpch").import_file(file)
+
+    async def is_awake() -> bool:
+        body = {"database": "tpch", "sql": "SELECT 1", "wake": True}
+        async with first.client(timeout=_WITHIN) as http:
+            return (await http.post("/v1/database/query", json=body)).is_success
+
+    async def is_at_rest() -> bool:
+        return await systems.cores_of([node.pid for node in nodes], 2) < _AT_REST_CORES
+
+    await eventually(is_awake, _WITHIN, "TPC-H's database is not awake", 1)
+    await eventually(is_at_rest, _WITHIN, "the nodes are not at rest", 0)
+
+
+async def _load_tpch(directory: Path, compared: Sequence[System], scale: float) -> tpch.Tpch:
+    data = await tpch.generated(directory / "tpch", scale)
+    file = directory / "tpch.db"
+    await trio.to_thread.run_sync(data.load_sqlite, file)
+    for system in compared:
+        if system.kind == POSTGRES:
+            await trio.to_thread.run_sync(data.load_postgres, postgres.url(system.places[0]))
+        elif system.nodes:
+            await _import(system.nodes, file)
+    return data
+
+
+async def _reports(compared: Sequence[System], queries: dict[str, str], turns: int) -> list[Figure]:
+    """The time of a system is the sum of its medians for each query. SQLite gives the expected
+    answers."""
+    seconds = defaultdict[tuple[str, str], list[float]](list)
+    different = set[str]()
+    async with AsyncExitStack() as stack:
+        programs = await _programs(stack, compared, "dbapi", "tpch")
+        for program in programs.values():
+            await program.request(sql="SELECT count(*) FROM region")
+        for turn, (query, sql) in itertools.product(range(turns), queries.items()):
+            rows: dict[str, Any] = {}
+            for name, program in _in_turn(programs, turn):
+                answer = await program.request(sql=sql)
+                seconds[name, query].append(answer["ms"] / 1e3)
+                rows[name] = answer["rows"]
+            for name in programs:
+                # PostgreSQL adds floating-point numbers in another way.
+                tolerance = 1e-9 if name == POSTGRES else 0
+                if not tpch.same_rows(rows[name], rows[SQLITE], tolerance):
+                    different.add(f"{query} on {name}")
+    medians = {
+        name: {query: round(statistics.median(seconds[name, query]), 4) for query in queries}
+        for name in programs
+    }
+    totals = {name: sum(by_query.values()) for name, by_query in medians.items()}
+    figures = [
+        Figure(
+            f"tpch_beside_{name}",
+            totals[OURS],
+            "s",
+            totals[name],
+            AS_FAST_AS_SQLITE if name == SQLITE else None,
+            details={"queries": medians[OURS], "queries_beside": medians[name]},
+        )
+        for name in programs
+        if name != OURS
+    ]
+    note = ", ".join(sorted(different))
+    return [*figures, Figure("tpch_different", len(different), "", None, EQUAL_ANSWERS, note)]
+
+
+async def app(
+    directory: Path,
+    cases: Sequence[str],
+    clients: Sequence[str],
+    against: Sequence[str],
+    *,
+    turns: int,
+    scale: float,
+    console: Console,
+) -> list[Figure]:
+    """Start all systems, and measure them. Raises :class:`BenchFailed`.
+
+    Args:
+        directory: Gets the data of all systems.
+        cases: Some of :data:`CASES`.
+        clients: Some of :data:`CLIENTS`, for the page and the transaction.
+        against: :data:`POSTGRES`, and the path of one other checkout, which provides both its
+            nodes and its Python client. :data:`SQLITE` runs whether it is named or not.
+        turns: How often each system does each work, or each query.
+        scale: TPC-H's scale factor.
+        console: Shows the progress.
+    """
+    checkouts = {OURS: HERE}
+    for path in set(against) - {SQLITE, POSTGRES}:
+        checkouts["checkout"] = Path(path)
+    compared = [System(SQLITE, SQLITE, [str(directory)])]
+    figures: list[Figure] = []
+    async with AsyncExitStack() as stack:
+        status = stack.enter_context(console.status("the systems start"))
+        if POSTGRES in against:
+            primary, _ = await stack.enter_async_context(postgres.started(directory / POSTGRES, 0))
+            compared.append(System(POSTGRES, POSTGRES, [primary.place]))
+        for name, checkout in checkouts.items():
+            start = systems.start_from(checkout)
+            nodes = await stack.enter_async_context(
+                cluster(directory / name, GATEWAYS, replayed=False, start=start, **_SETTINGS)
+            )
+            compared.append(System.of_nodes(name, nodes, checkout))
+        if works := [work for work in WORKS if work in cases]:
+            status.update(f"{' and '.join(works)} through {', '.join(clients)}")
+            figures += await small_works(compared, works, clients, turns, _TURN_S)
+        if "tpch" in cases:
+            status.update("TPC-H is loaded")
+            data = await _load_tpch(directory, compared, scale)
+            status.update("TPC-H's queries")
+            figures += await _reports(compared, data.queries, turns)
+    return figures

@@ -1,0 +1,226 @@
+"""The Python program that ``python -m tests.bench app`` measures. ``program.mjs`` is its twin.
+
+Its argument is a JSON object with the ``client`` that it uses, the ``system`` (``sqlite``,
+``postgres`` or ``torpor``), the ``places`` of that system, and ``app``, ``key`` and ``database``.
+Each line of its input is a JSON request, and it answers each with a line:
+
+- ``{"work": "page" | "transaction", "seconds": …}`` repeats that work for so long. The answer has
+  the mean ``ms`` and ``cpu_ms`` of one repetition.
+- ``{"sql": …}`` runs one query through the DB-API. The answer also has its ``rows``.
+
+The program has a connection for each place, and uses them equally. Otherwise a result would depend
+on whether the first gateway happens to lead the database.
+
+It imports nothing of the tests, because ``torpor`` may come from another checkout."""
+
+from __future__ import annotations
+
+import json
+import sys
+import time
+from collections.abc import Callable
+from functools import partial
+from importlib import import_module
+from typing import Any, Final
+
+from attrs import frozen
+
+READS: Final = 30
+"""The number of point reads in a page."""
+INSERTS: Final = 3
+"""A transaction has ten statements: BEGIN, a read, an update, this many pairs of a read and an
+insert, and COMMIT."""
+
+
+@frozen
+class Target:
+    """The database of the program. ``places`` are ``host:port``, or the directory of SQLite's
+    files."""
+
+    system: str
+    places: list[str]
+    app: str
+    key: str
+    database: str
+
+    def address(self, place: str, *, with_key: bool = True) -> str:
+        """Return a path or a URL. A URL of Torpor names all gateways, and ``place`` first."""
+        if self.system == "sqlite":
+            return f"{place}/{self.database}.db"
+        if self.system == "postgres":
+            return f"postgresql://bench@{place}/postgres"
+        password = f":{self.key}@" if with_key else ""
+        peers = "&".join(f"peer={other}" for other in self.places if other != place)
+        return f"torpor://{password}{place}/{self.app}/{self.database}?{peers}"
+
+
+class Dbapi:
+    """Plain statements. SQLite's driver is apsw, because that has the version which Torpor runs."""
+
+    def __init__(self, target: Target, place: str) -> None:
+        address = target.address(place)
+        self._mark = "%s" if target.system == "postgres" else "?"
+        if target.system == "sqlite":
+            self.db: Any = import_module("apsw").Connection(address)
+        elif target.system == "postgres":
+            self.db = import_module("psycopg").connect(address, autocommit=True)
+        else:
+            self.db = import_module("torpor.dbapi").connect(address, autocommit=True, timeout=600)
+
+    def _read(self, number: int) -> None:
+        (row,) = self.db.execute(f"SELECT * FROM item WHERE id = {self._mark}", [number]).fetchall()
+        assert row[0] == number
+
+    def page(self) -> None:
+        for number in range(1, READS + 1):
+            self._read(number)
+
+    def transaction(self) -> None:
+        self.db.execute("BEGIN")
+        self._read(1)
+        self.db.execute("UPDATE item SET n = n + 1 WHERE id = 1")
+        for number in range(2, INSERTS + 2):
+            self._read(number)
+            insert = f"INSERT INTO entry (item) VALUES ({self._mark}) RETURNING id"
+            assert self.db.execute(insert, [number]).fetchall()
+        self.db.execute("COMMIT")
+
+
+class Django:
+    """Django's ORM. Each place is the alias of a database."""
+
+    _item: Any = None
+    _entry: Any = None
+
+    def __init__(self, target: Target, place: str) -> None:
+        if Django._item is None:
+            Django._set_up(target)
+        self._atomic = partial(import_module("django.db.transaction").atomic, using=place)
+        self._items = self._item.objects.db_manager(place)
+        self._entries = self._entry.objects.db_manager(place)
+
+    @classmethod
+    def _set_up(cls, target: Target) -> None:
+        databases = {place: cls._settings(target, place) for place in target.places}
+        import_module("django.conf").settings.configure(DATABASES={"default": {}, **databases})
+        import_module("django").setup()
+        models: Any = import_module("django.db.models")
+
+        class Item(models.Model):
+            name = models.TextField()
+            n = models.IntegerField()
+
+            class Meta:
+                app_label = "bench"
+                db_table = "item"
+
+        class Entry(models.Model):
+            item = models.IntegerField()
+
+            class Meta:
+                app_label = "bench"
+                db_table = "entry"
+
+        cls._item = Item
+        cls._entry = Entry
+
+    @staticmethod
+    def _settings(target: Target, place: str) -> dict[str, str]:
+        if target.system == "sqlite":
+            return {"ENGINE": "django.db.backends.sqlite3", "NAME": target.address(place)}
+        if target.system == "postgres":
+            host, port = place.split(":")
+            server = {"HOST": host, "PORT": port, "USER": "bench"}
+            return {"ENGINE": "django.db.backends.postgresql", "NAME": "postgres", **server}
+        name = target.address(place, with_key=False)
+        return {"ENGINE": "torpor.django", "NAME": name, "PASSWORD": target.key}
+
+    def page(self) -> None:
+        for number in range(1, READS + 1):
+            self._items.get(id=number)
+
+    def transaction(self) -> None:
+        with self._atomic():
+            item = self._items.get(id=1)
+            item.n += 1
+            item.save(update_fields=["n"])
+            for number in range(2, INSERTS + 2):
+                self._entries.create(item=self._items.get(id=number).id)
+
+
+class Sqlalchemy:
+    """SQLAlchemy's ORM, with a new session for each page or transaction."""
+
+    def __init__(self, target: Target, place: str) -> None:
+        sql: Any = import_module("sqlalchemy")
+        orm: Any = import_module("sqlalchemy.orm")
+        url = target.address(place).replace("postgresql:", "postgresql+psycopg:")
+        engine = sql.create_engine(f"sqlite:///{url}" if target.system == "sqlite" else url)
+        base: Any = orm.declarative_base()
+
+        class Item(base):
+            __tablename__ = "item"
+            id = sql.Column(sql.Integer, primary_key=True)
+            name = sql.Column(sql.Text)
+            n = sql.Column(sql.Integer)
+
+        class Entry(base):
+            __tablename__ = "entry"
+            id = sql.Column(sql.Integer, primary_key=True)
+            item = sql.Column(sql.Integer)
+
+        self._sessions = orm.sessionmaker(engine)
+        self._item = Item
+        self._entry = Entry
+
+    def page(self) -> None:
+        with self._sessions() as session:
+            for number in range(1, READS + 1):
+                session.get_one(self._item, number)
+
+    def transaction(self) -> None:
+        # The session sends each change before the next read, and the last one before the commit.
+        with self._sessions.begin() as session:
+            session.get_one(self._item, 1).n += 1
+            for number in range(2, INSERTS + 2):
+                session.add(self._entry(item=session.get_one(self._item, number).id))
+
+
+def _repeat(works: list[Callable[[], object]], seconds: float) -> dict[str, Any]:
+    """Run all works in turn, at least once, and return the mean times of one."""
+    count = 0
+    began = time.perf_counter()
+    cpu_before = time.process_time()
+    while count == 0 or time.perf_counter() < began + seconds:
+        for work in works:
+            work()
+        count += len(works)
+    return {
+        "ms": 1e3 * (time.perf_counter() - began) / count,
+        "cpu_ms": 1e3 * (time.process_time() - cpu_before) / count,
+    }
+
+
+def _answer(connections: list[Any], request: dict[str, Any]) -> dict[str, Any]:
+    if "sql" in request:
+        rows: list[Any] = []
+        db = connections[0].db
+        return _repeat([lambda: rows.extend(db.execute(request["sql"]))], 0) | {"rows": rows}
+    works = [getattr(connection, request["work"]) for connection in connections]
+    # The first round does not count, because the system was idle during the turns of the others.
+    _repeat(works, 0)
+    return _repeat(works, request["seconds"])
+
+
+def main() -> None:
+    given = json.loads(sys.argv[1])
+    client = {"dbapi": Dbapi, "django": Django, "sqlalchemy": Sqlalchemy}[given.pop("client")]
+    target = Target(**given)
+    connections = [client(target, place) for place in target.places]
+    for line in sys.stdin:
+        # PostgreSQL returns some sums as decimals.
+        print(json.dumps(_answer(connections, json.loads(line)), default=float), flush=True)
+
+
+if __name__ == "__main__":
+    main()
