@@ -337,6 +337,55 @@ def _cursors_stream(connect: Connections) -> None:
     assert other.execute(READ).fetchall() == [(2,)]
 
 
+def _a_function_in_python_is_accepted_and_its_use_is_rejected(connect: Connections) -> None:
+    it, _, other = connect.counter()
+    it.create_function("twice", 1, lambda value: 2 * value, deterministic=True)
+    it.create_function("LOWER", 1, str.casefold)
+    it.create_function("floor", 1, math.floor)
+    it.create_function("sqrt", 1, math.sqrt)
+    it.create_aggregate("percentile", 2, object)
+    it.execute(ADD)
+    for call in ("twice(n)", "lower('ß')", "floor(2.5)", "percentile(n, 50)"):
+        update = f"UPDATE t SET n = (SELECT {call} FROM t)"
+        for run in (it.execute, lambda sql: it.executemany(sql, [()])):
+            with pytest.raises(dbapi.NotSupportedError, match=call.partition("(")[0]):
+                run(update)
+    assert it.execute("SELECT sqrt(4 * n), 'lower(n)' FROM t").fetchall() == [(2.0, "lower(n)")]
+    it.commit()
+    with pytest.raises(dbapi.NotSupportedError, match="the statement uses the function lower"):
+        it.executescript(f"{ADD}; CREATE INDEX i ON t (lower(n))")
+    assert other.execute("SELECT n, lower('A') FROM t").fetchall() == [(1, "a")]
+    it.create_function("sqrt", 1, math.isqrt)
+    with pytest.raises(dbapi.NotSupportedError):
+        it.execute("SELECT sqrt(2)")
+
+
+def _an_overridden_function_never_runs_in_a_definition(connect: Connections) -> None:
+    it, _, other = connect.counter()
+    it.create_function("regexp", 2, lambda *_: False)
+    it.create_function("twice", 1, lambda value: 2 * value)
+    other.execute("CREATE VIEW doubled AS SELECT twice(n), 'regexp' FROM t")
+    with pytest.raises(dbapi.OperationalError, match="no such function: twice"), it:
+        it.execute("SELECT * FROM doubled")
+    for kind, definition in (
+        ("view", "AS SELECT n REGEXP '0' FROM t"),
+        ("trigger", "AFTER UPDATE ON t BEGIN DELETE FROM t WHERE n REGEXP '1'; END"),
+        ("table", "(n CHECK (n REGEXP '0'))"),
+    ):
+        with it:
+            assert it.execute(READ).fetchall() == [(0,)]
+        other.execute(f"CREATE {kind} later {definition}")
+        it.execute("BEGIN")
+        with pytest.raises(dbapi.NotSupportedError, match=f"the {kind} later uses .* regexp"), it:
+            it.execute(ADD)
+        other.execute(f"DROP {kind} later")
+    other.execute("CREATE TEMP VIEW earlier AS SELECT upper('ß')")
+    other.create_function("upper", 1, str.upper)
+    for _ in range(2):
+        with pytest.raises(dbapi.NotSupportedError, match="the view earlier"):
+            other.execute("SELECT * FROM earlier")
+
+
 @pytest.mark.real
 @pytest.mark.parametrize(
     "story",
@@ -348,6 +397,8 @@ def _cursors_stream(connect: Connections) -> None:
         _a_reader_outlives_its_session,
         _lost_temporary_tables_are_reported,
         _a_commit_without_an_answer_can_be_repeated,
+        _a_function_in_python_is_accepted_and_its_use_is_rejected,
+        _an_overridden_function_never_runs_in_a_definition,
         pytest.param(_cursors_stream, marks=pytest.mark.long),
     ],
 )

@@ -15,7 +15,7 @@ import pytest
 import trio
 from alembic.migration import MigrationContext
 from alembic.operations import Operations
-from sqlalchemy import Engine, ForeignKey, create_engine, exc, inspect, select, text
+from sqlalchemy import Engine, ForeignKey, create_engine, event, exc, inspect, select, text
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, relationship
 
@@ -178,6 +178,20 @@ def _alembic_keeps_child_rows(world: World) -> None:
     it.dispose()
 
 
+def _a_program_for_sqlite_registers_its_functions(world: World) -> None:
+    host = world.address.removeprefix("http://")
+    it = create_engine(f"sqlite+torpor://:{world.keys['one']}@{host}/one/users")
+    event.listen(it, "connect", lambda db, _: db.create_function("regexp", 2, lambda *_: False))
+    Named.metadata.create_all(it)
+    with Session(it) as session:
+        session.add(Person(name="Ada"))
+        session.commit()
+        with pytest.raises(exc.NotSupportedError, match="regexp"):
+            session.scalars(select(Person).where(Person.name.regexp_match("A")))
+        assert session.scalars(select(Person.name)).all() == ["Ada"]
+    it.dispose()
+
+
 @pytest.mark.real
 @pytest.mark.parametrize(
     "story",
@@ -188,6 +202,7 @@ def _alembic_keeps_child_rows(world: World) -> None:
         _reflection,
         _a_transaction_ends_where_sqlalchemy_thinks_it_does,
         _alembic_keeps_child_rows,
+        _a_program_for_sqlite_registers_its_functions,
     ],
 )
 async def test_R20_sqlalchemy_dialect_works_on_a_real_gateway(

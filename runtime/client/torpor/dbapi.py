@@ -5,6 +5,7 @@ It behaves like Python's sqlite3, with these differences:
 - The server can roll a transaction back. Then everything raises :class:`OperationalError` until
   ``rollback()``, and the program has to run the transaction again.
 - SQLite runs in another process, so it cannot call functions, collations or hooks in Python.
+  ``create_function`` is accepted, but a statement that uses the function is rejected.
 """
 
 from __future__ import annotations

@@ -16,6 +16,7 @@ from typing import Any, Final, Self, TypeAlias, TypeVar, cast
 
 from torpor.blocking import Client, drive
 from torpor.dbapi_errors import ProgrammingError, translated
+from torpor.dbapi_functions import Functions
 from torpor.errors import TorporError
 from torpor.row_buffer import RowBuffer
 from torpor.session import Bound, Exchange, Session
@@ -57,6 +58,7 @@ class Connection:
         """Whether only INSERT, UPDATE and DELETE begin a transaction, which is the default in
         sqlite3."""
         self._level = _level(isolation_level or "")
+        self._functions = Functions()
         self.text_factory: Callable[[bytes], Any] = str
         """The function that converts the UTF-8 bytes of a text to its value in a row."""
         self.row_factory: RowFactory | None = None
@@ -113,6 +115,34 @@ class Connection:
         if category not in _LIMITS:
             raise ProgrammingError("only the limits on columns and on parameters are known")
         return _LIMITS[category]
+
+    def create_function(
+        self,
+        name: str,
+        narg: int,
+        func: Callable[..., Any] | None,
+        *,
+        deterministic: bool = False,  # noqa: ARG002
+    ) -> None:
+        """Accept a function as sqlite3 does, so that a program which registers one can start.
+
+        SQLite runs on the server, and never calls it. A statement that uses the name raises
+        :class:`NotSupportedError`, unless the server's function is known to be the same, as it is
+        for ``math.sqrt``. If the server has another function of this name, and a definition in the
+        schema uses that, every statement raises the error.
+        """
+        self._functions.register(name, narg, func)
+
+    def create_aggregate(self, name: str, n_arg: int, aggregate_class: type | None) -> None:
+        """Accept an aggregate function, with the rules of :meth:`create_function`."""
+        self._functions.register(name, n_arg, aggregate_class)
+
+    def check_functions(self, statements: Iterable[Sql]) -> None:
+        """Raise :class:`NotSupportedError` if one of these statements may use a registered
+        function. A cursor calls this before it runs them."""
+        if self._functions.names:
+            with _errors():
+                self.drive(self._functions.check(self.session, statements))
 
     def drive(self, exchange: Exchange[T]) -> T:
         """Run an exchange of :attr:`session`, and return its result."""
@@ -222,12 +252,14 @@ class Cursor:
             OperationalError: SQLite cannot run it, the transaction was rolled back, or no gateway
                 responded.
             ProgrammingError: There are several statements, or a parameter has an unsupported type.
+            NotSupportedError: The statement is not allowed, or uses a function in Python.
             InternalError: The server failed, or the outcome of a write is unknown.
         """
         session = self._reset()
         if (sql := _single(operation)) is None:
             return self
         args = _adapted(parameters)
+        self.connection.check_functions((sql,))
         with _errors():
             result, self._buffer = self.connection.drive(
                 session.execute(sql, args, self.connection.begin_for(sql))
@@ -260,6 +292,7 @@ class Cursor:
         sql = _single(operation)
         if sql is None or sql.kind not in (Kind.DML, Kind.WRITE):
             raise ProgrammingError("executemany() can only execute DML statements.")
+        self.connection.check_functions((sql,))
         affected = 0
         for batch in _batches((sql, _adapted(parameters)) for parameters in seq_of_parameters):
             with _errors():
@@ -285,6 +318,7 @@ class Cursor:
         session = self._reset()
         with _errors():
             self.connection.drive(session.commit())
+            self.connection.check_functions(split(script))
             for batch in _batches((sql, None) for sql in split(script)):
                 if len(batch) == 1:
                     self.connection.drive(session.execute(*batch[0], None))

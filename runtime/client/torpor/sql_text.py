@@ -83,6 +83,11 @@ def quoted(name: str) -> str:
     return '"{}"'.format(name.replace('"', '""'))
 
 
+def tokenize(text: str) -> Iterator[str]:
+    """The words, quoted texts and single signs of SQL, in upper case and without comments."""
+    return (found[1].upper() for found in _TOKEN.finditer(text) if found[1])
+
+
 def split(text: str) -> Iterator[Sql]:
     """The statements of a text, without empty ones. Raises ValueError for a NUL character."""
     if "\0" in text:
@@ -97,7 +102,7 @@ def split(text: str) -> Iterator[Sql]:
 
 
 def _classified(text: str) -> Iterator[Sql]:
-    tokens = (found[1].upper() for found in _TOKEN.finditer(text) if found[1])
+    tokens = tokenize(text)
     verb = next(tokens, None)
     if verb == "WITH":
         verb = _main_verb(tokens)

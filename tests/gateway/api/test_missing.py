@@ -68,6 +68,17 @@ def http(three: list[Node]) -> Iterator[httpx.Client]:
         yield made
 
 
+@pytest.mark.parametrize("must_exist", [False, True])
+def test_a_connection_that_overrides_a_function_creates_its_database_with_a_write(
+    must_exist: bool, three: list[Node]
+) -> None:
+    """Such a connection reads the schema first, although there is none yet."""
+    with closing(dbapi.connect(dsn(three[0], "new"), must_exist=must_exist)) as connection:
+        connection.create_function("lower", 1, str.lower)
+        connection.execute("CREATE TABLE t (a)")
+        assert connection.execute("SELECT count(*) FROM t").fetchall() == [(0,)]
+
+
 @pytest.mark.parametrize("name", SCRIPTS)
 def test_R20_reads_and_failures_create_nothing_and_a_later_write_does(
     name: str, three: list[Node], client: Client

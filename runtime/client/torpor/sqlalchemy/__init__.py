@@ -1,6 +1,7 @@
 """The SQLAlchemy dialect.
 
-Use it with ``create_engine("torpor://:KEY@HOST:PORT/APP/DATABASE")``.
+Use it with ``create_engine("torpor://:KEY@HOST:PORT/APP/DATABASE")``. Programs that accept only
+the URLs of databases which they know take ``sqlite+torpor://``, which means the same.
 """
 
 from torpor.sqlalchemy.dialect import TorporDialect
