@@ -217,7 +217,7 @@ def begin_call(
 
 def _route_headers(node: str, leader: str) -> Headers:
     """Return the headers from which a client learns where to send the next statement for this
-    database. They have peer ids and no addresses, so that no client follows them to a stranger."""
+    database. They have peer ids and no addresses, so that no client sends its key elsewhere."""
     if not node:
         return ()
     own = (b"x-torpor-node", node.encode())
