@@ -182,7 +182,7 @@ def check_dropped_and_restored():
         with pytest.raises(OperationalError, match=dropped):
             call_command("migrate", verbosity=0)
         # A gateway of 0.5.0 ignores the header that forbids creation.
-        with patch.object(Call, "headers", {"content-type": "application/json"}):
+        with patch.object(Call, "never_creates", property(lambda _: False, lambda *_: None)):
             assert_fails(dropped, read_notes, add_note)
             with pytest.raises(OperationalError, match=dropped):
                 call_command("migrate", verbosity=0)
