@@ -345,19 +345,16 @@ def _a_function_in_python_is_accepted_and_its_use_is_rejected(connect: Connectio
     it.create_function("sqrt", 1, math.sqrt)
     it.create_aggregate("percentile", 2, object)
     it.execute(ADD)
-    for call in ("twice(n)", "lower('ß')", "floor(2.5)", "percentile(n, 50)"):
+    for call in ("twice(n)", "lower('ß')", "floor(2.5)", "sqrt(-1)", "percentile(n, 50)"):
         update = f"UPDATE t SET n = (SELECT {call} FROM t)"
         for run in (it.execute, lambda sql: it.executemany(sql, [()])):
             with pytest.raises(dbapi.NotSupportedError, match=call.partition("(")[0]):
                 run(update)
-    assert it.execute("SELECT sqrt(4 * n), 'lower(n)' FROM t").fetchall() == [(2.0, "lower(n)")]
+    assert it.execute("SELECT exp(n - 1), 'lower(n)' FROM t").fetchall() == [(1.0, "lower(n)")]
     it.commit()
     with pytest.raises(dbapi.NotSupportedError, match="the statement uses the function lower"):
         it.executescript(f"{ADD}; CREATE INDEX i ON t (lower(n))")
     assert other.execute("SELECT n, lower('A') FROM t").fetchall() == [(1, "a")]
-    it.create_function("sqrt", 1, math.isqrt)
-    with pytest.raises(dbapi.NotSupportedError):
-        it.execute("SELECT sqrt(2)")
 
 
 def _an_overridden_function_never_runs_in_a_definition(connect: Connections) -> None:

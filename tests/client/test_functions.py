@@ -1,15 +1,13 @@
-"""Which functions a statement calls, and which of Python's are the same on the server. The server's
-version of SQLite gives the expected values."""
+"""Which functions a statement calls. The server's version of SQLite gives the expected values."""
 
 from __future__ import annotations
 
-from contextlib import closing, suppress
-from itertools import product
+from contextlib import closing
 
 import apsw
 import pytest
 
-from torpor.dbapi_functions import SAME_ON_SERVER, called
+from torpor.dbapi_functions import called
 
 NAMES = ("lower", "like", "glob", "regexp", "match", "->", "->>", "current_date", "log")
 
@@ -44,13 +42,3 @@ def test_the_functions_that_sqlite_calls_are_found_in_the_text(sql: str) -> None
                 db.create_scalar_function(name, lambda *_, name=name: calls.add(name), count)
         db.execute(sql, ["a"] * sql.count("?")).fetchall()
     assert {name.lower() for name in called(sql)}.intersection(NAMES) == calls
-
-
-def test_functions_that_count_as_the_same_return_what_sqlite_returns() -> None:
-    values = (0, 1, -1, 2, 0.3, -2.5, 700, 2**53 + 1, 1e-300)
-    with closing(apsw.Connection("")) as db:
-        for (name, count), function in SAME_ON_SERVER.items():
-            for arguments in product(values, repeat=count):
-                ours = db.execute(f"SELECT {name}({', '.join('?' * count)})", arguments).get
-                with suppress(ValueError, OverflowError):
-                    assert repr(ours) == repr(function(*arguments)), (name, arguments)

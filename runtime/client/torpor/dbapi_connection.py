@@ -119,23 +119,22 @@ class Connection:
     def create_function(
         self,
         name: str,
-        narg: int,
-        func: Callable[..., Any] | None,
+        narg: int,  # noqa: ARG002
+        func: Callable[..., Any] | None,  # noqa: ARG002
         *,
         deterministic: bool = False,  # noqa: ARG002
     ) -> None:
         """Accept a function as sqlite3 does, so that a program which registers one can start.
 
         SQLite runs on the server, and never calls it. A statement that uses the name raises
-        :class:`NotSupportedError`, unless the server's function is known to be the same, as it is
-        for ``math.sqrt``. If the server has another function of this name, and a definition in the
-        schema uses that, every statement raises the error.
+        :class:`NotSupportedError`. If the server has another function of this name, and a
+        definition in the schema uses that, every statement raises the error.
         """
-        self._functions.register(name, narg, func)
+        self._functions.register(name)
 
     def create_aggregate(self, name: str, n_arg: int, aggregate_class: type | None) -> None:
         """Accept an aggregate function, with the rules of :meth:`create_function`."""
-        self._functions.register(name, n_arg, aggregate_class)
+        self.create_function(name, n_arg, aggregate_class)
 
     def check_functions(self, statements: Iterable[Sql]) -> None:
         """Raise :class:`NotSupportedError` if one of these statements may use a registered

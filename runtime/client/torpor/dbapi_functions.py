@@ -6,12 +6,14 @@ and seldom use them, so the registration succeeds, and a statement that uses one
 The dangerous case is a function that overrides one of the server's, such as ``lower`` or ``like``.
 The server would run its own in silence, also inside a view, a trigger, an index or a constraint.
 So a connection with such a function reads the schema's definitions before each transaction.
+
+No function of Python is known to be the same as the server's, so there is no exception. Even
+``math.sqrt`` fails for -1 and for NULL, where SQLite's ``sqrt`` returns NULL.
 """
 
 from __future__ import annotations
 
 import json
-import math
 from collections.abc import Iterable, Iterator
 from itertools import pairwise
 from typing import Any, Final
@@ -21,18 +23,6 @@ from torpor.errors import NoSuchDatabase
 from torpor.session import Exchange, Session
 from torpor.sql_text import Sql, split, tokenize
 from torpor.values import Arguments, Rows
-
-SAME_ON_SERVER: Final[dict[tuple[str, int], object]] = {
-    (name.upper(), arguments): getattr(math, name)
-    for arguments, names in (
-        (1, "acos acosh asin asinh atan atanh cos cosh exp sin sinh sqrt tan tanh"),
-        (2, "atan2 pow"),
-    )
-    for name in names.split()
-}
-"""The functions for which Python and SQLite both call the C library, by name and number of
-arguments (https://sqlite.org/lang_mathfunc.html). ``floor`` and ``ceil`` are not among them,
-because Python's return an integer where SQLite's return a real."""
 
 _KEYWORDS: Final = frozenset(
     {"GLOB", "LIKE", "MATCH", "REGEXP", "CURRENT_DATE", "CURRENT_TIME", "CURRENT_TIMESTAMP"}
@@ -53,7 +43,6 @@ class Functions:
     """The functions that are registered with one connection."""
 
     def __init__(self) -> None:
-        self._registered: dict[tuple[str, int], object] = {}
         self.names = frozenset[str]()
         """The names, in upper case, that no statement may use."""
         self._overridden: frozenset[str] | None = None
@@ -61,14 +50,9 @@ class Functions:
         self._is_schema_checked = False
         """Whether the definitions have been checked for the present transaction."""
 
-    def register(self, name: str, arguments: int, function: object) -> None:
-        """Add a function, or replace the one with the same name and number of arguments."""
-        self._registered[name.upper(), arguments] = function
-        self.names = frozenset(
-            signature[0]
-            for signature, registered in self._registered.items()
-            if signature not in SAME_ON_SERVER or SAME_ON_SERVER[signature] is not registered
-        )
+    def register(self, name: str) -> None:
+        """Add a function. Its number of arguments does not matter, because calls are not parsed."""
+        self.names |= {name.upper()}
         self._overridden = None
         self._is_schema_checked = False
 
