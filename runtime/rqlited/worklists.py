@@ -52,8 +52,10 @@ class Worklists:
     """The worklists of all monitors of a node. All methods belong to one trio thread."""
 
     def __init__(self) -> None:
-        self.runs: dict[Run, ExitStack | None] = {}
-        """Each run that has not ended, with the watches of its directories if it has any."""
+        self.runs: set[Run] = set()
+        """The runs that have not ended."""
+        self._watches: dict[Run, ExitStack] = {}
+        """The watches of the directories of paused runs."""
         self._lists: list[Worklist] = []
 
     def create(self, on_exit: Callable[[Run], object] = lambda _run: None) -> Worklist:
@@ -67,21 +69,21 @@ class Worklists:
 
     def add(self, run: Run) -> None:
         """Put a new run on all worklists."""
-        self.runs[run] = None
+        self.runs.add(run)
         run.usage.on_resume = partial(self._requeue, run)
         self._requeue(run)
 
     def remove(self, run: Run) -> None:
         """Take a run that has ended off all worklists."""
         self._unwatch(run)
-        del self.runs[run]
+        self.runs.remove(run)
         run.usage.on_resume = None  # Otherwise the run would refer to itself, and might leak.
         for worklist in self._lists:
             worklist.remove(run)
 
     def watch(self, run: Run) -> bool:
         """Watch the directories of a paused run, and return whether that is possible."""
-        if self.runs[run] is None:
+        if run not in self._watches:
             files = run.files
             requeue = partial(self._requeue, run)
             with suppress(OSError), ExitStack() as watches:
@@ -90,12 +92,11 @@ class Worklists:
                     watches.callback(inotify.Watch(path, inotify.GONE, requeue).close)
                 for path in (files.path, files.rqlite):
                     watches.callback(inotify.Watch(path, inotify.TOUCHED, requeue).close)
-                self.runs[run] = watches.pop_all()
-        return self.runs[run] is not None
+                self._watches[run] = watches.pop_all()
+        return run in self._watches
 
     def _unwatch(self, run: Run) -> None:
-        if (watches := self.runs[run]) is not None:
-            self.runs[run] = None
+        if (watches := self._watches.pop(run, None)) is not None:
             watches.close()
 
     def _requeue(self, run: Run) -> None:

@@ -132,8 +132,10 @@ async def test_point_read_takes_at_most_240_python_calls_and_no_more_in_a_sessio
             )
             for read in (query, pipeline, step, step_in_transaction)
         }
+    assert calls[query]["Reads.run"], "the read was counted"
+    assert calls[pipeline]["Reads.run"], "the read was counted"
     for counted in calls.values():
-        assert counted["Exchange.write"], "the whole request was counted"
+        assert counted["Exchange.write"], "the response was counted"
         assert counted.total() <= 240, counted
     assert calls[step].total() <= calls[query].total(), calls[step] - calls[query]
     assert calls[step_in_transaction].total() <= calls[query].total()

@@ -65,7 +65,7 @@ _VAGUE: Final = ("unreachable", "broken", "stopping", "not-a-member")
 SHORTCUT_CONNECT_S: Final = 0.25
 """The timeout for connecting to a gateway that is tried only because it may lead the database. It
 is short, because the usual gateway can serve the call as well."""
-_STRANGE: Final = ("unauthorized", "not-understood")
+_MISMATCHED: Final = ("unauthorized", "not-understood")
 """With these problems, such a gateway may differ from the usual one: a new key has not reached it
 yet, or its address is wrong. So the usual gateway decides."""
 TRIES: Final = 10
@@ -139,22 +139,31 @@ class Gateways:
         """A gateway stays here until it responds. After an expiry, calls would wait again."""
         self.routes = Routes()
 
-    def order(self, now: float) -> list[str]:
+    def order(self, now: float, shortcut: str | None = None) -> list[str]:
+        """Return all gateways in the order in which to try them, beginning with ``shortcut``."""
         return sorted(
-            self._rotated(),
-            key=lambda peer: (peer in self.silent, self._failed.get(peer, now) > now),
+            self._rotated(), key=lambda peer: (peer != shortcut, self._drawbacks(peer, now))
         )
 
     def shortcut(self, database: Name, now: float) -> str | None:
         """Return a gateway that a statement should try before the usual one, because it may lead
         the database."""
-        usable = [
-            peer
-            for peer in self._rotated()
-            if peer not in self.silent and self._failed.get(peer, now) <= now
-        ]
+        usable = [peer for peer in self._rotated() if not any(self._drawbacks(peer, now))]
         best = self.routes.best(database, usable, now)
         return None if best is None or best == usable[0] else best
+
+    def _drawbacks(self, peer: str, now: float) -> tuple[bool, bool]:
+        """Return whether a gateway is silent, and whether it has just failed."""
+        return peer in self.silent, self._failed.get(peer, now) > now
+
+    def learn(self, peer: str, database: Name | None, outcome: Answered | Failed) -> None:
+        """Note what a try at this gateway has shown about it, and about the database's leader."""
+        if isinstance(outcome, Failed):
+            self.routes.failed(peer, outcome.now)
+            return
+        self.silent.discard(peer)
+        if database is not None:
+            self.routes.responded(database, peer, outcome.headers, outcome.now)
 
     def copy(self) -> Gateways:
         """Return the same gateways in the present order, which then changes independently."""
@@ -209,11 +218,7 @@ def conversation(
     while True:
         pause = backoff.next()
         problem = None
-        order = gateways.order(now)
-        if shortcut is not None:
-            order.remove(shortcut)
-            order.insert(0, shortcut)
-        for peer in order:
+        for peer in gateways.order(now, shortcut):
             # While other gateways ask for a retry, a silent one is left for the last round.
             if peer in gateways.silent and problem is not None and problem.type not in _VAGUE:
                 if now + _backoff(pause, problem) <= retry_deadline:
@@ -223,24 +228,19 @@ def conversation(
             outcome = yield Send(peer, deadline - now, connect_timeout)
             assert not isinstance(outcome, Rested)
             now = outcome.now
-            if isinstance(outcome, Answered):
-                gateways.silent.discard(peer)
-                if database is not None:
-                    gateways.routes.responded(database, peer, outcome.headers, now)
-                if 200 <= outcome.status < 300:
-                    if peer != shortcut:
-                        gateways.answered(peer)
-                    return _read(call, peer, outcome)
-            else:
-                gateways.routes.failed(peer, now)
-                if now >= min(began + _COSTLY_S, deadline):
-                    gateways.silent.add(peer)
-                    if peer not in known_silent:
-                        # The other nodes may have to elect a leader, so they get their full time.
-                        known_silent.add(peer)
-                        retry_deadline = min(now + retry_timeout, deadline)
+            gateways.learn(peer, database, outcome)
+            if isinstance(outcome, Answered) and 200 <= outcome.status < 300:
+                if peer != shortcut:
+                    gateways.answered(peer)
+                return _read(call, peer, outcome)
+            if isinstance(outcome, Failed) and now >= min(began + _COSTLY_S, deadline):
+                gateways.silent.add(peer)
+                if peer not in known_silent:
+                    # The other nodes may have to elect a leader, so they get their full time.
+                    known_silent.add(peer)
+                    retry_deadline = min(now + retry_timeout, deadline)
             problem, again = _judged(call, peer, outcome)
-            if peer == shortcut and problem.type in _STRANGE and not problem.may_have_committed:
+            if peer == shortcut and problem.type in _MISMATCHED and not problem.may_have_committed:
                 problem = None
                 continue
             # Only `transaction-gone` reports the outcome of the earlier tries too.
