@@ -25,8 +25,10 @@ from runtime.history.handlers.origins import Origins
 from runtime.history.handlers.past import Past
 from runtime.history.handlers.rebuild import Placement, Successors
 from runtime.history.handlers.recovery import Recovery
+from runtime.history.handlers.serving import Serving
 from runtime.history.last_use import LastUse
 from runtime.history.leftovers import Leftovers
+from runtime.history.prebuilds import Prebuilds
 from runtime.history.remnants import Remnants, Submit
 from runtime.history.segment import Segment
 from runtime.history.service import Histories
@@ -44,6 +46,7 @@ class HistoryParts:
     """The parts of history that run the engine's effects."""
 
     histories: Histories
+    prebuilds: Prebuilds
     dropped: Dropped
     bucket: Bucket | None
 
@@ -124,16 +127,20 @@ def add_history(
         if history.evict_after:
             node.add(LastUse(node))
 
-    origins = Origins(node, sizes.room)
+    prebuilds = Prebuilds(node, directories, histories, reserve, tasks)
+    serving = Serving(node, prebuilds)
+    origins = Origins(node, serving, sizes.room)
     dropped = Dropped(node, directories, histories, origins)
     if bucket is not None:
         bucket.watch_drops(dropped.notes)
     node.add(
         histories,
         histories.retention,
+        prebuilds,
+        serving,
         origins,
         dropped,
-        Past(node, histories, audit, sizes.fits_again),
+        Past(node, histories, serving, audit, sizes.fits_again),
         Imports(node, histories, origins),
         Erasures(node, directories, histories, dropped),
         Leftovers(node, directories, histories, dropped, history.keep, limit, reserve),
@@ -150,7 +157,7 @@ def add_history(
         Recovery(node, bucket),
         Placement(node),
     )
-    return HistoryParts(histories, dropped, bucket)
+    return HistoryParts(histories, prebuilds, dropped, bucket)
 
 
 def _applying(state: NodeState, supervisor: Supervisor) -> dict[str, int]:

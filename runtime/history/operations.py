@@ -38,6 +38,8 @@ Point = Annotated[
 
 _READ_PROBLEMS: Final = ("not-in-history",)
 _CHANGE_PROBLEMS: Final = ("not-in-history", "conflict", "rejected")
+_NOT_SERVED: Final = "may-have-committed"
+"""The problem of a large database that was created or restored, but has not woken."""
 _DATABASE: Final = {"database": "docs-example"}
 _BOOKMARK: Final = _DATABASE | {"name": "before-deploy"}
 _DROPPED: Final = {"name": "docs-example"}
@@ -216,7 +218,7 @@ FORK: Final = Operation(
     path="fork",
     summary="Create a database as a copy of another, now or at an earlier point",
     example=_DATABASE | {"name": "docs-example-fork", "ttl": "10m"},
-    problems=(*_CHANGE_PROBLEMS, "exists"),
+    problems=(*_CHANGE_PROBLEMS, "exists", _NOT_SERVED),
     heavy=True,
     audited=lambda given: {"fork": given.name, "at": given.at, "ttl": given.ttl},
     creates=lambda given: given.name,
@@ -249,7 +251,7 @@ RESTORE: Final = Operation(
     path="restore",
     summary="Put a database back to an earlier state",
     example=_DATABASE | {"at": "before-deploy"},
-    problems=(*_CHANGE_PROBLEMS, "idempotency-key-reused"),
+    problems=(*_CHANGE_PROBLEMS, "idempotency-key-reused", _NOT_SERVED),
     keyed=True,
     audited=lambda given: {"at": given.at, "before": given.before},
 )
@@ -294,6 +296,25 @@ MATERIALIZE: Final = Operation(
     heavy=True,
 )
 """Builds a file with a past state, for a query or an export with ``at``."""
+
+
+class Doing(Struct, frozen=True):
+    """What the running import, fork, restore or undrop of a database is `doing`, for people. It is
+    empty if none runs, and while an import's file is uploaded and checked."""
+
+    doing: str
+
+
+PROGRESS: Final = Operation(
+    name="progress",
+    access="admin",
+    takes=OneDatabase,
+    gives=Doing,
+    path="database/progress",
+    summary="What a long import, fork, restore or undrop is doing",
+    example={"name": "docs-example-copy"},
+)
+"""The database need not exist yet. The handler is in ``handlers/serving``."""
 
 
 # Dropped databases. These handlers are in ``handlers/dropped`` and ``handlers/erasure``.
@@ -342,6 +363,7 @@ UNDROP: Final = Operation(
     path="database/undrop",
     summary="Bring a dropped database back",
     example=_DROPPED,
+    problems=(_NOT_SERVED,),
 )
 
 

@@ -222,6 +222,8 @@ class Directories:
         self.histories: Final = self.data_dir / ".history"
         """The directory that has a subdirectory for each history; see
         :mod:`runtime.history.directory`."""
+        self.history_scratch: Final = self.histories / ".scratch"
+        """The directory for history's temporary files. It is deleted at each start of the node."""
         self.scratch: Final = self.data_dir / ".scratch"
         """The directory in which transactions create their temporary files. Those have no names, so
         it stays empty."""
@@ -255,6 +257,10 @@ class Directories:
             if not _PART.fullmatch(part):
                 raise ValueError(f"{part[:64]!r} cannot be the name of a directory")
         return ReplicaFiles(name, incarnation, self.data_dir / name / incarnation)
+
+    def prebuilt(self, incarnation: str) -> Path:
+        """Return the directory of a database's :mod:`runtime.history.prebuilds`."""
+        return self.history_scratch / incarnation
 
     def create(
         self, name: str, incarnation: str, node_id: str, generation: int = 1

@@ -452,6 +452,7 @@ async def assemble(
         max_size_of=partial(quotas.of_database, engine.state),
         directories=means.directories,
         histories=history.histories,
+        prebuilds=history.prebuilds,
         give_up=history.dropped.take,
         bucket=history.bucket,
         operator=node.answered,

@@ -29,6 +29,7 @@ from protocol.wire.records import Position
 from runtime.channel import frames
 from runtime.history.bucket.service import Bucket
 from runtime.history.errors import HistoryError
+from runtime.history.prebuilds import Prebuilds
 from runtime.history.service import Histories
 from runtime.machine import threads, timeouts
 from runtime.machine.directories import Directories, ReplicaFiles
@@ -106,6 +107,7 @@ class Executor:
         max_size_of: Callable[[str], int],
         directories: Directories,
         histories: Histories,
+        prebuilds: Prebuilds,
         give_up: Callable[[effects.RemoveReplica], None],
         bucket: Bucket | None,
         operator: Callable[[effects.Answer], None],
@@ -126,6 +128,7 @@ class Executor:
         self._directories = directories
         self._histories = histories
         self._archiver = histories.archiver
+        self._prebuilds = prebuilds
         self._give_up = give_up
         self._bucket = bucket
         self._operator = operator
@@ -369,6 +372,8 @@ class Executor:
         try:
             await histories.fetch(action.incarnation, generation, action.sources)
             self._archiver.begin(action.internal, action.incarnation, generation)
+            if await self._prebuilds.take(action.incarnation, generation.origin, path):
+                return
             first = Position(generation.number, generation.index)
             await histories.materialize(action.incarnation, first, path, sources=action.sources)
         except HistoryError as error:

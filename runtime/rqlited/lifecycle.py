@@ -161,9 +161,10 @@ async def write_directory(
 
 
 def _last_change(run: Run, config: ProcessConfig) -> int:
-    """Return the latest modification time of anything in the replica's directory or its history, in
-    Unix nanoseconds. Raises OSError."""
-    directories = run.files.path, config.directories.histories / run.spec.incarnation
+    """Return the latest modification time of anything in the replica's directory, its history or
+    its prebuilds, in Unix nanoseconds. Raises OSError."""
+    history = config.directories.histories / run.spec.incarnation
+    directories = run.files.path, history, config.directories.prebuilt(run.spec.incarnation)
     files = (path for directory in directories for path in directory.rglob("*"))
     return max((path.stat().st_mtime_ns for path in files), default=0)
 

@@ -319,7 +319,7 @@ class GatewaySettings:
     transfer_timeout: float = setting(
         duration(1.0, 86400.0),
         600.0,
-        "An export, import or revert that takes longer fails.",
+        "An export, import, fork, restore or revert that takes longer fails.",
         scope="cluster",
     )
     idempotency_ttl: float = setting(

@@ -360,6 +360,7 @@ def test_R70_both_python_clients_have_every_operation(three: Cluster, tmp_path: 
         with Client("python", three.urls[:1], three.operator, tls=TLS) as client:
             client.database("b").drop()
         await call("undrop", "b", app="python")
+        assert await call("progress", "b", app="python") == ""
         assert [database.name for database in await call("list_dropped", app="python")] == ["b"]
         assert (await call("erase", "b", app="python")).done
         assert await call("recover", all=True) == ()

@@ -36,7 +36,7 @@ def test_search_for_expired_forks_visits_all_records_only_once(tmp_path: Path) -
         records[incarnation] = SimpleNamespace(creation=creation, peers=(node.peer,))
         node.stored([Write(f"record/{incarnation}", b"")])
 
-    past = Past(node, nothing, nothing, nothing)
+    past = Past(node, nothing, nothing, nothing, nothing)
     add("database", 0)
     add("kept", 2**40)
     assert past._expired() == []

@@ -18,6 +18,7 @@ import pytest
 
 from protocol.node import Node
 from protocol.wire.messages import HealthReport
+from runtime.history.retention import Retention
 from runtime.machine import threads
 from runtime.node.store import Store
 from runtime.rqlited.http import RqliteHttp
@@ -70,6 +71,11 @@ def test_each_operation_stays_within_its_counts(monkeypatch: pytest.MonkeyPatch)
 
         return call
 
+    async def no_sweep(_retention: Retention) -> None:
+        """The hourly sweep first runs just after a node's start, and would count for whichever
+        operation it happens to meet."""
+
+    monkeypatch.setattr(Retention, "sweep", no_sweep)
     for name, (owner, method) in COUNTED.items():
         monkeypatch.setattr(owner, method, counting(name, getattr(owner, method)))
     totals = {operation: Counter[str]() for operation in OPERATIONS}

@@ -263,9 +263,13 @@ def _findings_if_imported(where: Target, source: Source, existing: _Existing) ->
 
 def _upload(where: Target, source: Source, *, replace: bool) -> Imported:
     size, done = source.file.stat().st_size, 0
+
+    def doing() -> str:
+        return "" if done < size else where.doing() or "checking the file"
+
     with (
         where.client(LONGEST_S) as client,
-        progress(f"Importing {_name(where)}", size, unit="bytes") as advance,
+        progress(f"Importing {_name(where)}", size, unit="bytes", doing=doing) as advance,
     ):
 
         def read(sent: int) -> None:

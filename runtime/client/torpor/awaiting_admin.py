@@ -252,6 +252,16 @@ class AsyncAdmin:
         call = managed.change("database/undrop", **which, into=into, replace=replace, force=force)
         return await self._client.request(call, COPY_S)
 
+    async def progress(self, name: str, *, app: str | None = None) -> str:
+        """Return what a running import, fork, restore or undrop is doing, for people. The result is
+        empty if none runs, and while an import's file is uploaded and checked.
+
+        Args:
+            name: The name of the database that it creates or restores.
+            app: The application. Defaults to the key's; an operator has to name one.
+        """
+        return await self._client.request(managed.progress(app=app, name=name))
+
     async def erase(
         self,
         name: str,

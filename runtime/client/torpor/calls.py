@@ -65,6 +65,8 @@ Point: TypeAlias = "str | datetime | timedelta"
 
 PAGE: Final = 5_000
 """The number of a cursor's rows that one request fetches."""
+TRANSFER_S: Final = 600.0
+"""The default timeout in seconds of a fork, a restore and a revert, which is the gateway's."""
 QUERY_ALL_S: Final = 3605.0
 """The timeout in seconds for one page of a query across databases. Each of them has its own."""
 CLOSE_S: Final = 2.0

@@ -17,8 +17,6 @@ from torpor.values import Arguments, Value, json_of
 WAIT_S: Final = 120.0
 """How long one request of a follower waits for news."""
 RETRY_S: Final = 1.0
-REVERT_S: Final = 600.0
-"""The default timeout of a revert, which is that of the gateway."""
 
 
 @frozen

@@ -432,6 +432,12 @@ def change(path: str, **arguments: object) -> Call[str]:
     return calls.manage("POST", path, arguments, lambda body: orjson.loads(body)["detail"])
 
 
+def progress(**arguments: object) -> Call[str]:
+    return calls.manage(
+        "GET", "database/progress", arguments, lambda body: orjson.loads(body)["doing"]
+    )
+
+
 def erase(**arguments: object) -> Call[Erased]:
     return calls.manage(
         "POST", "database/erase", arguments, lambda body: calls.made(Erased, orjson.loads(body))

@@ -35,7 +35,7 @@ from runtime.requests.operations import Operation
 from runtime.requests.problems import LOST_NODE, ApiError
 from torpor.backoff import Backoff
 
-_UNKNOWN: Final = ("stopping", "query-timeout", "members-unheard")
+_UNKNOWN: Final = ("stopping", "query-timeout", "members-unheard", "may-have-committed")
 """After an error of these types, a change that was sent to the node may still have happened."""
 _FIRST_PAUSE_S: Final = 0.02
 _LONGEST_PAUSE_S: Final = 0.25

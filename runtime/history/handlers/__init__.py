@@ -7,5 +7,5 @@ Start with ``past``, which has the log, bookmarks, forks and restores of a datab
 - ``recovery`` brings back databases that have lost half of their replicas or more.
 - ``rebuild`` restores a whole cluster from a bucket. ``backups`` reports how current the bucket is.
 - ``origins`` and ``reconfiguration`` are the last steps that these share: they have the engine give
-  a database its new contents.
+  a database its new contents. ``serving`` then waits until a large one serves.
 """

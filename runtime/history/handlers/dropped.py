@@ -340,6 +340,7 @@ class Dropped(Service):
             detail += f"; it had {note.replicas} replicas, for which too few nodes are up"
         detail += "" if complete else "; writes that only the missing members had are lost"
         detail += f"; to undo this: torpor restore {given.app}/{name} --at {undo}" if undo else ""
+        await self._origins.serving.until_served(incarnation, detail, size)
         return {"detail": detail}
 
     async def _chosen(self, given: operations.Undrop) -> Notes:

@@ -34,7 +34,8 @@ class Imports(Service):
         await self.node.call(CHECK_IMPORT, check, request)
         with explained():
             size = file.stat().st_size
-            origin = await self.histories.stage(file)
+            with self.origins.serving.step(f"{given.app}/{given.name}", "storing it in history"):
+                origin = await self.histories.stage(file)
             label = self.histories.history(origin.history).path / STAGED_FOR
             await threads.run(write_atomic, label, internal_of(given.app, given.name).encode())
         source = self.node.peer
@@ -45,7 +46,7 @@ class Imports(Service):
     async def apply(self, given: operations.Import) -> dict[str, Any]:
         origin = Origin(given.history, Position.parse(given.position))
         contents = Contents(origin, (given.source,), given.size)
-        _, undo = await self.origins.put(
+        incarnation, undo = await self.origins.put(
             given.app,
             given.name,
             contents,
@@ -53,6 +54,8 @@ class Imports(Service):
             only=given.incarnation,
             unless_after=Position.parse(given.unless_after) if given.unless_after else None,
         )
+        done = "the file is imported" + (f", and a restore to {undo} undoes that" if undo else "")
+        await self.origins.serving.until_served(incarnation, done, given.size)
         return {"success": True} | ({"undo": undo} if undo else {})
 
     @handles(operations.END_IMPORT)

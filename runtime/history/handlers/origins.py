@@ -17,6 +17,7 @@ from protocol.wire.records import EMPTY, Origin, Position
 from runtime.history import operations
 from runtime.history.errors import HistoryError
 from runtime.history.handlers.reconfiguration import restore
+from runtime.history.handlers.serving import Serving
 from runtime.requests.operations import OneDatabase, Rejected
 from runtime.services.local_node import LocalNode
 from runtime.services.service import Service, handles
@@ -44,6 +45,7 @@ class Origins(Service):
     limit."""
 
     node: LocalNode
+    serving: Serving
     room: Callable[[str, str], int | None]
 
     async def put(
@@ -56,7 +58,8 @@ class Origins(Service):
         only: str = "",
         unless_after: Position | None = None,
     ) -> tuple[str, str]:
-        """Create the database, or with ``replace`` restore the one that has the name.
+        """Create the database, or with ``replace`` restore the one that has the name. The caller
+        then waits with :meth:`Serving.until_served`.
 
         Args:
             only: Fail unless this incarnation has the name.
@@ -82,13 +85,15 @@ class Origins(Service):
             raise Rejected(detail, "quota-reached")
         origin, sources = contents.origin, contents.sources
         if there:
+            await self.serving.before_restore(there, origin, sources, contents.size)
             receipt = await restore(self.node, there, origin, sources, unless_after=unless_after)
             if overtaken(unless_after, receipt.undo):
                 raise Rejected(f"{app}/{name} was used meanwhile", "not-empty")
             return there, str(receipt.undo)
-        answer = await self.node.operate(
-            lambda number: CreateFrom(0, number, app, name, origin, sources, contents.replicas)
-        )
+        with self.serving.step(f"{app}/{name}", "copying it to its members"):
+            answer = await self.node.operate(
+                lambda number: CreateFrom(0, number, app, name, origin, sources, contents.replicas)
+            )
         if answer.problem is not None:
             raise Rejected(
                 answer.detail, "not-empty" if answer.problem == "exists" else answer.problem

@@ -30,6 +30,7 @@ from protocol.inputs import CreateFrom, DropDatabase, SetBookmark
 from protocol.wire.records import Origin, Position, Record
 from runtime.history import errors, operations, search
 from runtime.history.handlers.reconfiguration import restore
+from runtime.history.handlers.serving import Serving
 from runtime.history.operations import NOW
 from runtime.history.service import Histories
 from runtime.machine import clock, randomness, threads, timeouts
@@ -78,10 +79,12 @@ class Past(Service):
         self,
         node: LocalNode,
         histories: Histories,
+        serving: Serving,
         audit: AuditLog,
         fits_again: Callable[[str], bool],
     ) -> None:
         self._node, self._state, self._histories, self._audit = node, node.state, histories, audit
+        self._serving = serving
         self._directory = node.data_dir / DIRECTORY
         self._handed: dict[Path, float] = {}
         """The files that workers were given → when they are deleted, by trio's clock."""
@@ -252,7 +255,9 @@ class Past(Service):
             lambda number: CreateFrom(0, number, app, given.name, origin, sources, expires=expires)
         )
         forked = operations.Forked(given.name, incarnation, str(origin.position), expires or None)
-        return _audited(request, forked)
+        _audited(request, forked)
+        await self._serving.until_served(incarnation, f"the fork {given.name} is created")
+        return forked
 
     @handles(operations.RESTORE)
     async def restore(self, given: operations.Restore, request: Request) -> operations.Restored:
@@ -269,11 +274,16 @@ class Past(Service):
             raise Rejected(
                 "this idempotency key was used for another restore", "idempotency-key-reused"
             )
+        size = 0
         if (receipt := record.receipt(key)) is None:
             origin = Origin(incarnation, await self._position(record, given.at, given.before))
+            size = await self._serving.before_restore(incarnation, origin)
             receipt = await restore(self._node, incarnation, origin, key=key)
         restored = operations.Restored(str(receipt.restored), str(receipt.undo), bool(used))
-        return _audited(request, restored)
+        _audited(request, restored)
+        done = f"it is restored to {receipt.restored}, and a restore to {receipt.undo} undoes that"
+        await self._serving.until_served(incarnation, done, size)
+        return restored
 
     # Expiry.
 

@@ -147,7 +147,7 @@ CASES = [
     Case(ADMIN_KEYS, f"POST {PLATFORM}databases/{{name}}/auth/tokens"),
     # An application.
     *cases(OWNERS, "GET /v1/admin/", "database/list database/dropped migration/list top"),
-    *cases(OWNERS, "GET /v1/admin/", "key/list app/list"),
+    *cases(OWNERS, "GET /v1/admin/", "key/list app/list database/progress"),
     *cases(OWNERS, "POST /v1/admin/", "key/create key/revoke"),
     *cases(OWNERS, "POST /v1/admin/migration/", "check push baseline pause resume undo forget"),
     *cases(OWNERS, "POST /v1/admin/database/", "query-all set sleep wake cancel undrop erase"),

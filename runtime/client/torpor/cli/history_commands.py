@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 
 import click
-from attrs import asdict
+from attrs import asdict, evolve
 
 from torpor import Database, History, HistoryEntry
 from torpor.cli.admin import Admin, new_table, pass_admin
@@ -24,6 +24,7 @@ from torpor.cli.target import (
     same_for_all,
     target,
 )
+from torpor.cli.transfers import LONGEST_S
 
 _COLUMNS: Final = ("position", "time", "key", "statements", "rows")
 _SIGNS: Final = (("inserted", "+"), ("updated", "~"), ("deleted", "-"))
@@ -185,8 +186,9 @@ def fork(admin: Admin, database: str, new: str, at: str | None, ttl: str | None)
         raise click.UsageError(
             f"a fork stays in its application: write {source.app}/NEW, or use export and import"
         )
-    with source.opened() as handle, progress(f"Forking {database}"):
-        made = handle.fork(name, at=at or "now", ttl=ttl, timeout=LATE_S)
+    doing = evolve(source, database=name).doing
+    with source.opened() as handle, progress(f"Forking {database}", doing=doing):
+        made = handle.fork(name, at=at or "now", ttl=ttl, timeout=LONGEST_S)
     until = f", until {_time(made.expires_at)}" if made.expires_at else ""
     admin.show(asdict(made), f"{new}: a fork of {database} at {made.position}{until}")
 
@@ -227,10 +229,11 @@ def restore(
         _restore_many(admin, where, at, yes=yes)
         return
     admin.name_cluster()
-    with target(database, admin).opened() as handle, progress(f"Restoring {database}"):
+    where = target(database, admin)
+    with where.opened() as handle, progress(f"Restoring {database}", doing=where.doing):
         try:
             done = handle.restore(
-                at=at, before=before, idempotency_key=idempotency_key or True, timeout=LATE_S
+                at=at, before=before, idempotency_key=idempotency_key or True, timeout=LONGEST_S
             )
         except ValueError as error:
             raise click.UsageError(str(error)) from None
@@ -251,7 +254,7 @@ def _restore_many(admin: Admin, where: Target, at: str, *, yes: bool) -> None:
                 handle = client.database(name)
                 position = handle.position(at, timeout=LATE_S)
                 if writes := _writes_after(handle, position):
-                    undo = handle.restore(at=position, timeout=LATE_S).undo if yes else None
+                    undo = handle.restore(at=position, timeout=LONGEST_S).undo if yes else None
                     found.append(
                         {"database": name, "position": position, "writes": writes, "undo": undo}
                     )

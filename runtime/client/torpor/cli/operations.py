@@ -59,6 +59,7 @@ OPERATIONS: Final = {
     "bookmark delete": Operation("POST", "delete-bookmark", 3600.0),
     "present": Operation("GET", "", 3600.0),
     "materialize": Operation("GET", "", 3600.0),
+    "progress": Operation("GET", "database/progress", 30.0),
     "dropped": Operation("GET", "database/dropped", 30.0, many=True),
     "undrop": Operation("POST", "database/undrop", 3600.0),
     "erase": Operation("POST", "database/erase", 60.0),

@@ -7,16 +7,24 @@ command is the same with and without it.
 from __future__ import annotations
 
 import sys
+import threading
 from collections.abc import Callable, Generator
-from contextlib import contextmanager
-from typing import Literal
+from contextlib import contextmanager, suppress
+from typing import Final, Literal
 
+from torpor.cli.errors import NodeRejected, Unusable
 from torpor.cli.output import line
+
+_POLL_S: Final = 1.0
 
 
 @contextmanager
 def progress(
-    label: str, total: int | None = None, *, unit: Literal["", "bytes", "items"] = ""
+    label: str,
+    total: int | None = None,
+    *,
+    unit: Literal["", "bytes", "items"] = "",
+    doing: Callable[[], str] | None = None,
 ) -> Generator[Callable[[int], None]]:
     """Show a bar and the elapsed time while the block runs.
 
@@ -24,6 +32,8 @@ def progress(
         label: What is happening, such as ``Restoring shop/t-42``.
         total: The amount of work. Without it, the bar only shows that the command is running.
         unit: How the amount that is done is shown beside the bar. Empty: not at all.
+        doing: Returns the present step, which is shown after the label. Another thread calls it
+            once a second.
 
     Yields:
         A function that takes the amount of work done since its last call.
@@ -46,4 +56,19 @@ def progress(
         redirect_stdout=False,
     ) as bar:
         task = bar.add_task(line(label), total=total)
-        yield lambda done: bar.advance(task, done)
+        ended = threading.Event()
+
+        def poll() -> None:
+            # The key may be allowed to run the command, but not to request its progress.
+            with suppress(Unusable):
+                while doing is not None and not ended.wait(_POLL_S):
+                    step = ""
+                    with suppress(NodeRejected):
+                        step = doing()
+                    bar.update(task, description=line(f"{label}: {step}" if step else label))
+
+        threading.Thread(target=poll, daemon=True).start()
+        try:
+            yield lambda done: bar.advance(task, done)
+        finally:
+            ended.set()

@@ -36,7 +36,11 @@ def undrop(admin: Admin, database: str, into: str | None, **how: object) -> None
     into = into and into.removeprefix(f"{named['app']}/")
     if how["replace"]:
         admin.name_cluster()
-    with progress(f"Undropping {database}"):
+
+    def doing() -> str:
+        return admin.request("progress", app=named["app"], name=into or named["name"])["doing"]
+
+    with progress(f"Undropping {database}", doing=doing):
         try:
             answer = admin.request("undrop", into=into, **named, **how)
         except NodeRejected as error:

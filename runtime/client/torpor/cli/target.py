@@ -65,6 +65,11 @@ class Target:
         except TorporError as error:
             raise failed(error) from None
 
+    def doing(self) -> str:
+        """Return the present step of the database's import, fork or restore. Raises
+        :class:`Failed`."""
+        return self.gateways.request("progress", {"app": self.app, "name": self.database})["doing"]
+
     def matching(self, client: Client) -> list[str]:
         """Return the names for which ``database`` is a pattern. Raises :class:`Failed` if there is
         none."""

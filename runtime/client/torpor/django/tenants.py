@@ -32,8 +32,10 @@ def create_tenant(name: str, *, using: str = DEFAULT_DB_ALIAS) -> None:
     """
     connection = _checked(name, using)
     template = connection.database_of(template_of(connection))
+    client = connection.torpor
     try:
-        connection.torpor.database(template).fork(connection.database_of(name))
+        # The template is empty, so a web request need not wait as long as for a large fork.
+        client.database(template).fork(connection.database_of(name), timeout=client.timeout)
     except NoSuchDatabase:
         raise ImproperlyConfigured(
             f"the database {template} does not exist: run `manage.py migrate_tenants` first"
