@@ -57,6 +57,8 @@ LATE_S: Final = 30.0
 unknown for so long."""
 _UPLOADS: Final = 4
 _SWEEP_S: Final = 3600.0
+_OVERDUE: Final = 1.0
+"""A value of ``_Uploaded.expires`` that lies in the past by every clock."""
 _POLL_S: Final = 1.0
 _BACKOFF_MAX_S: Final = 30.0
 """A task that has failed is repeated within this time, however rarely it runs otherwise, because
@@ -96,7 +98,8 @@ class _Uploaded(msgspec.Struct, array_like=True):
     """The digest of this node's segments when it last uploaded all of them."""
     expires: float = 0.0
     """When the retention window passes the history's newest segment, in Unix seconds, or 0 if it
-    already has."""
+    already has. It is :data:`_OVERDUE` if this node has left expired segments in the bucket. The
+    coordinator may never list the history again, so this node then does so in each sweep."""
 
 
 @define
@@ -467,7 +470,10 @@ class Bucket(Service):
                 raise Gap(f"neither the bucket nor this member has it all: {gap}") from None
         reached = max(through or Position(0, 0), known.through if known else Position(0, 0))
         if not checkpoints:
-            return msgspec.structs.replace(known or _Uploaded(reached), through=reached), their_head
+            known = msgspec.structs.replace(known or _Uploaded(reached), through=reached)
+            if any(not segment.empty and segment.time <= cutoff for segment in new):
+                known.expires = _OVERDUE
+            return known, their_head
         # A node that syncs may not know the newest bookmarks.
         if not self._state.syncing and theirs.needless(cutoff, bookmarks):
             theirs = prefix.prune(history, cutoff, bookmarks)
@@ -478,9 +484,12 @@ class Bucket(Service):
             )
         newest = max((segment.time for segment in theirs.segments), default=0)
         expires = newest / 1e9 + self._schedule.keep if newest > cutoff else 0.0
-        if compaction.stale_head(theirs, cutoff) and not compaction.stale_head(ours, cutoff):
+        stale_head = compaction.stale_head(theirs, cutoff)
+        if stale_head and not compaction.stale_head(ours, cutoff):
+            # This member's next checkpoint may be a week away, even if the database is awake.
             self._stale.add(history)
-            expires = clock.now()  # Each sweep checks again, also after a restart.
+        if stale_head or theirs.needless(cutoff, bookmarks):
+            expires = _OVERDUE
         return _Uploaded(reached, files, expires), their_head
 
     def _read_back(self, history: str, positions: Iterable[Position]) -> None:
@@ -590,9 +599,7 @@ class Bucket(Service):
             prefix.delete(listing, surplus)
             prefix.growth.compacted(history, len(listing) - len(surplus))
 
-        # The members of an awake database make its next checkpoint themselves.
-        stale = history in self._stale and history not in self._state.awake
-        await locked(expire, stale, self._spare())
+        await locked(expire, history in self._stale, self._spare())
         while True:
             listing, merges = await thread(plan)
             if not merges:
@@ -664,7 +671,10 @@ class Bucket(Service):
         for history in sorted({segment.history for segment in new if segment.time <= cutoff}):
             if history in self._state.records and not self._state.syncing:
                 bookmarks = self._histories.retention.bookmarks(history)
-                if compaction.stale_head(self._prefix.prune(history, cutoff, bookmarks), cutoff):
+                left = self._prefix.prune(history, cutoff, bookmarks)
+                # The members of an awake database archive these writes too, and then replace them
+                # by a checkpoint.
+                if compaction.stale_head(left, cutoff) and history not in self._state.awake:
                     self._stale.add(history)
 
     async def catalog(self, max_age: float) -> Catalog:
@@ -747,7 +757,10 @@ class Bucket(Service):
                 del self._errors[history]
             if not self._state.syncing and trio.current_time() >= due:
                 due = trio.current_time() + every
-                for history in self._own():
+                overdue = [
+                    key for key, known in self._uploaded.items() if known.expires == _OVERDUE
+                ]
+                for history in dict.fromkeys((*self._own(), *overdue)):
                     if await thread(self._is_stale, history):
                         self._require(history, None, checkpoints=True)
                 await self._save()

@@ -10,6 +10,8 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from protocol.effects import Upload
+from protocol.wire.records import Position
 from runtime.history.bucket import service
 from runtime.history.bucket.catalog import Catalog, Profile
 from runtime.history.bucket.encryption import Secret
@@ -18,9 +20,10 @@ from runtime.history.bucket.prefix import Entry, Prefix
 from runtime.history.bucket.rotation import SecretRotation
 from runtime.history.bucket.service import Bucket, Schedule
 from runtime.history.bucket.witness import Witness
+from runtime.history.segment import write_entries
 from runtime.machine import clock, threads
 from runtime.trust.credentials import Credentials
-from tests.history.places import Cluster, cluster
+from tests.history.places import ID, Cluster, cluster, write
 from tests.services.local_node import lone_node
 
 __all__ = ["cluster"]
@@ -41,6 +44,7 @@ def without_threads(monkeypatch: pytest.MonkeyPatch) -> None:
         return work(*arguments)
 
     monkeypatch.setattr(threads, "run", call)
+    monkeypatch.setattr(threads, "check_cancelled", lambda: None)
 
 
 def objects(directory: str) -> Objects:
@@ -53,12 +57,16 @@ def start(
     tasks: trio.Nursery,
     evidence: list[str],
     secret: Secret = SECRET,
+    peer: str = NODE,
 ) -> Bucket:
-    """Run the service of a node that has no replica. It reports a rollback to ``evidence``."""
-    place = cluster.places[NODE]
-    place.engine.state.syncing = False
-    place.engine.state.records.clear()
-    node = SimpleNamespace(state=place.engine.state, live=lambda: {NODE})
+    """Run the service of a node that coordinates nothing, by default of one that has no replica. It
+    reports a rollback to ``evidence``."""
+    place = cluster.places[peer]
+    state = place.engine.state
+    state.syncing = False
+    if not state.replicas:
+        state.records.clear()
+    node = SimpleNamespace(state=state, live=lambda: {peer}, coordinates=lambda _: False)
     bucket = Bucket(
         objects(directory).with_secret(secret),
         Schedule(lag=10, keep=DAY_S, test_every=0),
@@ -122,6 +130,44 @@ async def test_warning_about_failed_maintenance_ends_soon_after_the_outage(
     await trio.sleep(35)
     assert bucket.problems() == []
     assert prefix.update(Catalog()).dropped == {}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("for_journal", [False, True], ids=["after a stop", "for the journal"])
+async def test_expired_writes_that_a_member_uploads_after_their_checkpoint_do_not_stay(
+    cluster: Cluster,
+    directory: str,
+    nursery: trio.Nursery,
+    autojump_clock: MockClock,
+    monkeypatch: pytest.MonkeyPatch,
+    for_journal: bool,
+) -> None:
+    """The coordinator has left only a checkpoint in the bucket, and has no reason to list it again.
+    The segment of the other member ends later, with an entry that is no write."""
+    monkeypatch.setattr(service, "_SWEEP_S", 30.0)
+    prefix = Prefix(objects(directory))
+    coordinator, late = cluster.places["a"], cluster.places["b"]
+    coordinator.archive(1, 9)
+    base = coordinator.own.compact(Position(1, 9), 0, lambda: None)
+    assert base is not None
+    prefix.put(ID, base, coordinator.own.file(base))
+    late.archive()
+    write_entries(late.own.path, ID, 1, 1, 10, map(write, range(2, 10)))
+    bucket = start(cluster, directory, nursery, [], peer="b")
+    await bucket.opened.wait()
+
+    def kinds() -> list[str]:
+        return sorted(segment.kind for segment in prefix.listing(ID) if not segment.empty)
+
+    if for_journal:
+        bucket._require(ID, Position(1, 10))
+        await trio.sleep(0.1)
+    else:
+        await bucket.upload(Upload("shop_users", ID, Position(1, 10)))
+    assert kinds() == ["checkpoint", "writes"]
+    await late.histories.retention.sweep()
+    await trio.sleep(60)
+    assert kinds() == ["checkpoint"]
 
 
 @pytest.mark.slow
