@@ -20,7 +20,7 @@ from typing import Final, NamedTuple
 from protocol.wire.records import Origin, Position
 from runtime.history.errors import Gap
 from runtime.history.segment import Segment
-from runtime.history.timeline import Timeline
+from runtime.history.timeline import Plan, Timeline
 from runtime.machine import clock
 
 PERIODS: Final = 16
@@ -236,16 +236,20 @@ def _spaced(timeline: Timeline, window: Window) -> Iterator[Segment]:
 def stale_head(timeline: Timeline, cutoff: int) -> Position | None:
     """Return the head if it needs a new checkpoint, or else None. Without one, pages and writes
     from before ``cutoff`` (Unix nanoseconds) would keep deleted rows for ever: a hibernating
-    database makes no checkpoint, and one that stays awake with few writes may take months."""
+    database makes no checkpoint, and one with few writes may take months."""
     if (head := timeline.head()) is None:
         return None
     plan = timeline.plan(Origin(timeline.history, head))
+    return head if is_stale(plan, timeline.history, cutoff) else None
+
+
+def is_stale(plan: Plan, history: str, cutoff: int) -> bool:
+    """Return whether a plan of this history needs segments from before ``cutoff`` (Unix
+    nanoseconds), which a new checkpoint would let expire."""
     needed = [segment for segment in plan.segments if not segment.empty]
     if [segment.kind for segment in needed] in ([], ["checkpoint"]):
-        return None
+        return False
     expired = [segment for segment in needed if segment.time <= cutoff]
     # A young fork goes on sharing the checkpoints of its source, however old these are.
-    shared = all(
-        segment.kind == "checkpoint" and segment.history != timeline.history for segment in expired
-    )
-    return None if shared and expired != needed else head
+    shared = all(segment.kind == "checkpoint" and segment.history != history for segment in expired)
+    return not shared or expired == needed

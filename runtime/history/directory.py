@@ -23,7 +23,7 @@ from typing import Final, TypeVar
 from protocol.wire.records import Generation, LogEnd, Origin, Position
 from runtime.history import commands, replay
 from runtime.history import segment as segments
-from runtime.history.compaction import CHECKPOINT_ENTRIES
+from runtime.history.compaction import CHECKPOINT_ENTRIES, is_stale
 from runtime.history.errors import Damaged, Gap, HistoryError
 from runtime.history.segment import Pages, Segment, Write
 from runtime.history.timeline import Plan, Step, Timeline
@@ -31,7 +31,7 @@ from runtime.machine import clock
 from runtime.machine.directories import ReplicaFiles, sync_directory, sync_file
 from runtime.pages import boltdb, outer
 from runtime.pages.layout import empty_file
-from runtime.pages.snapshot_files import snapshot_end, snapshot_file
+from runtime.pages.snapshot_files import snapshot_bytes, snapshot_end, snapshot_file
 from runtime.rqlited import verification
 
 T = TypeVar("T")
@@ -40,6 +40,10 @@ CHAIN: Final = 32
 """The most checkpoints that follow a base in one chain."""
 _FEW_WRITES: Final = 1 / 8
 """Writes are few while their bytes are at most this share of the checkpoints that they follow."""
+_ENTRY_BYTES: Final = 16 << 10
+"""Replaying a log entry takes about as long as a checkpoint needs for so many bytes of a file."""
+_SMALL_FILE: Final = 1 << 20
+"""The checkpoint of a file below this size takes less time than the start of a replay."""
 DAMAGED: Final = ".damaged"
 """Ends the name of a segment that has failed its checksums."""
 _ABANDONED_S: Final = 86400.0
@@ -263,7 +267,7 @@ class History:
 
     def checkpoint(self, files: ReplicaFiles, generation: int, cutoff: int = 0) -> Segment | None:
         """Store the replica's newest snapshot. Returns None if no write is new since the last
-        checkpoint, if the origin still suffices, or if rqlited changes the snapshot meanwhile. It
+        checkpoint, if that one :meth:`suffices`, or if rqlited changes the snapshot meanwhile. It
         never reads the live file (P36). A base older than ``cutoff`` (Unix nanoseconds) gets no
         more children, so that deleted rows leave with it. A damaged snapshot is not stored, because
         history is what repairs it. It is marked as suspect, and the result is None. One that may be
@@ -278,7 +282,7 @@ class History:
             times = [
                 segment.time for segment in own if segment.generation == generation and segment.time
             ]
-            if not times or self._origin_suffices(plan, cutoff):
+            if not times or self.suffices(plan, snapshot_bytes(files), cutoff):
                 return None
             latest = max(times)
 
@@ -303,22 +307,33 @@ class History:
         except ValueError as error:
             raise HistoryError(f"the snapshot of {files.name} cannot be used: {error}") from None
 
-    def _origin_suffices(self, plan: Plan, cutoff: int) -> bool:
-        """Return whether a plan consists of the checkpoints of an import or of a fork's source, and
-        a few writes. A checkpoint's parent is always of its own history, so a new checkpoint would
-        store every page again, whereas those writes are just what differs."""
-        if not plan.chain or plan.chain[-1].history == self.id:
+    def suffices(self, plan: Plan, file_bytes: int, cutoff: int) -> bool:
+        """Return whether a plan has too few writes after its checkpoints to justify another one.
+
+        A checkpoint reads the whole file, which has ``file_bytes`` at the plan's position. So it
+        waits for an amount of writes that is proportional to the size, unless it would let segments
+        from before ``cutoff`` (Unix nanoseconds) expire."""
+        if not plan.chain or is_stale(plan, self.id, cutoff):
             return False
-        writes = [step.segment for step in plan.steps if not step.segment.empty]
-        if any(segment.time <= cutoff for segment in writes):
-            return False  # Only a checkpoint lets these writes expire.
-        if sum(step.through - step.after for step in plan.steps) >= CHECKPOINT_ENTRIES:
+        last = plan.chain[-1]
+        # The parent of a checkpoint is always of its own history. So the first one of an import or
+        # a fork stores every page again, and waits for enough writes however small the file is.
+        if last.history == self.id and file_bytes < _SMALL_FILE:
+            return False
+        entries = sum(step.through - step.after for step in plan.steps)
+        if entries >= max(CHECKPOINT_ENTRIES, file_bytes // _ENTRY_BYTES):
             return False
         try:
-            written, stored = self.sizes(writes), self.sizes(plan.chain)
-        except FileNotFoundError:
-            return False  # A segment was discarded as damaged, and a checkpoint takes its place.
-        return sum(written.values()) <= _FEW_WRITES * sum(stored.values())
+            written = self._written(plan)
+            stored = sum(self.sizes(plan.chain).values())
+            earlier_bytes = segments.file_size(self.file(last), last)
+        except (FileNotFoundError, Damaged):
+            return False  # A segment is damaged, and a checkpoint takes its place.
+        # A small write can drop a large table. Without a checkpoint, :meth:`size` would then be far
+        # too high, and a quota could reject a fork.
+        if abs(file_bytes - earlier_bytes) > _FEW_WRITES * earlier_bytes:
+            return False
+        return written <= _FEW_WRITES * stored
 
     def store(
         self,
@@ -444,8 +459,12 @@ class History:
         and of the compressed writes after that. Raises :class:`Gap` and :class:`Damaged`."""
         plan = self.timeline().plan(origin)
         pages = sum(segments.file_size(self.file(segment), segment) for segment in plan.chain[-1:])
+        return pages + self._written(plan)
+
+    def _written(self, plan: Plan) -> int:
+        """Estimate the compressed bytes of a plan's writes. A segment may have others as well."""
         sizes = self.sizes(step.segment for step in plan.steps)
-        return pages + sum(
+        return sum(
             sizes.get(segment, 0) * (through - after) // max(1, segment.through - segment.after)
             for segment, after, through in plan.steps
         )

@@ -69,6 +69,10 @@ class Archiver(Protocol):
 
     def after_snapshot(self, run: Run) -> None: ...
 
+    def holds_snapshot(self, run: Run) -> bool:
+        """Return whether a snapshot that can wait should, because history reads the last one."""
+        ...
+
 
 def disconnect(stream: trio.SSLStream[trio.SocketStream]) -> None:
     """Close a connection to a Raft port, and free its buffers. The stream is unusable afterwards.

@@ -247,6 +247,39 @@ def test_imported_database_gets_a_checkpoint_unless_its_origin_and_few_writes_gi
     assert history.timeline().holds(Origin(ID, Position(1, through)))
 
 
+@pytest.mark.parametrize(
+    ("earlier", "now", "written", "through", "cutoff", "stored_again"),
+    [
+        pytest.param(1100, 1100, 100, 5, 0, False, id="few writes"),
+        pytest.param(1100, 1100, 200, 5, 0, True, id="many bytes"),
+        pytest.param(1100, 1100, 1, CHECKPOINT_ENTRIES + 1, 0, True, id="many entries"),
+        pytest.param(1500, 1100, 1, 5, 0, True, id="a file that has shrunk"),
+        pytest.param(1100, 1100, 1, 5, START, True, id="an expired base"),
+        pytest.param(500, 500, 1, 5, 0, True, id="a small file"),
+    ],
+)
+def test_checkpoint_waits_for_writes_in_proportion_to_the_size_of_the_database(
+    tmp_path: Path,
+    earlier: int,
+    now: int,
+    written: int,
+    through: int,
+    cutoff: int,
+    stored_again: bool,
+) -> None:
+    """The sizes of the earlier file, the present one and the writes in between are in KB."""
+    files, history = Directories(tmp_path).replica("shop_users", ID), History(tmp_path / ID)
+    snapshot = files.rqlite / "rsnapshots" / f"1-{through}-0"
+    snapshot.mkdir(parents=True)
+    (snapshot / "meta.json").touch()
+    for path, size in ((tmp_path / "earlier", earlier), (snapshot.with_suffix(".db"), now)):
+        stored(path, f"CREATE TABLE t AS SELECT randomblob({size}000)")
+    history.store(tmp_path / "earlier", Position(1, 1), START)
+    entry = write(5)._replace(command=os.urandom(written * 1000))
+    segments.write_entries(history.path, ID, 1, 1, through, [entry])
+    assert (history.checkpoint(files, 1, cutoff) is not None) == stored_again
+
+
 async def test_timestamp_resolves_to_the_last_write_before_it(cluster: Cluster) -> None:
     await restored(cluster)
     resolve = cluster.places["c"].histories.resolve

@@ -4,11 +4,18 @@ read (P36)."""
 from __future__ import annotations
 
 import os
+import threading
 from pathlib import Path
+from typing import BinaryIO
 
 import pytest
 import trio
 
+from protocol.node import Config, Node
+from protocol.wire.records import Generation
+from runtime.history import archiver, segment
+from runtime.machine.directories import Directories
+from runtime.machine.reserve import DiskReserve
 from runtime.pages.snapshot_files import snapshot_index
 from runtime.rqlited.monitors import logs as rqlited_logs
 from runtime.rqlited.monitors.logs import LogMonitor
@@ -20,6 +27,7 @@ from tests.rqlited.rqlited_world import world
 pytestmark = pytest.mark.real
 
 LONG = 64 << 10
+WAIT_S = 20.0
 
 
 async def test_no_snapshot_begins_while_the_files_are_being_compared(tmp_path: Path) -> None:
@@ -32,6 +40,45 @@ async def test_no_snapshot_begins_while_the_files_are_being_compared(tmp_path: P
             assert not running.files.wal_empty
         await monitor.check()
         assert running.files.wal_empty
+
+
+@pytest.mark.parametrize("ablated", [False, True], ids=["with the rule", "ablation"])
+async def test_snapshot_waits_for_the_checkpoint_that_history_makes_of_the_last_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, ablated: bool
+) -> None:
+    reading, may_go_on = threading.Event(), threading.Event()
+    hash_pages = segment.hash_pages
+
+    def hash_slowly(file: BinaryIO) -> segment.Pages:
+        reading.set()
+        may_go_on.wait(WAIT_S)
+        return hash_pages(file)
+
+    monkeypatch.setattr(segment, "hash_pages", hash_slowly)
+    monkeypatch.setattr(archiver, "CHECKPOINT_S", 0.0)
+    if ablated:
+        monkeypatch.setattr(archiver.Archiver, "holds_snapshot", lambda *_: False)
+    async with world(tmp_path, long_log=LONG) as w:
+        monitor = LogMonitor(w.supervisor)
+        async with trio.open_nursery() as tasks:
+            state, reserve = Node(Config("p1")).state, DiskReserve(tmp_path, 0)
+            w.supervisor.archiver = archiver.Archiver(
+                state, Directories(tmp_path), reserve, w.supervisor.run_of, tasks, keep_s=3600
+            )
+            run = await w.start("bootstrap")
+            history = w.supervisor.archiver.history(run.files.incarnation)
+            history.begin(Generation())
+            await run.grow(2 * LONG)
+            await monitor.check()
+            first = snapshot_index(run.files)
+            assert await trio.to_thread.run_sync(reading.wait, WAIT_S)
+            await run.grow(2 * LONG)
+            await monitor.check()
+            may_go_on.set()
+        kept = [checkpoint.through for checkpoint in history.timeline().checkpoints()]
+        assert (first in kept) != ablated
+        (running,) = w.supervisor.running()
+        assert not w.supervisor.archiver.holds_snapshot(running)
 
 
 async def test_P36_long_wal_is_checkpointed_by_the_monitor_and_not_by_rqlited(

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from runtime.gateway.database.leases import Leases
+from runtime.history import directory
 from tests.ablations.runtime import BUGS
 from tests.simulation.search import Results, search
 from tests.simulation.story import play
@@ -22,6 +23,15 @@ STORIES = Path(__file__).with_name("stories")
 @pytest.mark.parametrize("path", sorted(STORIES.iterdir()), ids=lambda path: path.stem)
 def test_stored_life_holds(path: Path) -> None:
     play(path)
+
+
+@pytest.mark.parametrize("name", ["every_step", "killed_replica_loses_old_writes"])
+def test_stored_life_holds_with_the_rare_checkpoints_of_a_large_database(
+    name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(directory, "_SMALL_FILE", 0)
+    monkeypatch.setattr(directory, "_FEW_WRITES", 1000)
+    play(STORIES / f"{name}.jsonl")
 
 
 @pytest.mark.parametrize("bug", BUGS)

@@ -78,6 +78,10 @@ class LogMonitor:
         if size < long and not needed and not _has_many_entries(files):
             self._short_at[run] = run.usage.uses
             return
+        # A checkpoint of a large database takes longer than a busy one needs to fill its log, so it
+        # would never finish. Only a follower that is stuck cannot wait for it.
+        if not needed and run.archiver is not None and run.archiver.holds_snapshot(run):
+            return
         if await _wait_for_short_readers(files):
             # Sessions hold no lock, so the snapshot cannot fail because of them. They lose their
             # state, which they accept only when the log is very long.
