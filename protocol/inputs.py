@@ -348,6 +348,8 @@ class ProcessReady:
     leader: bool
     http: int = 0
     """The loopback port at which rqlited serves HTTP. The runtime chooses the port for each run."""
+    file_bytes: int = 0
+    """The size of the database file and its WAL. An eviction may need it before the first probe."""
 
 
 @frozen

@@ -264,20 +264,15 @@ SNAPSHOT_WINDOW: Final = 10 * SECOND
 SLOWEST_COPY: Final = 20
 """The slowest expected rate of copying, in bytes per µs (MB/s). The time allowed for a snapshot
 grows with the size of the database at this rate."""
-RESTORE_PER_TIMEOUT: Final = 1 * SECOND
-"""A database stays awake for one hibernation timeout for each such time that its last start needed
-to restore it. With the default timeout, that is 60 times as long as the restore took."""
+BYTES_PER_TIMEOUT: Final = 8 << 20
+"""The grace period of a database is one hibernation timeout for each so many bytes. With the
+default timeout, the wakes of a database then write at most 140 KB/s to each member's disk."""
+LONGEST_IDLE_GRACE: Final = 7 * 24 * 3600 * SECOND
+"""An unused database of any size hibernates in the end, because only then are old rows removed from
+its Raft log."""
 MOST_TIMEOUTS: Final = 30
-"""The maximum number of hibernation timeouts for which an unused database stays awake, unless its
-wake is slow."""
-USUAL_COPY: Final = 120
-"""The usual rate at which a wake restores a database, in bytes per µs (MB/s). It predicts the wake
-of a database that has grown since its last one."""
-SLOW_RESTORE: Final = 6 * SECOND
-"""A wake whose restore takes this long leaves too little of its 8 s (R43) for the rest."""
-SLOW_WAKE_TIMEOUT: Final = 7 * 24 * 3600 * SECOND
-"""How long an unused database with such a wake stays awake. It does hibernate in the end, because
-only then are old rows removed from its Raft log."""
+"""The number of hibernation timeouts for which a paused database stays awake on a node that
+lags."""
 PROBE_RETRY: Final = 1 * SECOND
 STOP_MARGIN: Final = 2 * SECOND
 """This margin is added to the stop timeout. A member that has not reported by then counts as not
@@ -354,6 +349,8 @@ STANDING_WAIT: Final = 4 * SECOND
 """How long a request that finds a standing queue waits for CPU time."""
 KEPT_PART: Final = 10
 """One in this many slots for awake databases is reserved for other applications."""
+GRACE_PART: Final = 2
+"""At most one in this many slots is kept for a database because of its grace period."""
 SPARE_PART: Final = 20
 """One in this many slots is kept free, so that a wake need not wait for a hibernation."""
 SPARE_IDLE: Final = 10 * SECOND

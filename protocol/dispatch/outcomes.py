@@ -46,6 +46,7 @@ def on_ready(turn: Turn, ready: ProcessReady) -> None:
     process.fire(turn, replica, "started")
     replica.process.ready_at, replica.process.http = turn.now, ready.http
     replica.process.voters, replica.process.leader = ready.voters, ready.leader
+    replica.process.size = ready.file_bytes
     replica.process.voters_current = True
     replica.process.hung = replica.process.overdue = 0
     because = "its Raft group has a leader"

@@ -11,6 +11,9 @@ database that has been idle longest. The members vote as usual, so a database th
 node stays awake. A hibernation takes longer than a wake, so the node does that in advance, and
 keeps a few *spare* slots free.
 
+The wake of a large database costs more, so its idle time counts only after a *grace period*
+(:func:`grace_period`). That holds both for its own timeout and for an eviction.
+
 A node that is short of CPU time admits fewer starts (:mod:`protocol.local.overload`). It evicts
 nothing for that reason, because a pause saves as much CPU time for a fraction of the cost."""
 
@@ -42,39 +45,24 @@ def has_slack(turn: Turn) -> bool:
     return 2 * under_way < overload.start_slots(state)
 
 
+def grace_period(state: NodeState, replica: Replica) -> int:
+    """Return for how long after its last use a database does not count as idle (µs). A wake writes
+    the whole file, so the time is proportional to the size. That bounds the rate at which the wakes
+    of one database write to a disk."""
+    timeouts = replica.process.size // limits.BYTES_PER_TIMEOUT
+    return min(timeouts * state.config.hibernation_timeout, limits.LONGEST_IDLE_GRACE)
+
+
 def idle_timeout(turn: Turn, replica: Replica) -> int:
-    """Return how long a database must be unused before it may sleep (µs). The time grows with the
-    cost of the database's last wake, unless an operator has set its timeout. On a node that lags,
-    a paused database stays as it is, because only its hibernation would take CPU time."""
+    """Return how long a database must be unused before it may sleep (µs). The time includes the
+    grace period, unless an operator has set the database's timeout. On a node that lags, a paused
+    database stays as it is, because only its hibernation would take CPU time."""
     timeout = replica.sleeps_after(turn.state.config)
-    if replica.record.preference.sleep_after < 0 and _wakes_slowly(replica):
-        # An eviction to the bucket follows only a hibernation, and must not wait much longer.
-        evict_after = turn.state.config.evict_after or limits.SLOW_WAKE_TIMEOUT
-        return max(timeout * limits.MOST_TIMEOUTS, min(evict_after, limits.SLOW_WAKE_TIMEOUT))
     if overload.lags(turn.state) and replica.process.paused:
-        return timeout * limits.MOST_TIMEOUTS
+        timeout *= limits.MOST_TIMEOUTS
     if replica.record.preference.sleep_after < 0:
-        proportional = timeout * _wake_cost(replica) // limits.RESTORE_PER_TIMEOUT
-        timeout = max(timeout, proportional)
+        timeout += grace_period(turn.state, replica)
     return timeout
-
-
-def note_restored(turn: Turn, replica: Replica) -> None:
-    """Note how long rqlited took to restore the database. The time is measured from the spawn, so
-    it includes no wait for a slot or for other members."""
-    replica.process.restore_time = turn.now - replica.process.spawned_at
-
-
-def _wake_cost(replica: Replica) -> int:
-    """Return the time of the replica's last restore (µs), as far as its size can explain that time.
-    So a small database never stays awake for longer, whatever has delayed its start."""
-    return min(replica.process.restore_time, replica.process.size // limits.SLOWEST_COPY)
-
-
-def _wakes_slowly(replica: Replica) -> bool:
-    """Return whether the replica's next wake may miss R43, by its last one or by its size."""
-    predicted = replica.process.size // limits.USUAL_COPY
-    return max(_wake_cost(replica), predicted) >= limits.SLOW_RESTORE
 
 
 def start_error(turn: Turn, app: str = "", *, remote: bool = False) -> tuple[Shortage, str] | None:
@@ -269,9 +257,27 @@ def _is_stopping(replica: Replica) -> bool:
     return replica.state == "hibernating" and not replica.sleep.wake_pending
 
 
+def _grace_periods(turn: Turn) -> Counter[str]:
+    """Return the grace periods that count for an eviction, in µs by incarnation. Those are the ones
+    that end last, for at most half of the slots. Otherwise a few large databases could keep all
+    slots for hours, while the others took turns in what is left."""
+    state = turn.state
+    large = [replica for replica in _awake(turn) if grace_period(state, replica)]
+    large.sort(
+        key=lambda replica: (
+            replica.sleep.last_used + grace_period(state, replica),
+            replica.incarnation,
+        ),
+        reverse=True,
+    )
+    kept = large[: state.config.max_databases // limits.GRACE_PART]
+    return Counter({replica.incarnation: grace_period(state, replica) for replica in kept})
+
+
 def _idle(turn: Turn) -> list[Replica]:
-    """Return the databases that could sleep now, least recently used first. Those whose wake
-    is slow come last."""
+    """Return the databases that could sleep now, beginning with the one that has been idle longest
+    after its grace period."""
+    grace = _grace_periods(turn)
     idle = [
         replica
         for replica in _awake(turn)
@@ -281,8 +287,7 @@ def _idle(turn: Turn) -> list[Replica]:
         idle,
         key=lambda replica: (
             replica.sleep.requested_until,
-            _wakes_slowly(replica),
-            replica.sleep.last_used,
+            replica.sleep.last_used + grace[replica.incarnation],
             replica.incarnation,
         ),
     )
@@ -367,21 +372,21 @@ def on_spare_timer(turn: Turn, app: str) -> None:
     """Evict databases until the spare slots are free again, after a database of ``app`` has
     started. No client waits for these evictions, so they leave alone what was used lately. A node
     whose databases are all in regular use would otherwise evict and wake them in turn. A
-    database whose wake is slow gives up its slot only when a client needs that."""
+    database in its grace period gives up its slot only when a client needs that."""
     missing = _missing_spares(turn.state, app)
     if not missing:
         return
     turn.after("spare", app, limits.SPARE_POLL)
     idle = _idle(turn)
+    grace = _grace_periods(turn)
     for whose, count in missing:
         leaving = {replica.incarnation for replica in _of(whose, _leaving(turn))}
         unused: list[Replica] = []
         for replica in _of(whose, idle):
+            idle_since = replica.sleep.last_used + grace[replica.incarnation]
             if turn.now < replica.sleep.requested_until:
                 leaving.add(replica.incarnation)
-            elif turn.now >= replica.sleep.last_used + limits.SPARE_IDLE and not _wakes_slowly(
-                replica
-            ):
+            elif turn.now >= idle_since + limits.SPARE_IDLE:
                 unused.append(replica)
         _evict(turn, unused, _at_once(turn.state, count) - len(leaving), limits.SPARE_IDLE)
 
@@ -472,8 +477,13 @@ def on_sleep_request(turn: Turn, _sender: Peer, message: SleepRequest) -> None:
         return
     if message.idle and not replica.sleeps_after(turn.state.config):
         return
-    if message.idle >= limits.SPARE_IDLE and _must_sleep(turn, replica):
-        return  # The more urgent request stays in force.
-    hibernation.request(turn, replica, message.idle)
+    unused_for = message.idle
+    if unused_for >= limits.SPARE_IDLE:
+        if _must_sleep(turn, replica):
+            return  # The more urgent request stays in force.
+        # The sender may be a follower, which gets no queries and so cannot know when the grace
+        # period ends.
+        unused_for += _grace_periods(turn)[replica.incarnation]
+    hibernation.request(turn, replica, unused_for)
     if replica.serving and replica.process.ready and not replica.closing:
         process.probe(turn, replica, "idle")

@@ -51,7 +51,7 @@ from protocol.effects import Campaign, CheckLeader, Depose
 from protocol.ids import Peer, derived
 from protocol.inputs import CampaignEnded, Deposed, LeaderChanged, LeaderChecked, LeaderSuspected
 from protocol.local import overload
-from protocol.replica import admission, handover, lease, pause
+from protocol.replica import handover, lease, pause
 from protocol.state.node import PeerView
 from protocol.state.replica import Replica
 from protocol.state.rounds import Election, ElectionBackoff, ElectionRound, Leadership
@@ -126,8 +126,6 @@ def on_leader(turn: Turn, changed: LeaderChanged) -> None:
     replica.process.voters_current = False
     lease.revoke(turn, replica)
     if started:
-        # Raft begins to run as soon as the snapshot is restored.
-        admission.note_restored(turn, replica)
         _fire(turn, replica, "started")
     elif election.state == "following":
         _fire(turn, replica, "doubt")

@@ -63,9 +63,7 @@ class ProcessState:
     """``runs_as`` is the join stamp under which the process was started, and ``runs_in`` the
     generation."""
     spawned_at: int = 0
-    restore_time: int = 0
-    """``spawned_at`` is when rqlited was spawned. ``restore_time`` is how long the last measured
-    run took from its spawn until it had restored its snapshot."""
+    """When rqlited was spawned."""
     progressed_at: int = 0
     """When rqlited was spawned, or when a member last reported progress."""
     woken_at: int = 0

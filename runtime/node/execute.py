@@ -343,6 +343,7 @@ class Executor:
                     ready.voters,
                     ready.leader,
                     http=http,
+                    file_bytes=place.file_bytes,
                 )
             )
 

@@ -127,10 +127,9 @@ class DatabaseSettings:
     hibernation_timeout: float = setting(
         duration(0.1, 30 * 86400.0, zero="never"),
         60.0,
-        "A database hibernates after it has been idle for this long. A large one whose last wake "
-        "took n seconds to copy it stays awake n times as long, and one whose wake might take "
-        "more than 8 s stays awake for a week. A paused one also stays awake while its node is "
-        "short of CPU time.",
+        "A database hibernates after it has been idle for this long, and once more as long for "
+        "each 8 MiB of its size. A paused one also stays awake while its node is short of CPU "
+        "time.",
         scope="cluster",
     )
     create: Literal["write", "explicit"] = setting(

@@ -15,16 +15,15 @@ from attrs import define, evolve, field
 
 from protocol.cluster import liveness
 from protocol.limits import (
+    BYTES_PER_TIMEOUT,
     CANDIDATE_TIMEOUT,
     DRAIN_WINDOW,
     HEALTH_MISSES,
     PROBATION,
     RESTART_BACKOFF_MAX,
     SECOND,
-    SLOW_RESTORE,
     SNAPSHOT_WINDOW,
     UPLOAD_BACKOFF_MAX,
-    USUAL_COPY,
     VOTE_WINDOW,
 )
 from protocol.node import Config
@@ -361,15 +360,16 @@ def _check_liveness(world: World, checks: Checks, scenario: Scenario) -> None:
                 "liveness", f"{whose} answers a strong read of a healed world with: {probe.detail}"
             )
     timeout = scenario.machines.hibernation_timeout
-    # A database whose wake would be slow stays awake for a week, which no scenario plays.
-    wakes_slowly = scenario.machines.megabytes * 10**6 // USUAL_COPY >= SLOW_RESTORE
-    hibernates = timeout > 0 and not wakes_slowly
+    grace_period = timeout * (scenario.machines.megabytes * 10**6 // BYTES_PER_TIMEOUT)
+    hibernates = timeout > 0
     if hibernates:
         # A sleep that a late message vetoed is tried again.
         rounds = 3 if scenario.machines.count else 1
         _run(
             world,
-            world.schedule.now + rounds * (2 * timeout + DRAIN_WINDOW + SNAPSHOT_WINDOW),
+            world.schedule.now
+            + grace_period
+            + rounds * (2 * timeout + DRAIN_WINDOW + SNAPSHOT_WINDOW),
             quiescence.stay_asleep,
         )
         if scenario.machines.bucket:

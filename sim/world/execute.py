@@ -186,6 +186,7 @@ class Executor:
             rqlited.voters,
             rqlited.leader,
             rqlited.pid,  # the model has no loopback ports, so a worker finds the process by this
+            self.machine.settings.file_bytes,
         )
         self._pauses.track(rqlited)
 

@@ -143,14 +143,8 @@ OVERLOAD: Final[tuple[Ablation, ...]] = (
     ),
     Ablation(
         "wake-cost",
-        "a database hibernates after one timeout, whatever its wake has cost",
-        replaced(admission, "note_restored", nothing),
-        "slow_wake_stays_awake",
-    ),
-    Ablation(
-        "wake-cost",
-        "a database hibernates although its wake would take longer than R43 allows",
-        replaced(admission, "_wakes_slowly", nothing),
+        "a database hibernates after one timeout, whatever its wake costs",
+        replaced(admission, "grace_period", lambda *_: 0),
         "huge_database_stays_awake",
     ),
 )

@@ -56,8 +56,8 @@ DERIVED: Final = frozenset(
         "troubled",
         "probes",
         "generation",
+        "spawned_at",
     }
-    | {"spawned_at", "restore_time"}  # without effect, because explored databases have no size
 )
 WORKER: Final = 1
 NEVER: Final = 10**13

@@ -157,6 +157,7 @@ class Solo:
             voters=(start.node_id,),
             leader=True,
             http=5001,
+            file_bytes=self.size,
         )
 
     def exited(

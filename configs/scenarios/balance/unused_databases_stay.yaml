@@ -1,6 +1,6 @@
 title: Unused databases do not move, although they are awake
 story: |
-  Three large databases stay awake, because their wakes would be slow. A node that lags keeps its
+  Three large databases stay awake, because their wakes would be costly. A node that lags keeps its
   databases awake in the same way. n4 joins, but no move would take any work off the others.
 lasts: 40s
 nodes:
@@ -10,7 +10,7 @@ nodes:
   health_interval: 1s
   hibernation_timeout: 4s
   rebalance_after: 10s
-  megabytes: 800
+  megabytes: 100
   leader: n1
 workload:
   - {database: shop/t0, node: n1, at: 3000ms, writes: 1}

@@ -1,8 +1,10 @@
 """Large databases. A start continues while it makes progress, the sealed replica is read meanwhile,
-and the timeouts of a sleep grow with the size and with the cost of a wake."""
+and the timeouts of a sleep and the time until a sleep or an eviction grow with the size."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from typing import Any
 from unittest.mock import patch
 
 import pytest
@@ -11,13 +13,12 @@ from attrs import evolve
 from protocol import effects as fx
 from protocol import inputs as ip
 from protocol import limits
-from protocol.limits import MOST_TIMEOUTS, SECOND
-from protocol.wire.messages import CurrentRequest, CurrentResponse
+from protocol.limits import BYTES_PER_TIMEOUT, SECOND
+from protocol.wire.messages import CurrentRequest, CurrentResponse, SleepRequest
 from tests.protocol.solo import CONFIG, Solo
 
 GIGABYTE = 10**9
-LARGE = GIGABYTE // 2
-"""A database of this size usually wakes within the limit of R43."""
+MINUTE = 60 * SECOND
 
 
 def waking() -> tuple[Solo, int, fx.Start]:
@@ -107,26 +108,6 @@ def test_large_database_gets_more_time_for_its_snapshot() -> None:
     assert solo.db.seal
 
 
-def hibernating(size: int, evict_after: int = 0) -> Solo:
-    """A hibernating database of this many bytes, whose next start is held."""
-    config = evolve(CONFIG, wake_deadline=100 * SECOND, evict_after=evict_after)
-    solo = Solo(config, size=size).awake()
-    solo.step(ip.PutToSleep, request=-2)
-    solo.asleep()
-    solo.hold.add(fx.Start)
-    return solo
-
-
-def restore(solo: Solo, seconds: int, quorum_seconds: int = 0) -> None:
-    """The held start takes this long to restore the database, and then to find a quorum."""
-    start = solo.release(fx.Start)
-    solo.wait(seconds * SECOND)
-    solo.step(ip.LeaderChanged, incarnation=start.incarnation, run=start.run, leader="")
-    solo.wait(quorum_seconds * SECOND)
-    solo.step(ip.LeaderChanged, incarnation=start.incarnation, run=start.run, leader=start.node_id)
-    solo.ready(start)
-
-
 def assert_hibernates_after(solo: Solo, timeouts: int) -> None:
     solo.wait(timeouts * CONFIG.hibernation_timeout - SECOND // 10)
     assert solo.db.state == "active"
@@ -135,61 +116,94 @@ def assert_hibernates_after(solo: Solo, timeouts: int) -> None:
 
 
 @pytest.mark.parametrize(
-    ("size", "seconds", "timeouts"),
-    [
-        (LARGE, 0, 1),
-        (LARGE, 5, 5),
-        (GIGABYTE // 10, 40, 5),
-        (GIGABYTE // 100, 40, 1),
-    ],
+    ("size", "timeouts"),
+    [(BYTES_PER_TIMEOUT - 1, 1), (BYTES_PER_TIMEOUT, 2), (5 * BYTES_PER_TIMEOUT, 6)],
 )
-def test_idle_time_grows_with_the_restore_as_far_as_the_size_explains_it(
-    size: int, seconds: int, timeouts: int
-) -> None:
-    solo = hibernating(size)
-    solo.query()
-    restore(solo, seconds)
-    assert_hibernates_after(solo, timeouts)
+def test_idle_time_grows_with_the_size(size: int, timeouts: int) -> None:
+    assert_hibernates_after(Solo(size=size).awake(), timeouts)
 
 
-@pytest.mark.parametrize(("size", "seconds"), [(GIGABYTE, 0), (LARGE, 7)])
-def test_database_whose_wake_would_take_too_long_hibernates_only_after_a_long_time(
-    size: int, seconds: int
-) -> None:
-    solo = hibernating(size)
-    timeouts = 2 * MOST_TIMEOUTS  # A week of the engine's timers would take too long here.
-    with patch.object(limits, "SLOW_WAKE_TIMEOUT", timeouts * CONFIG.hibernation_timeout):
-        solo.query()
-        restore(solo, seconds)
-        assert_hibernates_after(solo, timeouts)
-
-
-def test_slow_wake_delays_an_eviction_to_the_bucket_only_by_its_own_time() -> None:
-    timeouts = 2 * MOST_TIMEOUTS
-    solo = hibernating(GIGABYTE, evict_after=timeouts * CONFIG.hibernation_timeout)
-    solo.query()
-    restore(solo, 0)
-    assert_hibernates_after(solo, timeouts)
+def test_database_of_any_size_hibernates_in_the_end() -> None:
+    # A week of the engine's timers would take too long here.
+    with patch.object(limits, "LONGEST_IDLE_GRACE", 3 * CONFIG.hibernation_timeout):
+        assert_hibernates_after(Solo(size=GIGABYTE).awake(), 4)
 
 
 def test_idle_time_that_an_operator_has_set_does_not_grow() -> None:
-    solo = hibernating(GIGABYTE)
+    solo = Solo(size=GIGABYTE).awake()
     wanted = {"sleep_after": CONFIG.hibernation_timeout, "replicas": 0}
     solo.step(ip.SetPreference, request=-1, incarnation=solo.db.incarnation, **wanted)
-    solo.query()
-    restore(solo, 5)
     assert_hibernates_after(solo, 1)
 
 
-def test_waiting_for_a_slot_or_a_quorum_does_not_extend_the_idle_time() -> None:
-    solo = hibernating(LARGE)
-    solo.node.state.starting |= {
-        f"other-{n}" for n in range(CONFIG.starts * limits.FOLLOWED_STARTS)
-    }
-    solo.query()
+class Sized(Solo):
+    """A node on which each database whose name begins with ``large`` has a grace period of five
+    timeouts."""
+
+    def step(self, kind: Callable[..., Any], **fields: Any) -> fx.Effects:
+        if "file_bytes" in fields:
+            name = self.node.state.replicas[fields["incarnation"]].record.creation.name
+            fields["file_bytes"] = 5 * BYTES_PER_TIMEOUT if name.startswith("large") else 0
+        return super().step(kind, **fields)
+
+    def use(self, *names: str) -> None:
+        for name in names:
+            request = self.query(name)
+            self.wait(2 * SECOND)
+            assert self.answers[request].problem is None
+
+    def awake_names(self) -> set[str]:
+        state = self.node.state
+        return {state.replicas[incarnation].record.creation.name for incarnation in state.awake}
+
+
+def with_slots(count: int, timeout: int = MINUTE) -> Sized:
+    return Sized(evolve(CONFIG, max_databases=count, hibernation_timeout=timeout))
+
+
+def test_full_node_evicts_small_databases_before_a_large_one_that_was_idle_longer() -> None:
+    solo = with_slots(2)
+    solo.use("large", "a", "b", "c")
+    assert solo.awake_names() == {"large", "c"}
+
+
+def test_full_node_evicts_a_large_database_first_once_its_grace_period_has_ended() -> None:
+    solo = with_slots(2, timeout=10 * SECOND)
+    solo.use("large")
+    solo.wait(50 * SECOND)
+    assert solo.awake_names() == {"large"}
+    solo.use("a", "b")
+    assert solo.awake_names() == {"a", "b"}
+
+
+def test_large_databases_keep_at_most_half_of_the_slots_from_small_ones() -> None:
+    solo = with_slots(4)
+    solo.use("large1", "large2", "large3", "large4", "a", "b", "c")
+    assert solo.awake_names() == {"large3", "large4", "b", "c"}
+
+
+def test_spare_slot_is_not_taken_from_a_database_in_its_grace_period() -> None:
+    solo = with_slots(20)
+    # A node keeps spare slots only if it has more replicas than slots.
+    for name in ("large", "old0", "old1"):
+        solo.query(name)
+    solo.wait(150 * SECOND)
+    small = [f"small{number}" for number in range(19)]
+    for name in small:
+        solo.query(name)
+        solo.wait(SECOND)
     solo.wait(10 * SECOND)
-    assert not solo.held
-    solo.node.state.starting.clear()
-    solo.used(0)  # any step admits the start
-    restore(solo, 2, quorum_seconds=10)
-    assert_hibernates_after(solo, 2)
+    assert solo.awake_names() == {"large", *small[1:]}
+
+
+@pytest.mark.parametrize(
+    ("unused_for", "state"), [(limits.SPARE_IDLE, "active"), (limits.LEAST_AWAKE, "hibernating")]
+)
+def test_other_node_ends_a_grace_period_for_a_client_but_not_for_a_spare_slot(
+    unused_for: int, state: str
+) -> None:
+    solo = Solo(evolve(CONFIG, known=("p1", "p2")), size=GIGABYTE).awake()
+    solo.wait(2 * limits.SPARE_IDLE)
+    solo.step(ip.Received, sender="p2", message=SleepRequest(solo.db.incarnation, unused_for))
+    solo.wait(2 * SECOND)
+    assert solo.db.state == state

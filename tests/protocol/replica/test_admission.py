@@ -330,24 +330,3 @@ def test_R4_always_awake_member_waiting_for_the_others_is_not_probed_in_a_busy_l
     before = world.state("p1").probes
     world.run(5 * SECOND)
     assert world.state("p1").probes - before <= 10
-
-
-class WithHugeDatabase(Solo):
-    def execute(self, action: object) -> None:
-        if isinstance(action, fx.Probe):
-            name = self.node.state.replicas[action.incarnation].record.creation.name
-            self.size = 1200 * 10**6 if name == "huge" else 0
-        super().execute(action)
-
-
-def test_database_whose_wake_is_slow_does_not_become_a_spare_slot() -> None:
-    solo = WithHugeDatabase(evolve(FEW, max_databases=20))
-    for name in ("huge", "old0", "old1"):  # A node keeps spares only with more replicas than slots.
-        solo.query(name)
-    solo.wait(150 * SECOND)
-    for number in range(19):
-        solo.query(f"small{number}")
-        solo.wait(SECOND)
-    solo.wait(10 * SECOND)
-    asleep = [view.name for view in solo.node.view() if view.state == "hibernating"]
-    assert sorted(asleep) == ["old0", "old1", "small0"]
