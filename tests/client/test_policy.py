@@ -359,6 +359,20 @@ def test_write_that_is_in_doubt_at_the_leader_is_not_sent_again(outcome: Any) ->
     assert isinstance(played.error, MayHaveCommitted)
 
 
+def test_writes_leave_a_dead_leader_for_which_a_proxy_responds() -> None:
+    gateways = led_by_two()
+    played = play(WRITE, lambda now: Answered(now, 503, {}, b"<html>"), gateways=gateways)
+    assert isinstance(played.error, MayHaveCommitted)
+    assert play(WRITE, done, gateways=gateways).sent == [ONE]
+
+
+def test_write_that_cannot_be_repeated_does_not_search_for_the_leader() -> None:
+    gateways = Gateways([ONE, TWO])
+    play(READ, from_node(b"1", b"2"), gateways=gateways)
+    assert play(WRITE, done, gateways=gateways).sent == [ONE]
+    assert play(KEYED, done, gateways=gateways).sent == [TWO]
+
+
 @pytest.mark.parametrize(
     "peers", ["http://one:1", [], ["one:8080"], ["ftp://one"], ["http://one:x"]]
 )

@@ -145,11 +145,12 @@ class Gateways:
             self._rotated(), key=lambda peer: (peer != shortcut, self._drawbacks(peer, now))
         )
 
-    def shortcut(self, database: Name, now: float) -> str | None:
+    def shortcut(self, database: Name, now: float, *, repeatable: bool) -> str | None:
         """Return a gateway that a statement should try before the usual one, because it may lead
-        the database."""
+        the database. Only a ``repeatable`` statement searches for the leader, because a wrong
+        address, or the proxy of a dead node, would leave any other in doubt."""
         usable = [peer for peer in self._rotated() if not any(self._drawbacks(peer, now))]
-        best = self.routes.best(database, usable, now)
+        best = self.routes.best(database, usable, now, search=repeatable)
         return None if best is None or best == usable[0] else best
 
     def _drawbacks(self, peer: str, now: float) -> tuple[bool, bool]:
@@ -214,7 +215,7 @@ def conversation(
     latest: dict[str, Problem] = {}
     known_silent = gateways.silent.copy()
     database = None if call.database is None else (app, call.database)
-    shortcut = None if database is None else gateways.shortcut(database, now)
+    shortcut = gateways.shortcut(database, now, repeatable=call.repeatable) if database else None
     while True:
         pause = backoff.next()
         problem = None
@@ -252,6 +253,10 @@ def conversation(
                 problem, may_have_committed=doubt, idempotency_key=call.idempotency_key
             )
             if not again:
+                if doubt:
+                    # The proxy of a dead node never names the new leader, so all later writes
+                    # would go there too.
+                    gateways.routes.failed(peer, now)
                 raise error_of(problem)
             gateways.failed(peer, now)
             if now >= deadline:

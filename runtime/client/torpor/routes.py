@@ -34,9 +34,9 @@ class Routes:
         self._tried: dict[str, float] = {}
         """The time at which each gateway has last responded or failed."""
 
-    def best(self, database: Name, peers: Sequence[str], now: float) -> str | None:
-        """Return the first of ``peers`` that leads the database, or else one that may do so.
-        Returns None if there is no reason to prefer any."""
+    def best(self, database: Name, peers: Sequence[str], now: float, *, search: bool) -> str | None:
+        """Return the first of ``peers`` that leads the database, or else with ``search`` one that
+        may do so. Returns None if there is no reason to prefer any."""
         leader = self._leaders.get(database)
         if leader is None:
             return None
@@ -44,7 +44,7 @@ class Routes:
             if self._nodes.get(peer) == leader:
                 return peer
         for peer in peers:
-            if now - self._tried.get(peer, -math.inf) > RECHECK_S:
+            if search and now - self._tried.get(peer, -math.inf) > RECHECK_S:
                 return peer
         return None
 
@@ -62,6 +62,6 @@ class Routes:
             self._leaders[database] = leader
 
     def failed(self, peer: str, now: float) -> None:
-        """Stop preferring a gateway that has not responded, for :data:`RECHECK_S`."""
+        """Stop preferring a gateway that has failed, for :data:`RECHECK_S`."""
         self._tried[peer] = now
         self._nodes.pop(peer, None)
