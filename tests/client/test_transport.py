@@ -12,6 +12,7 @@ import sys
 import threading
 from collections import Counter
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from pathlib import Path
 from types import FrameType
@@ -200,6 +201,23 @@ async def test_response_to_a_cancelled_request_never_reaches_the_next_one(proxy:
     assert (await client.database("users").execute("DELETE FROM u")).rows_affected == 2
     assert len(proxy.connections) == 2
     await client.disconnect()
+
+
+def test_connection_to_an_ip_address_needs_no_thread_of_the_event_loop(proxy: Proxy) -> None:
+    proxy.scripts = [[whole(b"hello")]]
+
+    async def send_while_all_threads_are_busy() -> Answered | Failed:
+        loop = asyncio.get_running_loop()
+        loop.set_default_executor(ThreadPoolExecutor(1))
+        sent = threading.Event()
+        loop.run_in_executor(None, sent.wait)
+        try:
+            with closing(AsyncTransport(None, 1)) as transport:
+                return await transport.send(READ, Send(proxy.url, 5), HEADERS)
+        finally:
+            sent.set()
+
+    assert isinstance(asyncio.run(send_while_all_threads_are_busy()), Answered)
 
 
 def test_endless_response_ends_at_the_timeout(proxy: Proxy) -> None:

@@ -7,6 +7,7 @@ modules, because the rest of the blocking client is generated from the asynchron
 
 from __future__ import annotations
 
+import contextlib
 import socket
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
@@ -67,6 +68,10 @@ class AsyncPermits:
 
 async def resolve(host: str, port: int, seconds: float) -> Sequence[tuple[Any, ...]]:
     """Return the TCP addresses of a host, as ``socket.getaddrinfo`` does. Raises OSError."""
+    # A name is resolved in a thread, and the program may keep all threads of its event loop busy.
+    # An IP address must not wait for one.
+    with contextlib.suppress(socket.gaierror):
+        return socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
     with anyio.move_on_after(seconds):
         return await anyio.getaddrinfo(host, port, type=socket.SOCK_STREAM)
     raise TimeoutError("the name was not resolved in time")
