@@ -29,6 +29,7 @@ from torpor.cli.errors import Failed as CommandFailed
 from torpor.cli.remote import Gateways
 from torpor.cli.target import Target
 from torpor.policy import Answered, Failed, Send
+from torpor.sockets import SILENT_S
 from torpor.wire import address_of, client_headers
 
 CLOSE, RESET = "close", "reset"
@@ -218,6 +219,46 @@ def test_connection_to_an_ip_address_needs_no_thread_of_the_event_loop(proxy: Pr
             sent.set()
 
     assert isinstance(asyncio.run(send_while_all_threads_are_busy()), Answered)
+
+
+def test_shortcut_is_left_before_the_timeout_if_its_process_is_frozen() -> None:
+    # The kernel accepts the connections and acknowledges the requests, but nobody reads them.
+    with socket.create_server(("127.0.0.1", 0)) as frozen, closing(Transport(None, 1)) as transport:
+        url = f"http://127.0.0.1:{frozen.getsockname()[1]}"
+        outcome = transport.send(READ, Send(url, 20, is_shortcut=True), HEADERS)
+    assert isinstance(outcome, Failed)
+    assert outcome.sent
+    assert not outcome.late
+
+
+def test_slow_statement_at_a_shortcut_is_awaited_while_its_gateway_responds(proxy: Proxy) -> None:
+    proxy.scripts = [[], [whole(b"healthy")], [whole(b"healthy")]]
+    with closing(Transport(None, 1)) as transport, ThreadPoolExecutor(1) as pool:
+        outcome = pool.submit(transport.send, READ, Send(proxy.url, 20, is_shortcut=True), HEADERS)
+        for _ in range(3):
+            assert proxy.responded.acquire(timeout=20)
+        proxy.connections[0].sendall(whole(b"hello"))
+        assert outcome.result().body == b"hello"
+    assert proxy.requests[1].startswith(b"GET /healthz ")
+
+
+def test_address_that_drops_packets_does_not_use_up_the_time_of_the_next(
+    proxy: Proxy, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    proxy.scripts = [[whole(b"hello")]]
+    # The kernel drops the packets of further connections once the backlog is full.
+    with (
+        socket.create_server(("127.0.0.1", 0), backlog=0) as full,
+        socket.create_connection(full.getsockname()),
+        closing(Transport(None, 1)) as transport,
+    ):
+        found = [
+            (socket.AF_INET, socket.SOCK_STREAM, 0, "", ("127.0.0.1", port))
+            for port in (full.getsockname()[1], address_of(proxy.url).port)
+        ]
+        monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: found)
+        outcome = transport.send(READ, Send("http://gateway", SILENT_S), HEADERS)
+    assert isinstance(outcome, Answered)
 
 
 def test_endless_response_ends_at_the_timeout(proxy: Proxy) -> None:

@@ -19,12 +19,17 @@ from typing import Any, Final
 from torpor.awaiting_io import AsyncPermits, next_piece, resolve, wait_for
 from torpor.calls import Call
 from torpor.policy import Answered, Failed, Send
-from torpor.sockets import SILENT_S, IdleSockets, configure, is_large
+from torpor.sockets import SILENT_S, IdleSockets, configure, is_large, poll
 from torpor.wire import Address, ClientHeaders, NetworkError, Response, address_of, request_head
 
 _RECEIVE_BYTES: Final = 1 << 16
 _LONGEST_WAIT_S: Final = 3600.0
 """A longer wait is made in parts, because the system's timeouts have a limited range."""
+_PROBE_AFTER_S: Final = 1.0
+_PROBE: Final = Call("GET", "/healthz", bytes)
+_SHORT_CONNECT_S: Final = 0.25
+"""The timeout for connecting while there is an alternative: another IP address (RFC 8305, section
+5), or the usual gateway instead of a shortcut."""
 
 
 class _TimedOut(NetworkError):
@@ -82,15 +87,18 @@ class AsyncTransport:
         idle = self._idle
         sock = None if large else idle.take(send.peer)
         if sock is None:
+            seconds = _SHORT_CONNECT_S if send.is_shortcut else SILENT_S
             try:
-                sock = await _connect(
-                    address, self._tls, send.connect_timeout, deadline, large=large
-                )
+                sock = await _connect(address, self._tls, seconds, deadline, large=large)
             except (OSError, NetworkError) as error:
                 return Failed(time.monotonic(), sent=False, why=str(error))
         reusable = False
         try:
             whole = await _send_request(sock, request_head(call, address, headers), call, deadline)
+            if send.is_shortcut:
+                await self._wait_unless_frozen(sock, send.peer, deadline)
+            else:
+                await _wait(sock, deadline, writing=False)
             response = await _receive_response(sock, call, deadline)
             reusable = whole and response.keep_alive and not large
         except NetworkError as error:
@@ -106,6 +114,24 @@ class AsyncTransport:
         body = b"".join(response.parts)
         return Answered(time.monotonic(), response.status, response.headers, body)
 
+    async def _wait_unless_frozen(self, sock: socket.socket, peer: str, deadline: float) -> None:
+        """Wait until a response begins. Raises :class:`NetworkError` if the gateway responds to
+        nothing at all, and :class:`_TimedOut` at the deadline.
+
+        The kernel of a frozen process still acknowledges packets, so only a second request can tell
+        such a gateway from a slow statement."""
+        while deadline - time.monotonic() > _PROBE_AFTER_S + SILENT_S:
+            if await wait_for(sock, _PROBE_AFTER_S, writing=False):
+                return
+            silent_at = time.monotonic() + SILENT_S
+            probe = await self._exchange(_PROBE, Send(peer, SILENT_S), ClientHeaders(""), silent_at)
+            # A probe that fails early proves nothing. A node that stops accepts no connection, but
+            # still completes its requests.
+            is_silent = isinstance(probe, Failed) and probe.now >= silent_at
+            if is_silent and not poll(sock, 0, writing=False):
+                raise NetworkError(f"the gateway has responded to nothing for {SILENT_S} s")
+        await _wait(sock, deadline, writing=False)
+
 
 async def _connect(
     address: Address, tls: ssl.SSLContext | None, seconds: float, deadline: float, *, large: bool
@@ -114,14 +140,18 @@ async def _connect(
     and :class:`NetworkError`."""
     failure: Exception = NetworkError("the name has no address")
     found = await resolve(address.host, address.port, deadline - time.monotonic())
-    for family, kind, protocol, _, ip_address in found:
+    attempts = [(entry, seconds) for entry in found]
+    if len(found) > 1 and seconds > _SHORT_CONNECT_S:
+        # Otherwise a network that drops IPv6 would delay each new connection by the whole time.
+        attempts = [(entry, _SHORT_CONNECT_S) for entry in found] + attempts
+    for (family, kind, protocol, _, ip_address), timeout in attempts:
         with contextlib.ExitStack() as unless_connected:
             try:
                 sock = unless_connected.enter_context(socket.socket(family, kind, protocol))
                 configure(sock, large=large)
                 with contextlib.suppress(BlockingIOError):
                     sock.connect(ip_address)
-                await _wait(sock, min(deadline, time.monotonic() + seconds), writing=True)
+                await _wait(sock, min(deadline, time.monotonic() + timeout), writing=True)
                 if code := sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
                     raise OSError(code, os.strerror(code))
             except (OSError, NetworkError) as error:
@@ -173,7 +203,6 @@ async def _send_all(sock: socket.socket, data: bytes, deadline: float) -> bool:
 
 async def _receive_response(sock: socket.socket, call: Call[Any], deadline: float) -> Response:
     response = Response()
-    await _wait(sock, deadline, writing=False)
     while True:
         try:
             data = sock.recv(_RECEIVE_BYTES)

@@ -30,7 +30,6 @@ from torpor.backoff import Backoff
 from torpor.calls import Call
 from torpor.errors import PREFIX, Problem, error_of
 from torpor.routes import Name, Routes
-from torpor.sockets import SILENT_S
 from torpor.wire import address_of
 
 T = TypeVar("T")
@@ -62,11 +61,8 @@ _COSTLY_S: Final = 1.0
 """A gateway is silent once a try ends without a response after this long, or at its timeout."""
 _VAGUE: Final = ("unreachable", "broken", "stopping", "not-a-member")
 """Problems of one gateway, which say nothing about the database."""
-SHORTCUT_CONNECT_S: Final = 0.25
-"""The timeout for connecting to a gateway that is tried only because it may lead the database. It
-is short, because the usual gateway can serve the call as well."""
 _MISMATCHED: Final = ("unauthorized", "not-understood")
-"""With these problems, such a gateway may differ from the usual one: a new key has not reached it
+"""With these problems, a shortcut may differ from the usual gateway: a new key has not reached it
 yet, or its address is wrong. So the usual gateway decides."""
 TRIES: Final = 10
 """How often ``atomically`` runs a transaction by default."""
@@ -80,8 +76,9 @@ class Send:
 
     peer: str
     timeout: float
-    connect_timeout: float = SILENT_S
-    """Seconds within which the machine has to accept a new connection."""
+    is_shortcut: bool = False
+    """Whether the gateway is tried only because it may lead the database. The transport then gives
+    up sooner on a sick one, because the usual gateway can serve the call as well."""
 
 
 @frozen
@@ -225,8 +222,7 @@ def conversation(
                 if now + _backoff(pause, problem) <= retry_deadline:
                     continue
             began = now
-            connect_timeout = SHORTCUT_CONNECT_S if peer == shortcut else SILENT_S
-            outcome = yield Send(peer, deadline - now, connect_timeout)
+            outcome = yield Send(peer, deadline - now, is_shortcut=peer == shortcut)
             assert not isinstance(outcome, Rested)
             now = outcome.now
             gateways.learn(peer, database, outcome)
