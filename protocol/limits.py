@@ -159,13 +159,19 @@ BUCKETS: Final = 256
 """The number of leaves of the digest tree. The leaves are compared only if the roots differ."""
 SYNC_PAGE: Final = 500
 """How many records are listed in one page of anti-entropy."""
-SYNC_BATCH: Final = 6
-"""How many records one request names. With this number the response fits into one message, whatever
-the records' names and members are."""
-NAMES_PAGE: Final = 10
-"""How many promises of names are sent in one message."""
+SYNC_BATCH: Final = 64
+"""How many records one request names. About as many usual records fit into the response, and the
+others are requested again."""
+RECORDS_THAT_FIT: Final = 6
+"""So many records fit into one message, whatever their names and members are. Before protocol
+version 5 a request names no more, because its response has to be complete."""
+SYNC_BYTES: Final = MESSAGE_BYTES - 4_000
+"""The bytes of records, or of promises of names, with which a message is filled. The rest of the
+message has room for the incarnations of one batch."""
 SYNC_ROUND: Final = 500
 """How many records, and how many promises of names, one round of anti-entropy covers."""
+FRAGMENTED_RUNS: Final = 32
+"""A syncing node defers the writes of a row of the causal context that has more runs than this."""
 SYNC_TIMEOUT: Final = 5 * SECOND
 WITNESS_WINDOW: Final = 5 * SECOND
 """How long after its boot a node waits for absent peers before it starts replicas (P71). That is

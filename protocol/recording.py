@@ -32,7 +32,8 @@ MAGIC: Final = b"torpor flight recording 1\n"
 """The first line of each segment. The number is the version of the format of frames and header."""
 _HEAD: Final = 16
 _CHECK: Final = 8
-_COMPRESS_ABOVE: Final = 64 << 10
+_COMPRESS_ABOVE: Final = 16 << 10
+"""This is well below the size of a full message, of which a join has thousands."""
 _ZLIB: Final = b"\x78"
 """The first byte of a zlib stream. No CBOR array begins with it."""
 _EXPANDED: Final = 1 << 30

@@ -18,6 +18,7 @@ from protocol.state.replica import Decided, Replica
 from protocol.wire import codec
 from protocol.wire.messages import Heartbeat, Message, RecordUpdate
 from protocol.wire.records import Record
+from protocol.wire.rows import NamePromise
 from protocol.wire.versions import NEWEST
 
 PROMISES = ("promise/", "name/", "withdrawn/", "accepted/")
@@ -107,14 +108,33 @@ class Turn:
         (P62)."""
         self.write("identity", self.state.identity)
 
+    def write_name(self, promise: NamePromise) -> None:
+        """Keep the promise of a name, durably (P10)."""
+        self.state.put_name(promise)
+        self.write(f"name/{promise.internal}", promise)
+
     def erase(self, key: str) -> None:
         self.writes.append(Write(key, None))
 
     def see(self, dot: Dot) -> None:
-        """Add a dot to the causal context, durably. The context's row is written only once, at the
-        end of the step, because that row has thousands of gaps while a node joins."""
-        if self.state.context.add(dot) and dot.store not in self.seen:
-            self.seen += (dot.store,)
+        """Add a dot to the causal context, durably."""
+        is_new = self.state.context.add(dot)
+        # If the row is deferred, even a known dot may be only in memory.
+        if is_new or self.defers_seen(dot.store):
+            self.write_seen(dot.store)
+
+    def defers_seen(self, store: str) -> bool:
+        """Return whether the dots of new records are left out of this store's row for now.
+
+        A joining node gets its records in the order of their hashes, so the row has a gap for up to
+        every fourth database, and writing it in each step would take quadratic time. It is written
+        when syncing ends. After a crash, the boot takes the missing dots from the records."""
+        return self.state.syncing and self.state.context.is_fragmented(store)
+
+    def write_seen(self, store: str) -> None:
+        """Write a store's row of the causal context. That happens once, at the end of the step."""
+        if store not in self.seen:
+            self.seen += (store,)
 
     # These methods collect the step's actions, messages and decisions.
 

@@ -32,8 +32,10 @@ def merge(turn: Turn, record: Record) -> Record | None:
     if known is None:
         if dropped(state, incarnation):
             return None
-        turn.see(record.creation.dot)
-        state.dots.setdefault(record.creation.dot, []).append(incarnation)
+        dot = record.creation.dot
+        if state.context.add(dot) and not turn.defers_seen(dot.store):
+            turn.write_seen(dot.store)
+        state.dots.setdefault(dot, []).append(incarnation)
         state.by_name.setdefault(record.creation.internal, []).append(incarnation)
         merged = record
     else:
@@ -120,6 +122,5 @@ def drop(turn: Turn, incarnation: str) -> Record | None:
         and promise.creation is not None
         and promise.creation.incarnation == incarnation
     ):
-        state.names[internal] = NamePromise(internal, promise.attempt)
-        turn.write(f"name/{internal}", state.names[internal])
+        turn.write_name(NamePromise(internal, promise.attempt))
     return record

@@ -6,7 +6,8 @@ that differ, and send only the records that differ (R7).
 **Rounds.** A response lists a bounded part of the difference and names a cursor. The requester
 merges it before it requests the next, so no queue overflows, and a lost message costs one round.
 Only one exchange at a time goes past its first round. The others wait, and then find that the
-leaves are equal. So a new node fetches each record once, not from every peer.
+leaves are equal. So a new node fetches each record once, not from every peer. The work of a round
+does not depend on the size of the directory, and its messages are filled.
 
 **Dropped or never seen (P20).** Absence from a list proves nothing. A node that lacks a record
 reports it as dropped if it has *seen* it, and otherwise requests it.
@@ -32,9 +33,9 @@ bootstrapped the cluster, and knows no other joined node, needs nobody.
 
 from __future__ import annotations
 
-import heapq
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import count
+from typing import TypeVar
 
 from protocol import limits
 from protocol.cluster import digest, directory, keys, known_nodes, quotas, rollback, twins
@@ -45,10 +46,12 @@ from protocol.ids import Peer
 from protocol.inputs import Retire
 from protocol.state.node import Exchange, NodeState
 from protocol.turn import Turn
-from protocol.wire import messages
+from protocol.wire import codec, messages
 from protocol.wire.messages import SYNC_START
-from protocol.wire.records import Attempt, join
+from protocol.wire.records import Attempt, Record, join
 from protocol.wire.rows import NamePromise
+
+_Row = TypeVar("_Row", Record, NamePromise)
 
 
 def on_heartbeat(turn: Turn, sender: Peer, beat: messages.Heartbeat) -> None:
@@ -157,17 +160,34 @@ def on_sync_request(turn: Turn, sender: Peer, request: messages.SyncRequest) -> 
         turn.send(sender, messages.SyncKeys(request.number, next(pages), some))
     for some in quotas.differing(state, request.keys) if request.cursor == SYNC_START else ():
         turn.send(sender, messages.SyncLimits(request.number, next(pages), some))
-    later = () if request.whole else (name for name in state.names if name > request.cursor.name)
-    names = heapq.nsmallest(limits.SYNC_ROUND, later)
-    for at in range(0, len(names), limits.NAMES_PAGE):
-        promises = tuple(state.names[name] for name in names[at : at + limits.NAMES_PAGE])
+    names: list[str] = []
+    has_more_names = False
+    if not request.whole:
+        names, has_more_names = state.sorted_names.page("", request.cursor.name, limits.SYNC_ROUND)
+    for promises in _filled(state.names[name] for name in names):
         turn.send(sender, messages.SyncNames(request.number, next(pages), promises))
     rest = None
-    if next_leaf < limits.BUCKETS or len(names) == limits.SYNC_ROUND:
+    if next_leaf < limits.BUCKETS or has_more_names:
         rest = messages.SyncCursor(next_leaf, names[-1] if names else request.cursor.name)
     known = known_nodes.counted(turn) if state.whole else ()
     store = state.whole, state.store, state.life
     turn.send(sender, messages.SyncDone(request.number, next(pages), *store, known, rest))
+
+
+def _filled(rows: Iterable[_Row]) -> Iterator[tuple[_Row, ...]]:
+    """Yield the rows in order, in parts that each fill one message. A part is never cut short of
+    ``limits.RECORDS_THAT_FIT`` rows, because older releases rely on getting so many."""
+    part: list[_Row] = []
+    part_bytes = 0
+    for row in rows:
+        row_bytes = len(codec.encode(row))
+        if part_bytes + row_bytes > limits.SYNC_BYTES and len(part) >= limits.RECORDS_THAT_FIT:
+            yield tuple(part)
+            part, part_bytes = [], 0
+        part.append(row)
+        part_bytes += row_bytes
+    if part:
+        yield tuple(part)
 
 
 def _leaves_of_round(state: NodeState, request: messages.SyncRequest) -> tuple[list[int], int]:
@@ -202,13 +222,15 @@ def _listed(state: NodeState, leaf: int) -> Iterator[tuple[str, str, tuple[messa
 
 
 def on_sync_want(turn: Turn, sender: Peer, message: messages.SyncWant) -> None:
-    """Send the records that the peer wants. Of the incarnations that are missing here, report those
-    that were dropped, and request the others if the peer has them."""
+    """Send as many of the records that the peer wants as fit into one message. Of the incarnations
+    that are missing here, report those that were dropped, and request the others if the peer has
+    them."""
     state = turn.state
     _drop(turn, message.dropped)
-    records = tuple(
+    held = (
         state.records[incarnation] for incarnation in message.want if incarnation in state.records
     )
+    records = next(_filled(held), ())
     absent = [
         incarnation
         for incarnation in (*message.want, *message.have)
@@ -262,16 +284,31 @@ def on_sync_page(turn: Turn, sender: Peer, page: messages.SyncPage) -> None:
         and page.after < incarnation
         and (not page.upto or incarnation <= page.upto)
     ]
-    for at in range(0, len(differing), limits.SYNC_BATCH):
-        batch = differing[at : at + limits.SYNC_BATCH]
+    # A node that is older than version 5 would put all records of a batch into one message.
+    size = limits.SYNC_BATCH if state.versions.written >= 5 else limits.RECORDS_THAT_FIT
+    for at in range(0, len(differing), size):
+        batch = differing[at : at + size]
         parts = {
             kind: tuple(wanted_id for wanted_id, what in batch if what == kind)
             for kind in ("want", "have", "dropped")
         }
-        exchange.sent += 1
-        exchange.batches.add(exchange.sent)
-        turn.send(sender, messages.SyncWant(page.number, exchange.sent, **parts))
+        _request_batch(turn, sender, exchange, **parts)
     _conclude(turn, sender, exchange)
+
+
+def _request_batch(
+    turn: Turn,
+    peer: Peer,
+    exchange: Exchange,
+    *,
+    want: tuple[str, ...],
+    have: tuple[str, ...] = (),
+    dropped: tuple[str, ...] = (),
+) -> None:
+    """Send a batch of differences. The round does not end before the peer has responded to it."""
+    exchange.sent += 1
+    exchange.batches[exchange.sent] = want
+    turn.send(peer, messages.SyncWant(exchange.number, exchange.sent, want, have, dropped))
 
 
 def on_sync_names(turn: Turn, sender: Peer, message: messages.SyncNames) -> None:
@@ -288,8 +325,7 @@ def on_sync_names(turn: Turn, sender: Peer, message: messages.SyncNames) -> None
             promise.internal, max(stored.attempt, promise.attempt), latest.creation, latest.stored
         )
         if joined != stored:
-            state.names[promise.internal] = joined
-            turn.write(f"name/{promise.internal}", joined)
+            turn.write_name(joined)
     exchange.pages.add(message.page)
     _conclude(turn, sender, exchange)
 
@@ -322,12 +358,23 @@ def on_sync_records(turn: Turn, sender: Peer, message: messages.SyncRecords) -> 
             back.append(joined)
         turn.learn(record)
     _drop(turn, message.dropped)
-    if back:
-        turn.send(sender, messages.SyncRecords(0, 0, tuple(back), (), ()))
+    for records in _filled(back):
+        turn.send(sender, messages.SyncRecords(0, 0, records, (), ()))
     exchange = _current(turn, sender, message.number)
     if exchange is not None:
-        exchange.batches.discard(message.batch)
+        if omitted := _omitted(exchange.batches.pop(message.batch, ()), message):
+            _request_batch(turn, sender, exchange, want=omitted)
         _conclude(turn, sender, exchange)
+
+
+def _omitted(wanted: tuple[str, ...], response: messages.SyncRecords) -> tuple[str, ...]:
+    """Return the wanted incarnations for which the response may have had no room. A directory
+    without them would not be merged (P61). If the response has no record at all, it had room, so
+    the peer has none of them."""
+    if not response.records:
+        return ()
+    answered = {*response.dropped, *(record.incarnation for record in response.records)}
+    return tuple(incarnation for incarnation in wanted if incarnation not in answered)
 
 
 def on_sync_done(turn: Turn, sender: Peer, done: messages.SyncDone) -> None:
@@ -376,6 +423,8 @@ def consider(turn: Turn) -> None:
         return
     state.syncing = False
     turn.cancel("sync", "")
+    for store in state.context.fragmented_stores():
+        turn.write_seen(store)  # The row may have been deferred until now.
     if not state.whole:
         state.whole = True
         turn.write_identity()

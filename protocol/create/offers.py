@@ -81,8 +81,7 @@ def on_request(turn: Turn, sender: Peer, message: CreateRequest) -> None:
             return
         _end_lease(turn, lease, "a newer attempt has begun")
     if held is None or held.attempt != message.attempt:
-        state.names[internal] = NamePromise(internal, message.attempt, creation, stored)
-        turn.write(f"name/{internal}", state.names[internal])
+        turn.write_name(NamePromise(internal, message.attempt, creation, stored))
     if condition := health.condition(turn, turn.me, message.replication_factor):
         turn.send(to, evolve(answer, error=condition.reason))
         return
@@ -176,8 +175,7 @@ def _store(turn: Turn, creation: Creation, attempt: Attempt) -> bool:
         return False
     if held is not None and held.creation is not None and held.stored == attempt:
         return held.creation == creation
-    turn.state.names[creation.internal] = NamePromise(creation.internal, attempt, creation, attempt)
-    turn.write(f"name/{creation.internal}", turn.state.names[creation.internal])
+    turn.write_name(NamePromise(creation.internal, attempt, creation, attempt))
     return True
 
 

@@ -77,7 +77,8 @@ def on_boot(turn: Turn, boot: Boot) -> None:
     known_nodes.count(turn)
     _load_identity(turn, loaded.get(Identity, []), boot.found)
     state.syncing = not directory_sync.enough(turn)
-    state.names = {held.internal: held for held in loaded.get(NamePromise, [])}
+    for promise in loaded.get(NamePromise, []):
+        state.put_name(promise)
     records: list[Record] = sorted(loaded.get(Record, []), key=lambda record: record.incarnation)
     for record in records:
         state.records[record.incarnation] = record
@@ -85,6 +86,7 @@ def on_boot(turn: Turn, boot: Boot) -> None:
         state.by_name.setdefault(record.creation.internal, []).append(record.incarnation)
         state.dots.setdefault(record.creation.dot, []).append(record.incarnation)
         digest.replace(state, record.incarnation, codec.encode(record))
+    _see_records(turn)
     keys.load(state, loaded.get(ApiKey, []))
     quotas.load(turn, loaded.get(AppLimit, []))
     if RolledBack in loaded:
@@ -98,6 +100,14 @@ def on_boot(turn: Turn, boot: Boot) -> None:
     if state.syncing:
         turn.after("sync", "", limits.SYNC_TIMEOUT)
     known_nodes.halt_if_retired(turn)
+
+
+def _see_records(turn: Turn) -> None:
+    """Complete the causal context, whose rows lack the dots of some records if the last process
+    ended while it was syncing (P20)."""
+    state = turn.state
+    for dot in sorted(dot for dot in state.dots if dot not in state.context):
+        turn.see(dot)
 
 
 def _load_identity(turn: Turn, found: list[Identity], founds: bool) -> None:

@@ -105,6 +105,6 @@ def request_records(turn: Turn) -> None:
     """Request the unknown records. The other nodes also name those that were dropped."""
     wanted = unknown(turn.state)
     for peer in epochs.live(turn, turn.state.known):
-        for at in range(0, len(wanted) if peer != turn.me else 0, limits.SYNC_BATCH):
-            some = tuple(wanted[at : at + limits.SYNC_BATCH])
+        for at in range(0, len(wanted) if peer != turn.me else 0, limits.RECORDS_THAT_FIT):
+            some = tuple(wanted[at : at + limits.RECORDS_THAT_FIT])
             turn.send(peer, SyncWant(0, 0, want=some, have=(), dropped=()))

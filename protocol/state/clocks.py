@@ -12,6 +12,7 @@ from itertools import chain, pairwise
 
 from attrs import Factory, define
 
+from protocol import limits
 from protocol.ids import Dot
 from protocol.wire.rows import Seen
 
@@ -64,6 +65,13 @@ class Context:
             raise ValueError(f"the runs of {row.store} are in no order")
         assert row.store not in self._runs, "each store id has one row"
         self._runs[row.store] = runs
+
+    def is_fragmented(self, store: str) -> bool:
+        """Return whether a store's row has so many gaps that writing it is expensive."""
+        return len(self._runs.get(store, ())) > limits.FRAGMENTED_RUNS
+
+    def fragmented_stores(self) -> list[str]:
+        return [store for store in sorted(self._runs) if self.is_fragmented(store)]
 
     def rows(self) -> Iterator[Seen]:
         for store in sorted(self._runs):

@@ -141,8 +141,8 @@ class Exchange:
     begun: int
     pages: set[int] = Factory(set[int])
     total: int | None = None
-    batches: set[int] = Factory(set[int])
-    """The numbers of the batches whose responses are outstanding."""
+    batches: dict[int, tuple[str, ...]] = Factory(dict[int, tuple[str, ...]])
+    """The wanted incarnations of each batch whose response is outstanding, by its number."""
     sent: int = 0
     whole: bool = False
     """Whether the peer says that its store is whole."""
@@ -430,8 +430,12 @@ class NodeState:
     that makes a hibernating replica troubled adds it here. The replica's next transition removes it
     if it is healthy."""
     catalog: Catalog = field(init=False, eq=False, repr=False, factory=Catalog)
+    sorted_names: SortedSet = field(init=False, eq=False, repr=False, factory=SortedSet)
+    """The keys of ``names``, so that a round of anti-entropy need not scan them all."""
 
     def __attrs_post_init__(self) -> None:
+        for internal in sorted(self.names):
+            self.sorted_names.add(internal)
         for record in self.records.values():
             self.catalog.put(record)
         for replica in tuple(self.replicas.values()):
@@ -451,6 +455,11 @@ class NodeState:
             self.whole,
             self.decommissioning,
         )
+
+    def put_name(self, promise: NamePromise) -> None:
+        """Add the promise of a name, or replace the earlier one. A promise is never removed."""
+        self.names[promise.internal] = promise
+        self.sorted_names.add(promise.internal)
 
     def add_replica(self, replica: Replica) -> None:
         """Make this node a member of the database."""

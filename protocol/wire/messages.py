@@ -328,9 +328,10 @@ class SyncWant:
 
 @frozen
 class SyncRecords:
-    """A node responds to a `SyncWant` with the requested records. It also lists the records that it
-    wants in return, and those that are dropped. If ``number`` is 0, the message has records that
-    the receiver wanted, or has in an older version."""
+    """A node responds to a `SyncWant` with as many of the requested records as fit, and the
+    receiver requests the others again. It also lists the records that it wants in return, and those
+    that are dropped. If ``number`` is 0, the message has records that the receiver wanted, or has
+    in an older version."""
 
     number: int
     batch: int

@@ -237,7 +237,8 @@ class Recorder:
             if self._clock() >= self._resume_at and not isinstance(outcome, Exception):
                 self._begin(follows=0)
             return
-        if not self._add(recording.step_as_bytes(given, outcome)):
+        # A large step is compressed at once, so that it takes less room if it has to wait.
+        if not self._add(recording.packed(recording.step_as_bytes(given, outcome))):
             self.left_out += 1
             return
         self.steps += 1

@@ -20,9 +20,9 @@ from protocol.cluster import (
     rollback,
 )
 from protocol.create import coordinator
-from protocol.dispatch import requests
+from protocol.dispatch import boot, requests
 from protocol.hibernate import voting, wake
-from protocol.ids import Peer
+from protocol.ids import Dot, Peer
 from protocol.local import promises
 from protocol.serve import sealed
 from protocol.turn import Turn
@@ -51,6 +51,11 @@ def only_send_status(turn: Turn, sender: Peer, message: ReplicaStatusRequest) ->
 
 def done_after_one_round(turn: Turn, sender: Peer, done: SyncDone) -> None:
     directory_sync.on_sync_done(turn, sender, evolve(done, rest=None))
+
+
+def see_only_new_dots(turn: Turn, dot: Dot) -> None:
+    if turn.state.context.add(dot):
+        turn.write_seen(dot.store)
 
 
 BENEATH: Final[tuple[Ablation, ...]] = (
@@ -145,6 +150,33 @@ BENEATH: Final[tuple[Ablation, ...]] = (
         UnitTest(
             "cluster/test_many_databases",
             "test_P61_directory_counts_after_its_last_round_and_only_whole_stores_move_the_cursor",
+        ),
+    ),
+    Ablation(
+        "P61",
+        "a response counts as complete although records did not fit",
+        replaced(directory_sync, "_omitted", nothing),
+        UnitTest(
+            "cluster/test_directory_sync_rules",
+            "test_P61_records_that_did_not_fit_into_a_response_are_requested_again",
+        ),
+    ),
+    Ablation(
+        "P20",
+        "a boot does not take dots from its records",
+        replaced(boot, "_see_records", nothing),
+        UnitTest(
+            "cluster/test_many_databases",
+            "test_P20_node_that_crashed_while_syncing_has_seen_its_records",
+        ),
+    ),
+    Ablation(
+        "P20",
+        "a drop does not write a row that is deferred",
+        replaced(Turn, "see", see_only_new_dots),
+        UnitTest(
+            "cluster/test_many_databases",
+            "test_P20_database_that_is_dropped_while_syncing_stays_dropped_after_a_crash",
         ),
     ),
     Ablation(

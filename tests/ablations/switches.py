@@ -107,14 +107,14 @@ def deny_without_promise(turn: Turn, sender: str, message: CreateRequest) -> Non
     offers.on_request(turn, sender, message)
     turn.state.names.pop(internal, None)
     if held is not None:
-        turn.state.names[internal] = held
+        turn.state.put_name(held)
+    else:
+        turn.state.sorted_names.discard(internal)
 
 
 def store_any_creation(turn: Turn, sender: str, message: StoreCreation) -> None:
     """Store a creation for any attempt, whatever was promised to others."""
-    turn.state.names[message.creation.internal] = NamePromise(
-        message.creation.internal, message.attempt
-    )
+    turn.state.put_name(NamePromise(message.creation.internal, message.attempt))
     offers.on_store(turn, sender, message)
 
 

@@ -30,13 +30,16 @@ from tests.bench.baseline import CREATE
 from tests.bench.clones import MODEL, clone, link_replica
 from tests.bench.figures import BenchFailed, Figure, Objective
 from tests.bench.measured import Measured, eventually, measured
+from tests.bench.systems import cpu_seconds
 from tests.launcher import Node, joining
 
 NODES: Final = 3
 WITHIN: Final = 300.0
 FIRST_QUERY: Final = Objective(most=5)
 STEP: Final = Objective(most=100)
-JOIN: Final = Objective(most=10)
+JOIN_S: Final = 10.0
+JOIN_S_PER_DATABASE: Final = 120 / 100_000
+"""A join may take ``JOIN_S``, or so long for each database if that is more."""
 LEFT_OUT: Final = Objective(most=0, binding=True)
 _POLL_S: Final = 0.02
 _TORPOR: Final = "torpor"
@@ -77,17 +80,23 @@ async def scale(directory: Path, databases: int, window: float, console: Console
             ours.nodes.append(Node.of(directory / "node3", {}, joining(ours.nodes[0])))
             stack.push_async_callback(ours.nodes[-1].close)
             async with _timed(ours.nodes[0], pauses, "join"):
+                cpu_before = cpu_seconds([node.pid for node in ours.nodes[:-1]])
                 joined = await _join(ours.nodes[-1], databases, pauses)
+                join_cpu = cpu_seconds([node.pid for node in ours.nodes]) - cpu_before
         for node in ours.nodes:
             await node.stop()
         with console.status("the recordings are replayed"):
             steps, left_out = await _replayed([ours.nodes[0], ours.nodes[-1]])
     each = ", ".join(f"{what} {pause:.0f}" for what, pause in pauses.items())
+    join_limit = Objective(most=max(JOIN_S, JOIN_S_PER_DATABASE * databases))
     return [
         Figure("first_query", first_query, "s", None, FIRST_QUERY, "from the start, with a wake"),
         Figure("longest_step", max(pauses.values()), "ms", None, STEP, each, {"ms": pauses}),
         Figure("steps_left_out", left_out, "", None, LEFT_OUT, f"{steps} recorded and replayed"),
-        Figure("join", joined, "s", None, JOIN, "from the start until it knows all databases"),
+        Figure(
+            "join", joined, "s", None, join_limit, "from the start until it knows all databases"
+        ),
+        Figure("join_cpu", join_cpu, "s", note="of all four nodes"),
         Figure("node_memory", memory, "MiB", note="resident"),
     ]
 

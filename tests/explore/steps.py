@@ -53,6 +53,7 @@ DERIVED: Final = frozenset(
         "root",
         "dots",
         "catalog",
+        "sorted_names",
         "troubled",
         "probes",
         "generation",

@@ -18,6 +18,7 @@ from protocol.turn import Turn
 from protocol.wire import codec, rows
 from protocol.wire import messages as ms
 from protocol.wire.records import ApiKey, Attempt, Creation, Member, Record, Stamp, Version
+from protocol.wire.versions import ClusterVersion
 from tests.protocol.circumstances import HOUR
 from tests.protocol.moments import Change, Trial
 
@@ -39,6 +40,7 @@ KEYS = {
     rows.ReplicaDirectory: "instance/{0.incarnation}",
     rows.PreparedDrop: "withdrawn/{0.incarnation}",
     ApiKey: "key/{0.digest}",
+    ClusterVersion: "version",
 }
 """The store key of each kind of row. Other rows are stored under their kind and incarnation."""
 

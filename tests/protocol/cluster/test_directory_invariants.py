@@ -317,11 +317,10 @@ def test_sync_messages_fit_the_size_limit_with_the_longest_names() -> None:
     )
     longest = Bookmark("n" * limits.BOOKMARK_NAME, 2**32, 2**20, 2**40)
     record = evolve(record, bookmarks=(longest,) * 2 * limits.BOOKMARKS)
-    batch = limits.SYNC_BATCH
-    assert (
-        len(codec.encode(SyncRecords(2**32, 2**32, (record,) * batch, (), ())))
-        < limits.MESSAGE_BYTES
-    )
+    assert limits.RECORDS_THAT_FIT * len(codec.encode(record)) <= limits.SYNC_BYTES
+    batch = (creation.incarnation,) * limits.SYNC_BATCH
+    without_records = codec.encode(SyncRecords(2**32, 2**32, (), batch, ()))
+    assert len(without_records) + limits.SYNC_BYTES < limits.MESSAGE_BYTES
     entries = tuple((creation.incarnation, b"x" * digest.SHORT) for _ in range(limits.SYNC_PAGE))
     assert (
         len(

@@ -51,8 +51,9 @@ def key(number: int, **fields: Any) -> ApiKey:
 
 @pytest.fixture(autouse=True)
 def small_pages(monkeypatch: pytest.MonkeyPatch) -> None:
-    for bound in ("SYNC_PAGE", "SYNC_BATCH", "NAMES_PAGE", "KEYS_PAGE"):
+    for bound in ("SYNC_PAGE", "SYNC_BATCH", "RECORDS_THAT_FIT", "KEYS_PAGE"):
         monkeypatch.setattr(limits, bound, 2)
+    monkeypatch.setattr(limits, "SYNC_BYTES", 0)
 
 
 @pytest.mark.parametrize(
@@ -174,6 +175,25 @@ def test_P61_exchange_waits_for_every_batch_of_every_page() -> None:
         assert bench.state.syncing
         bench.gets(ms.SyncRecords(1, want.batch, (), (), ())).take()
     assert not bench.state.syncing
+
+
+def test_P61_records_that_did_not_fit_into_a_response_are_requested_again() -> None:
+    first, second = in_one_leaf(2)
+    entries = (ms.Entry(first.incarnation, b""), ms.Entry(second.incarnation, b""))
+    bench = Bench(others="2").heartbeats("2").gets(DONE).gets(evolve(EMPTY, entries=entries))
+    again = bench.gets(ms.SyncRecords(1, 1, (first,), (), ())).sent(ms.SyncWant)
+    assert again == [ms.SyncWant(1, 2, (second.incarnation,), (), ())]
+    assert bench.take().state.syncing, "the first response has come twice"
+    assert not bench.gets(ms.SyncRecords(1, 2, (second,), (), ())).state.syncing
+
+
+def test_P61_response_has_the_records_that_fit_and_unrequested_ones_are_split() -> None:
+    held = in_one_leaf(3)
+    bench, wanted = Bench(*held), tuple(database.incarnation for database in held)
+    responses = bench.gets(ms.SyncWant(1, 1, wanted, (), ())).sent(ms.SyncRecords)
+    assert [response.records for response in responses] == [(held[0], held[1])]
+    returned = bench.gets(ms.SyncRecords(1, 1, (), wanted, ())).sent(ms.SyncRecords)
+    assert [message.records for message in returned] == [(held[0], held[1]), (held[2],)]
 
 
 @pytest.mark.parametrize("many", [4, 5])

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable
 from types import FrameType
 from typing import Any
@@ -13,15 +13,18 @@ from attrs import evolve
 from hypothesis import given
 from hypothesis import strategies as st
 
+from protocol import inputs as ip
 from protocol import limits
+from protocol.cluster import liveness
 from protocol.limits import MILLISECOND, SECOND
 from protocol.report import views
 from protocol.state.catalog import Catalog, SortedSet
 from protocol.wire import codec, rows
 from protocol.wire import messages as ms
 from protocol.wire.records import Attempt, Record
+from protocol.wire.versions import NEWEST, ClusterVersion
 from runtime.admin import health
-from tests.protocol.bench import JOINING, Bench, record, replica_rows
+from tests.protocol.bench import IDENTITY, JOINING, Bench, record, replica_rows
 from tests.protocol.several import Several
 
 MANY = 120
@@ -214,11 +217,89 @@ def test_P61_new_node_fetches_each_record_once_however_long_that_takes(
     assert counts["round"] == ROUND
 
 
+def join_costs(databases: int, version: int = NEWEST) -> Counter[str]:
+    """Let a new node merge the directory of its only peer. Returns the number of messages of each
+    kind, the bytes that were sent and written, and the number of calls in both engines."""
+    stored = [numbered(number, "345") for number in range(databases)]
+    promises = [
+        rows.NamePromise(each.creation.internal, Attempt(2, "p2"), each.creation, Attempt(2, "p2"))
+        for each in stored
+    ]
+    versions = ClusterVersion(version, version, "")
+    identity = evolve(IDENTITY, peer="p2", store="s2", process="first")
+    new = Bench(JOINING, versions, rows.Known("p2", joined=True), others="")
+    old = Bench(identity, versions, rows.Known("p1"), *stored, *promises, others="", peer="p2")
+    nodes = {"p1": new.node, "p2": old.node}
+    costs = Counter[str]()
+    in_flight = deque[tuple[str, str, Any]]([("p2", "p1", liveness.heartbeat(old.turn))])
+
+    def exchange() -> None:
+        while nodes["p1"].state.syncing:
+            sender, receiver, message = in_flight.popleft()
+            costs[type(message).__name__] += 1
+            costs["bytes sent"] += len(codec.encode(message))
+            effects = nodes[receiver].step(ip.Received(new.now, sender, message))
+            costs["bytes written"] += sum(len(write.value or b"") for write in effects.writes)
+            in_flight.extend((receiver, send.to, send.message) for send in effects.sends)
+
+    costs["calls"] = calls(exchange).total()
+    assert nodes["p1"].state.records == nodes["p2"].state.records
+    assert nodes["p1"].state.names == nodes["p2"].state.names
+    return costs
+
+
+@pytest.mark.slow
+def test_work_of_a_join_is_linear_and_its_messages_are_full(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """The tree has few leaves, so that each holds as many records as in a large cluster."""
+    monkeypatch.setattr(limits, "BUCKETS", 4)
+    monkeypatch.setattr(limits, "SYNC_ROUND", 100)
+    few, many = join_costs(400), join_costs(1600)
+    for cost in ("calls", "bytes sent", "bytes written"):
+        assert many[cost] < 4.05 * few[cost], cost
+    assert many["SyncRecords"] <= 1600 / limits.SYNC_BATCH + limits.BUCKETS
+    assert many["SyncNames"] == 1600 / limits.SYNC_ROUND
+
+
+def test_P75_node_requests_no_more_records_than_an_older_release_can_send(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(limits, "BUCKETS", 1)
+    assert join_costs(18, version=4)["SyncWant"] == 18 / limits.RECORDS_THAT_FIT
+
+
+GAPS = limits.FRAGMENTED_RUNS + 1
+FRAGMENTED = rows.Seen("s9", 0, tuple(100 + 2 * (end // 2) for end in range(2 * GAPS)))
+"""A row of the causal context in which each run has one dot."""
+SCATTERED = ms.SyncRecords(0, 0, tuple(numbered(number, "234") for number in (6, 2, 4)), (), ())
+WITH_SCATTERED = evolve(FRAGMENTED, beyond=(3, 3, 5, 5, 7, 7, *FRAGMENTED.beyond))
+
+
+def seen_rows(bench: Bench) -> list[rows.Seen]:
+    """Return the rows of the causal context that the last step has written."""
+    writes = [write for write in bench.effects.writes if write.key.startswith("seen/")]
+    return [codec.decode_row(write.value or b"") for write in writes]
+
+
 def test_P20_one_step_writes_the_seen_row_of_a_store_once() -> None:
-    records = tuple(numbered(number, "234") for number in (6, 2, 4))
-    writes = Bench().gets(ms.SyncRecords(0, 0, records, (), ())).effects.writes
-    seen = [codec.decode_row(write.value or b"") for write in writes if write.key == "seen/s9"]
-    assert seen == [rows.Seen("s9", 0, (3, 3, 5, 5, 7, 7))]
+    assert seen_rows(Bench(FRAGMENTED).synced().gets(SCATTERED)) == [WITH_SCATTERED]
+
+
+def test_P20_syncing_node_writes_a_fragmented_seen_row_when_it_has_synced() -> None:
+    bench = Bench(FRAGMENTED, others="2").gets(SCATTERED)
+    assert seen_rows(bench) == []
+    assert seen_rows(bench.merges("2")) == [WITH_SCATTERED]
+
+
+def test_P20_node_that_crashed_while_syncing_has_seen_its_records() -> None:
+    assert seen_rows(Bench(FRAGMENTED).gets(SCATTERED).restarted()) == [WITH_SCATTERED]
+
+
+def test_P20_database_that_is_dropped_while_syncing_stays_dropped_after_a_crash() -> None:
+    dropped = SCATTERED.records[0].incarnation
+    bench = Bench(FRAGMENTED).gets(SCATTERED).gets(ms.Dropped(dropped)).restarted()
+    assert dropped not in bench.gets(SCATTERED).state.records
 
 
 @pytest.mark.slow

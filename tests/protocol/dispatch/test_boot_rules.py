@@ -151,7 +151,7 @@ def test_orphaned_data_is_removed_only_after_every_scan_of_the_grace_period_foun
 
 
 def test_all_live_peers_are_queried_about_all_unknown_data() -> None:
-    unknown = [f"s9-{n}-00" for n in range(1, limits.SYNC_BATCH + 2)]
+    unknown = [f"s9-{n}-00" for n in range(1, limits.RECORDS_THAT_FIT + 2)]
     places = tuple((NAME, incarnation) for incarnation in (ID, "s3-1-00", "lost+found", *unknown))
     bench = Bench(record("234"), rows.Seen("s3", 1)).merges("23").does(ip.DataFound, places)
     assert [
