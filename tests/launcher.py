@@ -422,7 +422,7 @@ def _configure_cluster(
     roomy: bool = False,
     each: Sequence[Settings] = (),
     cables: Sequence[network.Cable] = (),
-    disks: Sequence[Disk] = (),
+    disks: Sequence[Disk | None] = (),
     **overrides: dict[str, Any],
 ) -> list[Node]:
     replicas = max(count for count in REPLICA_COUNTS if count <= size)
@@ -442,8 +442,8 @@ def _configure_cluster(
         own = each[number] if each else {}
         node = Node.of(directory / f"node{number}", keys, defaults, addresses, overrides, own)
         node.cable = cables[number] if cables else None
-        if disks:
-            node.install(disks[number])
+        if disks and (own_disk := disks[number]):
+            node.install(own_disk)
         nodes.append(node)
     return nodes
 
@@ -551,7 +551,7 @@ async def cluster(
         **options: Sections of the settings of all nodes, and the following. ``each``: sections for
             each node. ``hibernation_timeout``. ``roomy``: the first node has the most free slots,
             so it is a member of every database. ``cables``: a network namespace for each node.
-            ``disks``: a disk for each node.
+            ``disks``: a disk for each node, or None for one that needs none.
     """
     nodes = _configure_cluster(directory, size, **options)
     try:

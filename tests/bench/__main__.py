@@ -29,12 +29,14 @@ from tests.bench.failover import failover
 from tests.bench.figures import BenchFailed, Figure
 from tests.bench.fleet import fleet
 from tests.bench.followed import followed
+from tests.bench.large import large
 from tests.bench.lifecycle import lifecycle
 from tests.bench.neighbours import neighbours
 from tests.bench.query import CASES, query
 from tests.bench.revert import revert
 from tests.bench.scale import scale
 from tests.bench.systems import POSTGRES
+from tests.harness.machines import enter_namespaces
 from torpor import TorporError
 
 _FAILURES: Final = (BenchFailed, NodeDidNotStart, BaselineFailed, httpx.HTTPError, TorporError)
@@ -57,7 +59,7 @@ def _run(given: Any, directory: Path) -> int:
     console = Console(
         highlight=False, stderr=given.json, width=None if sys.stdout.isatty() else 200
     )
-    if given.bench in ("app", "tenants") and _is_in_memory(directory):
+    if given.bench in ("app", "large", "tenants") and _is_in_memory(directory):
         console.print("torpor: the data is in memory, where writes cost less: set TMPDIR to a disk")
     try:
         find_binary()
@@ -185,6 +187,7 @@ def _parsed(arguments: Sequence[str] | None) -> Any:
     command.set_defaults(run=_copies, shown=("megabytes",), beside="remote; a tenth")
 
     _add_app(commands.add_parser("app", help="pages, transactions and reports of a program"))
+    _add_large(commands.add_parser("large", help="the life of one large tenant; needs root"))
     _add_tenants(commands.add_parser("tenants", help="many tenants, of which few are busy"))
     _add_neighbours(commands.add_parser("neighbours", help="a quiet tenant beside attacks"))
 
@@ -197,6 +200,8 @@ def _parsed(arguments: Sequence[str] | None) -> Any:
         parser.error("--plot: only --case overload measures the goodput at several loads")
     if given.bench == "app" and len(set(given.against) - {app.SQLITE, POSTGRES}) > 1:
         parser.error("--against: name at most one other checkout")
+    if given.bench == "large":
+        enter_namespaces(parser.error)
     return given
 
 
@@ -219,6 +224,20 @@ def _add_app(command: argparse.ArgumentParser) -> None:
     )
     command.add_argument("--scale", type=float, default=0.1, help="of TPC-H (default: 0.1)")
     command.set_defaults(run=_app, shown=("against", "turns", "scale"), beside="beside")
+
+
+def _add_large(command: argparse.ArgumentParser) -> None:
+    command.add_argument("--megabytes", type=_at_least(1), default=200, help="(default: 200)")
+    command.add_argument(
+        "--writes", type=_at_least(1), default=1_000, help="steady small ones (default: 1000)"
+    )
+    command.add_argument(
+        "--settle",
+        type=_at_least(0),
+        default=300,
+        help="the most seconds to wait after a step for its work in the background (default: 300)",
+    )
+    command.set_defaults(run=_large, shown=("megabytes", "writes", "settle"), beside="")
 
 
 def _add_tenants(command: argparse.ArgumentParser) -> None:
@@ -330,6 +349,10 @@ async def _revert(directory: Path, given: Any, console: Console) -> list[Figure]
 
 async def _copies(directory: Path, given: Any, console: Console) -> list[Figure]:
     return await copies(directory, given.megabytes, console)
+
+
+async def _large(directory: Path, given: Any, console: Console) -> list[Figure]:
+    return await large(directory, given.megabytes, given.writes, given.settle, console)
 
 
 async def _neighbours(directory: Path, given: Any, console: Console) -> list[Figure]:

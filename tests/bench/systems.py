@@ -334,7 +334,7 @@ async def _python(checkout: Path, *arguments: object) -> None:
 
 async def _prepare(directory: Path, prepared: Path) -> None:
     """Form a cluster in ``directory``, let one database hibernate, and copy it to ``prepared``."""
-    each = [_ports() for _ in range(GATEWAYS)]
+    each = [ports() for _ in range(GATEWAYS)]
     async with measured(directory, GATEWAYS, replicas=GATEWAYS, each=each) as ours:
         await ours.timed(0, "exec", MODEL, CREATE)
         await ours.put_to_sleep(MODEL, WITHIN, sealed=True)
@@ -359,7 +359,7 @@ def _new_ranges(prepared: Settings) -> dict[str, int]:
     node = prepared["node"]
     listening = [int(address.rpartition("/")[2]) for address in node["listen_addresses"]]
     while True:
-        ranges = _ports()["database"]
+        ranges = ports()["database"]
         # A node does not start if one of its own ports lies in one of its ranges.
         if not any(
             ranges[f"port_range_{kind}_start"] <= port <= ranges[f"port_range_{kind}_end"]
@@ -369,7 +369,8 @@ def _new_ranges(prepared: Settings) -> dict[str, int]:
             return ranges
 
 
-def _ports() -> Settings:
+def ports() -> Settings:
+    """Return the settings of a node's ports, with room for the default number of databases."""
     block = port_block(_PORTS, 1 + _PORTS)
     return {
         "node": {"raft_port": block.raft[0]},

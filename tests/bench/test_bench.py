@@ -2,37 +2,18 @@
 
 from __future__ import annotations
 
-import json
 import os
 import subprocess
 import sys
 from pathlib import Path
-from typing import Any
 
 import pytest
-import trio
 
 from runtime.spawned.node import NodeDidNotStart, port_blocks
+from tests.bench.command import bench
 from tests.bench.figures import Figure, Objective, as_json, broken
 from tests.spawned.leftovers import REPOSITORY, leftovers
 from tests.waits import until
-
-
-async def bench(directory: Path, *arguments: str) -> tuple[int, Any]:
-    """Exit code, and the one JSON object. What it starts is below ``directory``."""
-    done = await trio.run_process(
-        [sys.executable, "-m", "tests.bench", *arguments, "--json"],
-        cwd=REPOSITORY,
-        env=os.environ | {"TMPDIR": str(directory)},
-        capture_stdout=True,
-        capture_stderr=True,
-        check=False,
-        stdin=subprocess.DEVNULL,
-    )
-    assert leftovers(directory) == []
-    assert not any(directory.iterdir())  # noqa: ASYNC240
-    assert done.stdout, done.stderr.decode()
-    return done.returncode, json.loads(done.stdout)
 
 
 @pytest.mark.real

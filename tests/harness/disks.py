@@ -36,7 +36,7 @@ from typing import Final
 import psutil
 
 SIZE: Final = 4 << 30
-"""Bytes of a disk. Its image is sparse."""
+"""Bytes of a disk by default. Its image is sparse."""
 
 _MOUNT_OPTIONS: Final = "loop,noinit_itable,noauto_da_alloc,commit=600"
 """With the last two, neither a rename nor a timer syncs what a program has not synced."""
@@ -191,8 +191,10 @@ def unsuitable() -> str:
 
 
 @contextmanager
-def disk(path: Path) -> Generator[Disk]:
-    """Create the directory ``path``, and mount a new disk there until the block ends."""
+def disk(path: Path, size: int = SIZE, *, can_slow_down: bool = True) -> Generator[Disk]:
+    """Create the directory ``path``, and mount a new disk of ``size`` bytes there until the block
+    ends. Unless ``can_slow_down``, its image is a plain file, which is much faster, but on which
+    :meth:`Disk.slow_down` and :meth:`Disk.hang` have no effect."""
     problem = unsuitable()
     assert not problem, problem
     path = path.resolve()
@@ -203,7 +205,7 @@ def disk(path: Path) -> Generator[Disk]:
         stack.callback(os.close, delay)
         made = Disk(path, image, delay)
         made.heal()
-        stack.enter_context(_served(image, delay))
+        stack.enter_context(_served(image, size, delay) if can_slow_down else _plain(image, size))
         lazily = "nodiscard,lazy_itable_init=1,lazy_journal_init=1"
         _run("mkfs.ext4", "-qF", "-m", "0", "-E", lazily, image)
         made.mount()
@@ -222,7 +224,18 @@ def disk(path: Path) -> Generator[Disk]:
 
 
 @contextmanager
-def _served(image: Path, delay: int) -> Generator[None]:
+def _plain(image: Path, size: int) -> Generator[None]:
+    """Create an empty image, and delete it when the block ends."""
+    with image.open("wb") as file:
+        file.truncate(size)
+    try:
+        yield
+    finally:
+        image.unlink()
+
+
+@contextmanager
+def _served(image: Path, size: int, delay: int) -> Generator[None]:
     """Mount an empty image on the file ``image``, and run its server.
 
     The server runs outside the private mount namespace. As its last process it would have to unmount
@@ -232,7 +245,7 @@ def _served(image: Path, delay: int) -> Generator[None]:
         image.touch()
         stack.callback(image.unlink)
         with Path("/dev/fuse").open("r+b", 0) as fuse, tempfile.TemporaryFile() as contents:
-            contents.truncate(SIZE)
+            contents.truncate(size)
             options = f"fd={fuse.fileno()},rootmode=100000,user_id=0,group_id=0,allow_other"
             libc = ctypes.CDLL(None, use_errno=True)
             if libc.mount(b"image", bytes(image), b"fuse", 0, options.encode()):
