@@ -9,10 +9,9 @@ import struct
 from bisect import bisect_right
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from functools import partial
 from itertools import takewhile
 from pathlib import Path
-from typing import Any, BinaryIO, Final
+from typing import Any, BinaryIO, Final, NamedTuple
 
 import msgspec
 
@@ -97,6 +96,26 @@ class Entry(msgspec.Struct, rename="pascal"):
         return msgspec.msgpack.decode(_contents(self.data))
 
 
+class _Page(NamedTuple):
+    """A page with its overflow pages, which are read on demand. BoltDB splits no leaf with fewer
+    than five entries, so a leaf with the stages of a large transaction has megabytes."""
+
+    file: BinaryIO
+    offset: int
+    size: int
+    start: bytes
+    """Its first bytes, which have been read already."""
+
+    def read(self, at: int, count: int) -> bytes:
+        """Return ``count`` bytes from the offset ``at``. Raises ValueError if they are outside."""
+        if at + count <= len(self.start):
+            return self.start[at : at + count]
+        if at + count > self.size:
+            raise ValueError("an element is outside its page")
+        self.file.seek(self.offset + at)
+        return self.file.read(count)
+
+
 _decode: Final = msgspec.msgpack.Decoder(Entry).decode
 _MALFORMED: Final = (ValueError, OverflowError, struct.error, msgspec.MsgspecError)
 
@@ -163,28 +182,32 @@ def _values(file: BinaryIO, since: bytes | None = None) -> Iterator[tuple[bytes,
     """Yield the keys and values of the bucket ``logs``, in ascending order from the key ``since``.
     Without ``since``, yield all of them in descending order."""
     size, buckets = _root(file)
-    page = partial(_page, file, size)
 
-    def below(node: bytes, depth: int) -> Iterator[tuple[bytes, bytes]]:
-        _, kind, count, _ = _HEAD.unpack_from(node)
+    def below(page: _Page, depth: int) -> Iterator[tuple[bytes, bytes]]:
+        _, kind, count, _ = _HEAD.unpack_from(page.start)
         if depth > _DEEPEST:
             raise ValueError("its pages do not form a tree")
         if kind != _IS_BRANCH:
-            items = _items(node).items()
-            yield from reversed(items) if since is None else (i for i in items if i[0] >= since)
+            places = _places(page).items()
+            for key, place in reversed(places) if since is None else places:
+                if since is None or key >= since:
+                    yield key, page.read(*place)
             return
+        branch = page.read(0, page.size)
         numbers = range(count)
         if since is not None:
-            begin = bisect_right(numbers, since, key=lambda number: _branch_key(node, number))
+            begin = bisect_right(numbers, since, key=lambda number: _branch_key(branch, number))
             numbers = numbers[max(0, begin - 1) :]
         for number in reversed(numbers) if since is None else numbers:
-            child = _BRANCH.unpack_from(node, _HEAD.size + number * _BRANCH.size)[2]
-            yield from below(page(child), depth + 1)
+            child = _BRANCH.unpack_from(branch, _HEAD.size + number * _BRANCH.size)[2]
+            yield from below(_page(file, size, child), depth + 1)
 
     if (bucket := buckets.get(b"logs")) is not None:
         number, _ = _BUCKET.unpack_from(bucket)
         # BoltDB stores a small bucket inline in its parent, and gives it the page number 0.
-        yield from below(page(number) if number else bucket[_BUCKET.size :], 0)
+        inline = bucket[_BUCKET.size :]
+        root = _page(file, size, number) if number else _Page(file, 0, len(inline), inline)
+        yield from below(root, 0)
 
 
 def _root(file: BinaryIO) -> tuple[int, dict[bytes, bytes]]:
@@ -199,16 +222,17 @@ def _root(file: BinaryIO) -> tuple[int, dict[bytes, bytes]]:
         raise ValueError("no file of BoltDB")
     # The current root is in the meta page with the later transaction.
     root = max(meta(0), meta(size), key=lambda fields: fields[-1])[4]
-    return size, _items(_page(file, size, root))
+    page = _page(file, size, root)
+    return size, {name: page.read(*place) for name, place in _places(page).items()}
 
 
-def _page(file: BinaryIO, size: int, number: int) -> bytes:
+def _page(file: BinaryIO, size: int, number: int) -> _Page:
     file.seek(number * size)
     first = file.read(size)
     own, _, _, more = _HEAD.unpack_from(first)
     if own != number or more * size > _LARGEST:
         raise ValueError(f"page {number} is none")
-    return first + file.read(more * size)
+    return _Page(file, number * size, (1 + more) * size, first)
 
 
 def _branch_key(branch: bytes, number: int) -> bytes:
@@ -217,20 +241,20 @@ def _branch_key(branch: bytes, number: int) -> bytes:
     return branch[at + offset : at + offset + size]
 
 
-def _items(leaf: bytes) -> dict[bytes, bytes]:
-    items: dict[bytes, bytes] = {}
+def _places(leaf: _Page) -> dict[bytes, tuple[int, int]]:
+    """Return the keys of a leaf, each with the offset and the size of its value."""
+    places: dict[bytes, tuple[int, int]] = {}
     total = 0
-    for number in range(_HEAD.unpack_from(leaf)[2]):
-        at = _HEAD.size + number * _LEAF.size
-        _, offset, key_size, value_size = _LEAF.unpack_from(leaf, at)
+    elements = leaf.read(_HEAD.size, _HEAD.unpack_from(leaf.start)[2] * _LEAF.size)
+    for number, (_, offset, key_size, value_size) in enumerate(_LEAF.iter_unpack(elements)):
         # A page that rqlited has just reused may hold a tenant's bytes, whose elements could all
         # claim the same large range.
         total += key_size + value_size
-        if total > len(leaf):
+        if total > leaf.size:
             raise ValueError("the elements of a page are larger than the page")
-        key = at + offset
-        items[leaf[key : key + key_size]] = leaf[key + key_size : key + key_size + value_size]
-    return items
+        key = _HEAD.size + number * _LEAF.size + offset
+        places[leaf.read(key, key_size)] = key + key_size, value_size
+    return places
 
 
 # Making a file.
